@@ -1,8 +1,9 @@
 //! A failover that goes the same way under every schedule, down to the records on each replica's
 //! disk.
 
+mod replica;
+
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use highwater_runtime::task::first;
 use highwater_sim_disk::Tear;
 use highwater_types::TopicId;
 
+use self::replica::Replica;
 use crate::history::{Failure, Place};
 use crate::node::Node;
 use crate::plan::{Plan, Who};
 use crate::run::{build, start_brokers};
 use crate::runtime::Marks;
 use crate::trace::Trace;
-use crate::watch::{Cursor, read_batches};
 use crate::workload::{Asks, Single, Workload};
 use crate::{converge, exec};
 
@@ -32,13 +33,16 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Longest time until another broker leads, and until the others agree.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The records of each replica, as text, at two moments.
+/// The replicas, by their parts in the story: which broker has which differs between schedules.
+pub const REPLICAS: [&str; 3] = ["old_leader", "new_leader", "follower"];
+
+/// Each of the [`REPLICAS`] as text, at two moments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logs {
     /// When a new leader has committed records and the old one is still cut off.
-    pub fenced: String,
+    pub fenced: Vec<String>,
     /// When the links work again and all replicas are equal.
-    pub healed: String,
+    pub healed: Vec<String>,
 }
 
 /// Cuts a leader off from the other brokers, gives it records that no other broker gets, and lets
@@ -173,75 +177,12 @@ fn key(workload: &Workload) -> Option<(TopicId, u32)> {
     Some((truth.topic(&PLACE.topic_name())?.id, 0))
 }
 
-/// What each replica has on its disk, that of `old` first.
-fn logs(workload: &Workload, old: u8) -> String {
-    let mut replicas: Vec<(&str, Vec<Line>)> = vec![("the old leader", log(workload, old))];
-    let mut others = (1..=3).filter(|node| *node != old).collect::<Vec<u8>>();
+/// What each replica has, in the order of [`REPLICAS`].
+fn logs(workload: &Workload, old: u8) -> Vec<String> {
     let leads = workload.world.find(Who::Leader(PLACE));
-    others.sort_by_key(|node| Some(*node) != leads);
-    let names = ["another broker", "the third broker"];
-    replicas.extend(
-        others
-            .iter()
-            .zip(names)
-            .map(|(node, name)| (name, log(workload, *node))),
-    );
-    // Leader epochs differ between schedules, their order does not: the text shows their rank.
-    let all = replicas.iter().flat_map(|(_, lines)| lines);
-    let epochs: Vec<u32> = all
-        .map(|line| line.epoch)
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .collect();
-    let mut text = String::new();
-    for (name, lines) in replicas {
-        let _ = writeln!(text, "{name}:");
-        for Line {
-            offset,
-            epoch,
-            value,
-        } in lines
-        {
-            let leadership = epochs.partition_point(|other| *other < epoch) + 1;
-            let _ = writeln!(text, "  {offset}, leadership {leadership}: {value}");
-        }
-    }
-    text
-}
-
-struct Line {
-    offset: u64,
-    epoch: u32,
-    value: String,
-}
-
-fn log(workload: &Workload, node: u8) -> Vec<Line> {
-    let (machine, mut lines) = (workload.world.node(node), Vec::new());
-    let catalog = machine.broker().map(|broker| broker.catalog());
-    let partition = catalog
-        .as_ref()
-        .zip(key(workload))
-        .and_then(|(catalog, key)| catalog.with_key(key));
-    let Some(partition) = partition else {
-        return lines;
-    };
-    let (segments, end) =
-        partition.with_log(|log| (log.segments().collect::<Vec<_>>(), log.end().0));
-    let (disk, folder) = (machine.disk(), partition.name().to_string());
-    read_batches(
-        &disk,
-        &folder,
-        &segments,
-        &mut Cursor::default(),
-        end,
-        |batch, stored| {
-            let frames = stored.frames().map_while(Result::ok);
-            lines.extend(frames.map(|frame| Line {
-                offset: frame.offset.0,
-                epoch: batch.epoch,
-                value: String::from_utf8_lossy(frame.value.unwrap_or_default()).into_owned(),
-            }));
-        },
-    );
-    lines
+    let mut nodes = [1, 2, 3];
+    nodes.sort_by_key(|node| (*node != old, Some(*node) != leads));
+    let replicas = nodes.map(|node| Replica::read(workload, node).expect("its broker serves"));
+    let epochs = replicas.iter().flat_map(Replica::epochs).collect();
+    replicas.iter().map(|one| one.text(&epochs)).collect()
 }

@@ -1,7 +1,7 @@
 //! What replicas have on their disks after a leader was cut off: the same under every schedule.
 
 use highwater_sim::scenario::Scenario;
-use highwater_sim::story::{Logs, cut_off_leader};
+use highwater_sim::story::{Logs, REPLICAS, cut_off_leader};
 
 const SCHEDULES: std::ops::RangeInclusive<u64> = 1..=25;
 
@@ -18,16 +18,23 @@ fn logs(power_fails: bool) -> Logs {
     first
 }
 
+/// One file a replica.
+fn assert_snapshots(moment: &str, texts: Vec<String>) {
+    for (replica, text) in REPLICAS.iter().zip(texts) {
+        insta::assert_snapshot!(format!("{moment}__{replica}"), text);
+    }
+}
+
 #[test]
 fn a_fenced_leader_gives_up_what_only_it_has() {
     let Logs { fenced, healed } = logs(false);
-    insta::assert_snapshot!("fenced", fenced);
-    insta::assert_snapshot!("truncated", healed);
+    assert_snapshots("fenced", fenced);
+    assert_snapshots("truncated", healed);
 }
 
 #[test]
 fn a_fenced_leader_without_power_comes_back_and_gives_up_what_it_kept() {
     let Logs { fenced, healed } = logs(true);
-    insta::assert_snapshot!("fenced_before_its_power_fails", fenced);
-    insta::assert_snapshot!("truncated_after_its_power_failed", healed);
+    assert_snapshots("fenced_before_its_power_fails", fenced);
+    assert_snapshots("truncated_after_its_power_failed", healed);
 }

@@ -1,0 +1,89 @@
+//! One replica of the story's partition, as text for a snapshot.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use highwater_partition::Offsets;
+use highwater_types::Offset;
+
+use super::{PLACE, key};
+use crate::watch::{Cursor, read_batches};
+use crate::workload::Workload;
+
+/// What a replica has on its disk, and what it takes for synced and for committed.
+pub(super) struct Replica {
+    offsets: Offsets,
+    synced: Offset,
+    /// By the controller's metadata, which a broker that is cut off does not know.
+    is_in_sync: bool,
+    records: Vec<Record>,
+}
+
+struct Record {
+    offset: Offset,
+    epoch: u32,
+    value: String,
+}
+
+impl Replica {
+    /// The replica on `node`; `None` while that broker does not serve it.
+    pub(super) fn read(workload: &Workload, node: u8) -> Option<Self> {
+        let machine = workload.world.node(node);
+        let catalog = machine.broker()?.catalog();
+        let partition = catalog.with_key(key(workload)?)?;
+        let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
+        let (synced, end) = partition.with_log(|log| (log.synced(), log.end().0));
+        let (disk, folder) = (machine.disk(), partition.name().to_string());
+        let (cursor, mut records) = (&mut Cursor::default(), Vec::new());
+        read_batches(&disk, &folder, &segments, cursor, end, |batch, stored| {
+            let frames = stored.frames().map_while(Result::ok);
+            records.extend(frames.map(|frame| Record {
+                offset: frame.offset,
+                epoch: batch.epoch,
+                value: String::from_utf8_lossy(frame.value.unwrap_or_default()).into_owned(),
+            }));
+        });
+        Some(Self {
+            offsets: partition.offsets(),
+            synced,
+            is_in_sync: workload.world.is_in_sync(node, PLACE),
+            records,
+        })
+    }
+
+    /// The leader epoch of each record.
+    pub(super) fn epochs(&self) -> impl Iterator<Item = u32> {
+        self.records.iter().map(|record| record.epoch)
+    }
+
+    /// Leader epochs differ between schedules, their order does not: the text shows their rank in
+    /// `epochs`, which has those of all replicas.
+    pub(super) fn text(&self, epochs: &BTreeSet<u32>) -> String {
+        let offsets = self.offsets;
+        let mut text = format!(
+            "in sync: {}\nlog start {}, last stable offset {}, high watermark {}, log end {}\n",
+            self.is_in_sync,
+            offsets.start,
+            offsets.last_stable,
+            offsets.high_watermark,
+            offsets.end
+        );
+        for Record {
+            offset,
+            epoch,
+            value,
+        } in &self.records
+        {
+            let leadership = epochs.range(..=epoch).count();
+            let place = match *offset < self.synced {
+                true => "synced",
+                false => "in memory",
+            };
+            let _ = writeln!(
+                text,
+                "  {offset}, leadership {leadership}, {place}: {value}"
+            );
+        }
+        text
+    }
+}
