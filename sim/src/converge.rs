@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_metadata::state::MetadataState;
+use highwater_metadata::state::{MetadataState, OFFSETS_TOPIC, Topic};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
@@ -125,9 +125,7 @@ fn difference(workload: &Workload) -> Option<String> {
                 let Some(log) = log_of(workload, node, (topic.id, partition)) else {
                     return Some(format!("{name} is not served on broker {node}"));
                 };
-                let shortens = Place::named(&topic.name, partition)
-                    .is_some_and(|place| workload.shortens(place));
-                if log.start > 0 && !shortens {
+                if log.start > 0 && !may_be_shortened(workload, topic, partition) {
                     let start = log.start;
                     return Some(format!("{name} starts at {start} on broker {node}"));
                 }
@@ -145,6 +143,15 @@ fn difference(workload: &Workload) -> Option<String> {
         }
     }
     None
+}
+
+/// Whether anything in this run deletes old records of the partition.
+fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool {
+    if &*topic.name == OFFSETS_TOPIC {
+        // A coordinator deletes what it has written anew. Other checks see a commit that is lost.
+        return workload.marks.counts().contains_key("group.log-rewritten");
+    }
+    Place::named(&topic.name, partition).is_some_and(|place| workload.shortens(place))
 }
 
 /// A whole log.

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -85,15 +85,18 @@ pub struct Sleep {
 struct Alarm(Mutex<Option<Waker>>);
 
 impl Alarm {
-    fn set(&self, waker: Option<Waker>) -> Option<Waker> {
-        let mut slot = self.0.lock().expect("changing a waker never panics");
-        std::mem::replace(&mut *slot, waker)
+    fn lock(&self) -> MutexGuard<'_, Option<Waker>> {
+        self.0.lock().expect("changing a waker never panics")
+    }
+
+    fn take(&self) -> Option<Waker> {
+        self.lock().take()
     }
 }
 
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
-        if let Some(waker) = self.set(None) {
+        if let Some(waker) = self.take() {
             waker.wake();
         }
     }
@@ -107,7 +110,9 @@ impl Future for Sleep {
             return Poll::Ready(());
         }
         if let Some(alarm) = &self.alarm {
-            drop(alarm.set(Some(cx.waker().clone())));
+            if let Some(waker) = &mut *alarm.lock() {
+                waker.clone_from(cx.waker());
+            }
             return Poll::Pending;
         }
         let alarm = Arc::new(Alarm(Mutex::new(Some(cx.waker().clone()))));
@@ -120,7 +125,7 @@ impl Future for Sleep {
 impl Drop for Sleep {
     fn drop(&mut self) {
         if let Some(alarm) = &self.alarm {
-            drop(alarm.set(None));
+            drop(alarm.take());
         }
     }
 }

@@ -113,7 +113,7 @@ impl Totals {
             .collect();
         let per_cpu = self.virtual_time.as_secs_f64() / cpu.as_secs_f64().max(0.001);
         format!(
-            "{} seeds, {} failed, {:.2} simulated hours, {} records acknowledged, {} read, faults: {}; {per_cpu:.0} simulated s per CPU s",
+            "{} seeds, {} failed, {:.2} simulated hours, {} records acknowledged, {} read, faults: {}; {} CPU s, {per_cpu:.0} simulated s per CPU s",
             self.seeds,
             self.failed,
             self.virtual_time.as_secs_f64() / 3_600.0,
@@ -124,6 +124,7 @@ impl Totals {
             } else {
                 faults.join(", ")
             },
+            cpu.as_secs(),
         )
     }
 }
@@ -166,11 +167,12 @@ pub const RARELY: [&str; 3] = [
 pub const RARELY_SEEDS: u64 = 1_000;
 
 /// Events that every batch of [`IN_CLUSTERS_SEEDS`] clusters must see.
-pub const IN_CLUSTERS: [&str; 16] = [
+pub const IN_CLUSTERS: [&str; 17] = [
     "broker.fenced",
     "broker.fenced-at-once",
     "controller.new",
     "disk.power-loss-took-bytes",
+    "group.log-rewritten",
     "group.rebalanced",
     "in-sync.grown",
     "in-sync.refused",

@@ -38,8 +38,9 @@ pub struct Clock {
 impl Clock {
     /// The time that the machine's clock measures during `duration` of virtual time.
     fn seen(self, duration: Duration) -> Duration {
-        let nanos = duration.as_nanos() as i128;
-        let drifted = nanos + nanos * i128::from(self.drift_ppm) / 1_000_000;
+        // A run lasts minutes: 64 bits are enough, and divide much faster.
+        let nanos = duration.as_nanos() as i64;
+        let drifted = nanos + nanos * self.drift_ppm / 1_000_000;
         Duration::from_nanos(drifted as u64)
     }
 

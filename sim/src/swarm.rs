@@ -16,6 +16,9 @@ const FAILURES_MAX: u64 = 8;
 /// One seed in this many is run again in another process and compared.
 const TWIN_EVERY: u64 = 20;
 
+/// A batch says how far it is after this many seeds.
+const PROGRESS_EVERY: u64 = 1_000;
+
 /// What to run.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch {
@@ -52,8 +55,7 @@ pub fn swarm(batch: Batch) -> u8 {
                             mutant: batch.mutant,
                         },
                     );
-                    totals.lock().expect("adding never panics").add(&outcome);
-                    report::failure(&outcome, batch.mutant.map(Mutant::name));
+                    count(&totals, &outcome, batch);
                     if seed % TWIN_EVERY == 0 && !twin_agrees(&outcome, batch.mutant) {
                         diverged.store(true, Ordering::Relaxed);
                     }
@@ -84,6 +86,20 @@ pub fn swarm(batch: Batch) -> u8 {
         () if diverged.load(Ordering::Relaxed) => 3,
         () if !unhit.is_empty() => 5,
         () => 0,
+    }
+}
+
+/// Adds a run to `totals` and reports it, under one lock: the lines of two failures must not mix.
+fn count(totals: &Mutex<Totals>, outcome: &Outcome, batch: Batch) {
+    let mut totals = totals.lock().expect("adding never panics");
+    totals.add(outcome);
+    report::failure(outcome, batch.mutant.map(Mutant::name));
+    let Totals { seeds, failed, .. } = *totals;
+    if seeds % PROGRESS_EVERY == 0 && seeds < batch.seeds {
+        line(&format!(
+            "{seeds} of {} seeds, {failed} failed",
+            batch.seeds
+        ));
     }
 }
 

@@ -206,7 +206,10 @@ impl SimReader {
                 match next {
                     Some(at) if at <= now => return Poll::Ready(Ok(())),
                     None if pipe.fin && !pipe.cut && !pipe.held => return Poll::Ready(Ok(())),
-                    _ => pipe.reader = Some(cx.waker().clone()),
+                    _ => match &mut pipe.reader {
+                        Some(reader) => reader.clone_from(cx.waker()),
+                        none => *none = Some(cx.waker().clone()),
+                    },
                 }
                 drop(pipe);
                 let Some(at) = next else { return Poll::Pending };
