@@ -169,6 +169,7 @@ impl<R: Runtime> Broker<R> {
         // Requests that other brokers forward may apply metadata changes. They wait for this turn,
         // until the existing topics are open.
         let mut turn = self.metadata.changes().await;
+        self.metadata.starts_after(self.data_dir.starts());
         gate.open(self);
         self.enter_cluster(cluster).await;
         // `open_topics` opens the current state, which already contains these commits.

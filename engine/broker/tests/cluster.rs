@@ -14,6 +14,8 @@ mod grown;
 mod majority;
 #[path = "cluster/members.rs"]
 mod members;
+#[path = "cluster/old_copy.rs"]
+mod old_copy;
 #[path = "cluster/scrub.rs"]
 mod scrub;
 #[allow(dead_code, reason = "other tests use the rest")]

@@ -21,7 +21,7 @@ use highwater_types::BrokerId;
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
 use crate::metadata::Applied;
-use crate::state::{Heard, MetadataRecord, MetadataState};
+use crate::state::{Heard, MetadataRecord, MetadataState, NO_START, lacks_start};
 
 /// What became of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +64,8 @@ pub(crate) struct Inner {
     failure: Option<DiskError>,
     /// The brokers that are known to be alive, while this node leads.
     heard: Heard,
+    /// The starts of this node that its data folder names, and this one; empty if it names none.
+    pub starts: Vec<u64>,
     waiters: Vec<oneshot::Sender<()>>,
 }
 
@@ -127,6 +129,7 @@ impl Ledger {
             applied: 0,
             failure: None,
             heard: BTreeSet::new(),
+            starts: Vec::new(),
             waiters: Vec::new(),
         };
         Self {
@@ -383,6 +386,17 @@ impl Machine for Ledger {
         });
         inner.wake();
         Ok(())
+    }
+
+    fn incarnation(&self, node: BrokerId) -> u64 {
+        let state = self.state();
+        state
+            .broker(node)
+            .map_or(NO_START, |known| known.incarnation)
+    }
+
+    fn has_forgotten(&self, incarnation: u64) -> bool {
+        lacks_start(&self.lock().starts, incarnation)
     }
 
     fn role(&self, role: Role) {

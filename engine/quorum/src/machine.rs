@@ -38,6 +38,13 @@ pub trait Machine: Send + Sync + 'static {
     /// The disk refuses writes of the log (`Some`), or takes them again (`None`). New proposals
     /// wait meanwhile. What becomes of earlier ones is decided once the disk takes writes again.
     fn disk(&self, failure: Option<DiskError>);
+
+    /// The last start of `node` that the state knows of; 0 if there is none.
+    fn incarnation(&self, node: BrokerId) -> u64;
+
+    /// Whether this node's disk is from before its start `incarnation`, which a newer state than
+    /// this one names. Such a node does not vote.
+    fn has_forgotten(&self, incarnation: u64) -> bool;
 }
 
 /// One committed change.

@@ -6,6 +6,7 @@
 //!      2   appended      index u64 | commit u64
 //!      3   refused       index u64 | commit u64 | hint place
 //!      4   vote          last place | commit place | asks u8 (0 would you, 1 do, 2 do at once)
+//!                        | incarnation u64
 //!      5   voted         asks u8 (0 or 1) | granted u8 | commit place
 //!      6   snapshot      base
 //!      7   heartbeat     commit u64 | sent u64
@@ -27,7 +28,7 @@ use crate::codec;
 use crate::entry::{Base, Entry, Place};
 
 /// The version that this code writes, and the only one that it reads.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// Bytes of the checksum at a message's end.
 pub(crate) const CRC_BYTES: usize = 4;
@@ -80,6 +81,8 @@ pub(crate) enum Content {
         last: Place,
         commit: Place,
         asks: Asks,
+        /// The receiver's last start that the sender knows of: [`crate::Machine::incarnation`].
+        incarnation: u64,
     },
     /// The answer to a vote, or to a pre-vote (`is_rehearsal`).
     Voted {
@@ -183,7 +186,12 @@ impl Content {
                 codec::put_place(*hint, out);
                 REFUSED
             }
-            Self::Vote { last, commit, asks } => {
+            Self::Vote {
+                last,
+                commit,
+                asks,
+                incarnation,
+            } => {
                 codec::put_place(*last, out);
                 codec::put_place(*commit, out);
                 out.put_u8(match asks {
@@ -191,6 +199,7 @@ impl Content {
                     Asks::Do => 1,
                     Asks::DoAtOnce => 2,
                 });
+                out.put_u64(*incarnation);
                 VOTE
             }
             Self::Voted {
@@ -249,6 +258,7 @@ impl Content {
                     2 => Asks::DoAtOnce,
                     _ => return None,
                 },
+                incarnation: input.try_get_u64().ok()?,
             },
             VOTED => Self::Voted {
                 is_rehearsal: !flag(input)?,

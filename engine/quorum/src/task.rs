@@ -82,6 +82,8 @@ pub(crate) struct Task<R: Runtime, M, C> {
     is_ending: bool,
     /// The machine refused a state or a change: nothing more of the log reaches it.
     gave_up: bool,
+    /// The log has a line on why this node does not vote.
+    said_abstained: bool,
     stops: Vec<oneshot::Sender<()>>,
 }
 
@@ -105,6 +107,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             covers: None,
             is_ending: false,
             gave_up: false,
+            said_abstained: false,
             stops: Vec::new(),
         }
     }
@@ -166,6 +169,10 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 self.runtime.mark("quorum.outgrown");
                 let why = "its folder is an old copy, from a time when it was the only voter";
                 return self.give_up(why.to_owned(), "start it with an empty folder");
+            }
+            if message.as_ref().is_some_and(|one| self.abstains(one)) {
+                self.say_abstained(from);
+                continue;
             }
             let heard_at = match standing.leads {
                 true => message
@@ -354,6 +361,9 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         match &mut letter.message.content {
             // The snapshot is made now, from the machine's newest state.
             Content::Snapshot(base) => *base = self.base(),
+            Content::Vote { incarnation, .. } => {
+                *incarnation = self.follow.machine().incarnation(letter.to);
+            }
             Content::Heartbeat { sent_us, .. } => {
                 *sent_us = u64::try_from(self.runtime.mono().as_micros()).unwrap_or(0);
             }

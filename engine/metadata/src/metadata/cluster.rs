@@ -121,6 +121,15 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.applied())
     }
 
+    /// Takes the `earlier` starts that the data folder names ([`Registration::after`]). Call it
+    /// before the quorum gets messages: a node whose folder is an old copy must not vote.
+    pub fn starts_after(&self, earlier: &[u64]) {
+        if !earlier.is_empty() {
+            let this = self.shared.runtime.incarnation();
+            self.shared.ledger.lock().starts = [earlier, &[this]].concat();
+        }
+    }
+
     /// Notes that `broker` came back with an empty disk, at `address`: it lost all its replicas.
     ///
     /// # Errors

@@ -27,9 +27,13 @@ impl Registration {
     /// since then is not in the folder.
     #[must_use]
     pub fn is_old_copy(&self, known: &BrokerState) -> bool {
-        let is_named = self.after.contains(&known.incarnation);
-        !self.after.is_empty() && !is_named && known.incarnation != NO_START
+        lacks_start(&self.after, known.incarnation)
     }
+}
+
+/// Whether a data folder that names `starts` is from before the start `registered`.
+pub(crate) fn lacks_start(starts: &[u64], registered: u64) -> bool {
+    !starts.is_empty() && !starts.contains(&registered) && registered != NO_START
 }
 
 /// What a broker lost before it came back.
@@ -44,7 +48,7 @@ pub enum Loss {
 }
 
 /// No start has this incarnation: they count from 1.
-const NO_START: u64 = 0;
+pub(crate) const NO_START: u64 = 0;
 
 /// The brokers that the controller has heard from, and so counts as alive.
 pub type Heard = BTreeSet<BrokerId>;

@@ -27,6 +27,7 @@ use sealed::Sealed;
 pub use alter::{AlterRefused, InSyncChange};
 pub use apply::Inconsistent;
 pub use brokers::{Heard, Loss, Registration};
+pub(crate) use brokers::{NO_START, lacks_start};
 pub use configs::{ConfigOp, ConfigOpKind};
 pub use create::{Assignment, Limits, NewTopic, OFFSETS_TOPIC, PlacementRules};
 pub use elect::{ElectError, Election, ElectionContext, Standing};

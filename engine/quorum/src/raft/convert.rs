@@ -157,7 +157,9 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
             (raft.reject_hint, raft.log_term) = (hint.index, hint.term);
             MessageType::MsgAppendResponse
         }
-        Content::Vote { last, commit, asks } => {
+        Content::Vote {
+            last, commit, asks, ..
+        } => {
             (raft.index, raft.log_term) = (last.index, last.term);
             (raft.commit, raft.commit_term) = (commit.index, commit.term);
             if asks == Asks::DoAtOnce {
@@ -227,6 +229,8 @@ pub(super) fn letter_of(raft: eraftpb::Message) -> Letter {
             last,
             commit,
             asks: Asks::WouldYou,
+            // Whoever sends a vote asks the machine for it.
+            incarnation: 0,
         },
         MessageType::MsgRequestVote => Content::Vote {
             last,
@@ -235,6 +239,7 @@ pub(super) fn letter_of(raft: eraftpb::Message) -> Letter {
                 true => Asks::Do,
                 false => Asks::DoAtOnce,
             },
+            incarnation: 0,
         },
         kind @ (MessageType::MsgRequestPreVoteResponse | MessageType::MsgRequestVoteResponse) => {
             Content::Voted {

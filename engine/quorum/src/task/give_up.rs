@@ -1,6 +1,7 @@
-//! A node that cannot go on: the others do without it.
+//! A node that cannot go on, or must not vote: the others do without it.
 
 use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
+use highwater_types::BrokerId;
 
 use super::Task;
 use crate::consensus::{Consensus, Standing};
@@ -27,6 +28,37 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         // While this node shrank the quorum to itself, it led: older terms have late messages only.
         let is_news = message.term >= standing.term && index > standing.last;
         is_news && self.consensus.members().is_sole_voter(self.me)
+    }
+
+    /// Whether `message` asks for a vote, and shows that this node's disk is an old copy: the
+    /// candidate knows of a later start of this node.
+    ///
+    /// In that start this node may have made a majority for entries that the candidate lacks. Its
+    /// vote would let the candidate commit others in their place.
+    pub(super) fn abstains(&self, message: &Message) -> bool {
+        let Content::Vote {
+            commit,
+            incarnation,
+            ..
+        } = message.content
+        else {
+            return false;
+        };
+        // A candidate that is behind may know an earlier start than any that the disk names.
+        commit.index > self.consensus.standing().last
+            && self.follow.machine().has_forgotten(incarnation)
+    }
+
+    /// Tells the operator, once, why `candidate` gets no vote.
+    pub(super) fn say_abstained(&mut self, candidate: BrokerId) {
+        self.runtime.mark("quorum.abstained");
+        if !std::mem::replace(&mut self.said_abstained, true) {
+            self.runtime.log(format_args!(
+                "this node does not vote: its data folder is an old copy, node {candidate} knows of a later start. \
+                 Start the other nodes. If they are gone for good, or are old copies too, see \"Old copies\" in \
+                 docs/service.md"
+            ));
+        }
     }
 
     /// Ends this node's part in the quorum: `why`, and what the operator must do. Nothing more is

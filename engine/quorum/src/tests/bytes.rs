@@ -46,6 +46,7 @@ pub fn messages() -> Vec<Message> {
         last: after,
         commit,
         asks,
+        incarnation: 0x0102_0304_0506_0708,
     };
     let voted = |is_rehearsal, granted| Content::Voted {
         is_rehearsal,
@@ -108,7 +109,7 @@ fn step() -> Step {
 fn messages_keep_their_bytes() {
     let bytes: Vec<String> = messages().iter().map(|one| hex(&one.encode())).collect();
     let append = concat!(
-        "0201",
+        "0301",
         "0000000000000003",
         "0000000000000004",
         "0000000000000002",
@@ -120,21 +121,21 @@ fn messages_keep_their_bytes() {
         "00000002646f",
         "000000000000000302",
         "0200000003",
-        "d4c0e4b5"
+        "c8823ef6"
     );
     assert_eq!(bytes[0], append);
     let snapshot = concat!(
-        "0206",
+        "0306",
         "0000000000000003",
         "0000000000000004",
         "0000000000000002",
         "00020000000100000002",
         "000100000003",
         "000000057374617465",
-        "8ed36e7a"
+        "b7fb54fc"
     );
     assert_eq!(bytes[8], snapshot);
-    assert_eq!(bytes[11], "020900000000000000032f80a6fb");
+    assert_eq!(bytes[11], "03090000000000000003e4d6dd5e");
 }
 
 #[test]

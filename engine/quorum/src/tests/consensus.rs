@@ -95,6 +95,7 @@ impl Luck {
                 last: place,
                 commit: self.place(),
                 asks: [Asks::WouldYou, Asks::Do, Asks::DoAtOnce][self.below(3) as usize],
+                incarnation: 0,
             },
             7 | 8 => Content::Voted {
                 is_rehearsal: self.below(2) == 0,

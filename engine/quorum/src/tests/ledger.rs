@@ -127,6 +127,14 @@ impl Ledger {
 }
 
 impl Machine for Ledger {
+    fn incarnation(&self, _node: BrokerId) -> u64 {
+        0
+    }
+
+    fn has_forgotten(&self, _incarnation: u64) -> bool {
+        false
+    }
+
     fn apply(&self, entry: &Committed) -> Result<(), String> {
         let number = entry.payload.clone().get_u64();
         let mut state = self.state();
