@@ -14,6 +14,7 @@ from brokers import Failed, await_end, free_port, gone
 # Kafka counts as warm when its last bursts differ by less than this from each other.
 FLAT = 0.15
 WARM_SECONDS_MAX = 180
+WARM_E2E_SECONDS = 40
 
 REPLICATED = ("--replicas", 3, "--config", "min.insync.replicas=2")
 
@@ -88,11 +89,19 @@ class HighwaterCluster(Cluster):
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
-    def seconds_until(self, holds, limit=900):
-        """How long it takes until `holds(status)` is true."""
+    def leaders(self, node):
+        """All leaders that `node` names to a client, -1 for a partition without one; None without an answer."""
+        command = ["kcat", "-L", "-J", "-b", f"127.0.0.1:{self.ports[node - 1]}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+        if done.returncode != 0:
+            return None
+        return {one["leader"] for topic in json.loads(done.stdout)["topics"] for one in topic["partitions"]}
+
+    def seconds_until(self, holds, limit=900, ask=None):
+        """How long it takes until `holds` is true of the status, or of what `ask` gives."""
         begun = time.monotonic()
         while time.monotonic() - begun < limit:
-            status = self.status()
+            status = (ask or self.status)()
             if status and holds(status):
                 return time.monotonic() - begun
             time.sleep(0.02)
@@ -145,6 +154,9 @@ def warm_up(side):
             break
     print(f"   warm {side.side}: CPU s/GB {costs}", file=sys.stderr, flush=True)
     side.run("create-topics", "warm", "--delete")
+    # Single records and a waiting consumer take other paths than bursts do.
+    side.run("create-topics", "warm-e2e", *REPLICATED, *side.no_sync)
+    side.measured("e2e", "warm-e2e", "--warmup", 0, "--seconds", WARM_E2E_SECONDS, "--acks", "all", "--rate", 100)
 
 
 def cluster(bench):
@@ -224,9 +236,9 @@ def scale(bench):
             after = side.usage()
             old = side.status()["controller"]
             side.end_node(old, signal.SIGKILL)
-            failover = side.seconds_until(
-                lambda status: status["controller"] not in (None, old)
-                and status["partitions"]["without_leader"]["count"] == 0)
+            # Not by `cluster status`: that waits two seconds when it cannot reach a broker.
+            failover = side.seconds_until(lambda leaders: leaders.isdisjoint({old, -1}),
+                                          ask=lambda: side.leaders(old % 3 + 1))
             bench.record(f"scale_{count}", side, {
                 "partitions_s": count / (figures["answered_ms"] / 1e3), "in_sync_s": settled,
                 "anon_mib": after["anon_mib"],
