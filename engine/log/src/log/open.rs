@@ -162,8 +162,16 @@ impl<R: Runtime> Log<R> {
             return Ok(None);
         }
         let path = format!("{}/{}", self.folder, meta::FILE);
-        // A device error may be transient: try twice.
-        let content = match self.disk.read(&path).or_else(|_| self.disk.read(&path)) {
+        let mut read = self.disk.read(&path);
+        if read.is_err() {
+            // The device may refuse all reads for a while, and only this file may know the log
+            // start. It counts as lost only if it fails again after another file was read.
+            if let Some((no, len)) = files.segments.first() {
+                drop(self.load_segment(*no, *len, false)?);
+            }
+            read = self.disk.read(&path);
+        }
+        let content = match read {
             Err(DiskError {
                 kind: DiskErrorKind::Failed(_),
                 ..

@@ -186,3 +186,22 @@ fn a_log_start_that_counts_as_durable_after_a_kill_survives_a_power_loss() {
         assert!(log.start() >= durable, "{moment:?}");
     }
 }
+
+#[test]
+fn a_log_start_survives_any_number_of_failed_reads_in_a_row() {
+    for count in 0..24 {
+        let rt = TestRuntime::new(1);
+        let mut log = create_synced(&rt);
+        append(&mut log, &["a", "b", "c"]);
+        sync(&rt, &mut log);
+        let checkpoint = log.checkpoint();
+        log.delete_before(Offset(2)).expect("below the end");
+        sync(&rt, &mut log);
+        drop(log);
+        let rt = rt.kill();
+        rt.disk().fail_reads(count);
+        let opened = (0..=count).find_map(|_| try_open(&rt, Some(checkpoint), false).ok());
+        let (log, _) = opened.expect("the device reads again");
+        assert_eq!(log.start(), Offset(2), "{count} failed reads");
+    }
+}
