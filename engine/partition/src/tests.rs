@@ -1,5 +1,7 @@
 //! Partitions on simulated disks. The tests play metadata and the other replicas.
 
+mod disks;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -464,96 +466,6 @@ fn damaged(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) 
     assert!(report.missing.is_some(), "synced records are gone");
     replica.lacks(&report);
     replica
-}
-
-#[test]
-fn a_replica_that_lost_the_front_of_its_log_copies_all_of_it_before_it_leads() {
-    let (rt, other, leader, follower) = copied();
-    let both = [ONE, TWO];
-    let follower = damaged(&other, follower, |file| {
-        other.disk().remove(file).expect("it is there");
-    });
-    assert_eq!(follower.offsets().start, Offset(1));
-    follower.assume(&led_by(TWO, 2, &both));
-    assert!(!follower.is_leader());
-    leader.assume(&led_by(ONE, 3, &both));
-    follower.assume(&led_by(ONE, 3, &both));
-    copy(&rt, &leader, &follower);
-    let offsets = follower.offsets();
-    assert_eq!((offsets.start, offsets.end), (Offset(0), Offset(1)));
-    follower.assume(&led_by(TWO, 4, &both));
-    assert!(follower.is_leader());
-}
-
-#[test]
-fn a_replica_that_lost_the_front_of_its_log_counts_once_it_has_that_again() {
-    let (rt, other, leader, follower) = copied();
-    let follower = damaged(&other, follower, |file| {
-        other.disk().remove(file).expect("it is there");
-    });
-    let mut state = led_by(ONE, 2, &[ONE, TWO]);
-    state.in_sync = vec![ONE];
-    leader.assume(&state);
-    follower.assume(&state);
-    let position = follower.position().expect("it follows");
-    assert!(position.end >= leader.offsets().high_watermark);
-    assert!(!leader.told(TWO, 22, &position));
-    assert_eq!(leader.wish(|_| true), None);
-    copy(&rt, &leader, &follower);
-    assert!(leader.wish(|_| true).is_some());
-}
-
-#[test]
-fn a_replica_that_lost_records_keeps_those_behind_them() {
-    let (rt, other, leader, follower) = copied();
-    let both = [ONE, TWO];
-    let len = follower.with_log(|log| log.size());
-    append(&leader, 1, "b").expect("space");
-    copy(&rt, &leader, &follower);
-    let follower = damaged(&other, follower, |file| {
-        let file = other.disk().open(file).expect("it is there");
-        file.truncate(len).expect("a sound disk");
-    });
-    // Metadata still has it in sync. If it cut its log, the shorter log could count next.
-    follower.assume(&led_by(ONE, 2, &both));
-    assert_eq!(follower.offsets().end, Offset(2));
-    assert_eq!(follower.take_suspects().len(), 1, "it is copied anew");
-    follower.assume(&led_by(TWO, 3, &[TWO]));
-    assert!(follower.is_leader(), "nobody else is there");
-    follower.assume(&led_by(ONE, 4, &both));
-    assert_eq!(follower.offsets().end, Offset(2));
-}
-
-/// A leader whose disk hangs, and the in-sync set that it asks for after each of these pauses.
-fn hanging(looks: &[Duration]) -> (TestPartition, Vec<Option<InSync>>) {
-    let rt = TestRuntime::with_sync_time(1, SYNC * 100_000);
-    let partition = create(&rt, ONE);
-    partition.assume(&led_by(ONE, 1, &[ONE, TWO]));
-    append(&partition, 0, "a").expect("space");
-    let wishes = looks.iter().map(|pause| {
-        rt.advance(*pause);
-        partition.wish(|_| true).map(|wish| wish.in_sync)
-    });
-    let wishes = wishes.collect();
-    (partition, wishes)
-}
-
-#[test]
-fn a_leader_whose_disk_hangs_lets_another_one_lead() {
-    let lag_max = config().lag_max;
-    let (partition, wishes) = hanging(&[lag_max * 3 / 4, lag_max / 4 - SYNC]);
-    assert_eq!(wishes, [None, None], "nobody else is asked out");
-    assert!(partition.is_leader());
-    let (partition, wishes) = hanging(&[lag_max * 3 / 4, lag_max / 4]);
-    assert_eq!(wishes, [None, Some(Vec::new())], "it hands over");
-    assert!(!partition.is_leader());
-}
-
-#[test]
-fn a_process_that_stood_still_does_not_take_its_disk_for_hanging() {
-    let (partition, wishes) = hanging(&[config().lag_max * 2, SYNC]);
-    assert_eq!(wishes, [None, None]);
-    assert!(partition.is_leader());
 }
 
 #[test]
