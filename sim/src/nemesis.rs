@@ -200,6 +200,7 @@ async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
         Fault::Wipe { .. }
         | Fault::OldDisk { .. }
         | Fault::LoseFront { .. }
+        | Fault::SwapFolders { .. }
         | Fault::Damage { .. }
         | Fault::Spoil { .. }
         | Fault::CorruptKv => change_disk(workload, node, fault).await,
@@ -229,11 +230,14 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
             workload.note_memory_lost(node.number());
             while_down(workload, node, *down, || node.put_copy_back()).await;
         }
-        Fault::LoseFront { down } => {
+        Fault::LoseFront { down } | Fault::SwapFolders { down } => {
             stop(node).await;
             if matches!(node.status(), Status::Ended(_)) {
                 settle(workload).await;
-                workload.world.lose_front(node.number());
+                match fault {
+                    Fault::LoseFront { .. } => workload.world.lose_front(node.number()),
+                    _ => workload.world.swap_folders(node.number()),
+                }
             } else {
                 node.kill();
             }

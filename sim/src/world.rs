@@ -416,6 +416,24 @@ impl World {
         }
     }
 
+    /// Lets the folders of the first two partitions on the disk of `node` change places, on the
+    /// same terms as [`World::lose_front`].
+    pub fn swap_folders(&self, node: u8) {
+        if !self.may_lose_disk(node) {
+            return;
+        }
+        let machine = self.node(node);
+        let disk = machine.disk().reboot();
+        let folders = self.synced.iter().map(Place::to_string);
+        let mut folders = folders.filter(|folder| disk.list(folder).is_ok());
+        if let (Some(one), Some(other)) = (folders.next(), folders.next()) {
+            let moves = [(&*one, "aside"), (&other, &one), ("aside", &other)];
+            if moves.iter().all(|(from, to)| disk.rename(from, to).is_ok()) {
+                machine.log(format!("{one} and {other} have changed places"));
+            }
+        }
+    }
+
     /// A segment in `folder` on `node` that was damaged and is not repaired.
     pub fn damaged(&self, node: u8, folder: &str) -> Option<SegmentNo> {
         let mut atlas = self.atlas.borrow_mut();

@@ -178,8 +178,9 @@ impl<R: Runtime> Broker<R> {
                 }
             }
             // A power loss brought back the folder of a deleted topic of the same name. That
-            // topic's producers may go on in the new one.
-            Err(LogError::OtherTopic { .. }) => {
+            // topic's producers may go on in the new one. But if the new one had synced records,
+            // somebody replaced its folder, and an empty log must not pass for a complete one.
+            Err(LogError::OtherTopic { .. }) if !had_records(&options) => {
                 let made = self.create_log(name, options.topic_id, options.config);
                 made.await.map(|(mut log, _)| {
                     let next = self.metadata.state().next_producer_id();
@@ -199,7 +200,9 @@ impl<R: Runtime> Broker<R> {
         name: &TopicPartition,
         options: OpenOptions,
     ) -> Option<Result<(Log<R>, RecoveryReport), LogError>> {
-        options.checkpoint.filter(|point| point.synced.0 > 0)?;
+        if !had_records(&options) {
+            return None;
+        }
         let disk = self.runtime.disk();
         Some(match disk.create_dir(&name.to_string()) {
             Ok(()) => {
@@ -209,4 +212,9 @@ impl<R: Runtime> Broker<R> {
             Err(error) => Err(error.into()),
         })
     }
+}
+
+/// Whether the checkpoint knows of synced records of the log.
+fn had_records(options: &OpenOptions) -> bool {
+    options.checkpoint.is_some_and(|point| point.synced.0 > 0)
 }

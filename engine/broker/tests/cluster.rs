@@ -14,6 +14,8 @@ mod grown;
 mod majority;
 #[path = "cluster/members.rs"]
 mod members;
+#[path = "cluster/misplaced.rs"]
+mod misplaced;
 #[path = "cluster/old_copy.rs"]
 mod old_copy;
 #[path = "cluster/scrub.rs"]
@@ -24,6 +26,8 @@ mod support;
 mod told;
 #[path = "cluster/unread.rs"]
 mod unread;
+#[path = "cluster/voters.rs"]
+mod voters;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,6 +23,15 @@ pub enum LogError {
         /// The topic id that was asked for.
         expected: TopicId,
     },
+    /// A segment is of another partition of this topic: somebody moved it here. Put the right one
+    /// back, or copy the log from another replica.
+    #[error("file {file:?} belongs to partition {found}: move it back, and the right one here")]
+    OtherPartition {
+        /// The segment's file.
+        file: String,
+        /// The partition that its header names.
+        found: u32,
+    },
     /// A file of a newer format: start the newer release that wrote it.
     #[error("file {file:?} has format version {version}, which this release does not know")]
     NewerFormat {

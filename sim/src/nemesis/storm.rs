@@ -186,7 +186,10 @@ impl Storm {
         }
         // A broker that stops cleanly leaves its leaderships to replicas in sync. One of these may
         // have lost its disk, and metadata may not know it yet.
-        let leaves = matches!(fault, Fault::Stop { .. } | Fault::LoseFront { .. });
+        let leaves = matches!(
+            fault,
+            Fault::Stop { .. } | Fault::LoseFront { .. } | Fault::SwapFolders { .. }
+        );
         let is_too_much =
             fault.takes_disk() && !world.may_lose_disk(number) || leaves && world.awaits_disk();
         if !is_too_much {

@@ -137,6 +137,12 @@ pub enum Fault {
         /// How long it is down.
         down: Duration,
     },
+    /// The process stops cleanly, and the folders of two partitions change places; the other
+    /// replicas have everything.
+    SwapFolders {
+        /// How long it is down.
+        down: Duration,
+    },
     /// An old copy of the disk is put back; the other replicas have everything.
     OldDisk {
         /// How old the copy is.
@@ -157,7 +163,10 @@ impl Fault {
     pub fn harms_disk(&self) -> bool {
         let harms = matches!(
             self,
-            Self::Damage { .. } | Self::Spoil { .. } | Self::LoseFront { .. }
+            Self::Damage { .. }
+                | Self::Spoil { .. }
+                | Self::LoseFront { .. }
+                | Self::SwapFolders { .. }
         );
         harms || self.takes_disk()
     }
@@ -215,6 +224,7 @@ impl Fault {
             Self::ClockStep { .. } => "clock-step",
             Self::Wipe { .. } => "empty-disk",
             Self::LoseFront { .. } => "lost-front",
+            Self::SwapFolders { .. } => "swapped-folders",
             Self::OldDisk { .. } => "old-disk",
         }
     }

@@ -10,7 +10,7 @@ use crate::damage::{Damage, Files};
 use crate::plan::{Act, Astray, Fault, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who, kind};
 
 /// Everything that `do` can be.
-const DEEDS: [&str; 35] = [
+const DEEDS: [&str; 36] = [
     "kill",
     "power",
     "power-at",
@@ -18,6 +18,7 @@ const DEEDS: [&str; 35] = [
     "wipe",
     "old-disk",
     "lose-front",
+    "swap-folders",
     "pause",
     "suspend",
     "clock",
@@ -159,6 +160,9 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             down: time("down", 300)?,
         },
         "lose-front" => Fault::LoseFront {
+            down: time("down", 300)?,
+        },
+        "swap-folders" => Fault::SwapFolders {
             down: time("down", 300)?,
         },
         "old-disk" => Fault::OldDisk {

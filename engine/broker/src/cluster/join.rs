@@ -6,7 +6,7 @@
 //! it, and may hold what is left of the cluster. All other nodes wait for a cluster and ask to be
 //! taken in.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +39,12 @@ const TAKEN_IN_LIMIT: Duration = Duration::from_secs(10);
 
 /// The pause before a learner asks again to vote.
 const VOTER_PAUSE: Duration = Duration::from_millis(500);
+
+/// Why a node cannot name a controller to one that wants to join.
+const HAS_NO_CONTROLLER: &str =
+    "knows no controller; more than half of the nodes that vote must be up";
+const HAS_NAMESAKE: &str =
+    "has a controller with this node's number; if that runs, give this one another number";
 
 /// Answers other nodes while the broker starts, so that they learn whether this node has a cluster.
 pub(crate) struct Gate<R: Runtime> {
@@ -197,10 +203,11 @@ impl<R: Runtime> Broker<R> {
                     }
                     Ok(Reply::Refused(PeerRefusal::NotController(_))) => {
                         let seen = peers.call_at(address, Call::Look, LOOK_LIMIT).await;
-                        if let Ok(Reply::Seen {
-                            leader: Some((leader, address)),
-                            ..
-                        }) = seen
+                        let leader = match seen {
+                            Ok(Reply::Seen { leader, .. }) => leader,
+                            _ => None,
+                        };
+                        if let Some((leader, address)) = leader.clone()
                             && leader != me
                         {
                             // The leader may have joined later: then this node's list does not name
@@ -209,10 +216,12 @@ impl<R: Runtime> Broker<R> {
                             next = Some(address);
                         } else if tells {
                             told = true;
-                            self.runtime.log(format_args!(
-                                "waiting to be taken in: {address} knows no controller; more than half of the nodes \
-                                 that vote must be up"
-                            ));
+                            let why = match leader {
+                                Some(_) => HAS_NAMESAKE,
+                                None => HAS_NO_CONTROLLER,
+                            };
+                            self.runtime
+                                .log(format_args!("waiting to be taken in: {address} {why}"));
                         }
                     }
                     Ok(other) if tells => {
@@ -243,6 +252,7 @@ impl<R: Runtime> Broker<R> {
     /// what it has.
     pub(super) async fn come_back(self: &Arc<Self>) {
         self.runtime.mark("quorum.forgot");
+        self.cluster.lost_vote.store(true, Ordering::Relaxed);
         self.runtime.log(format_args!(
             "the data folder is older than what this node had before: it is taken in again, and copies what it lacks"
         ));
@@ -293,7 +303,19 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Asks for a vote until this node has one. If its vote is taken away while it runs, it asks
+    /// Called after this process had to register again: another one may have taken its place for a
+    /// while, which costs the vote.
+    pub(super) fn reclaim_vote(&self) {
+        let (members, me) = (
+            self.metadata.quorum().status().members,
+            self.metadata.broker(),
+        );
+        if !members.iter().any(|one| one.id == me && one.is_voter) {
+            self.cluster.lost_vote.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Asks for a vote until this node has one. If an operator takes its vote away, it asks
     /// again only after its next start. In a quorum of two it goes on asking, and gets the vote
     /// when there is a third node.
     pub(super) async fn become_voter(self: Arc<Self>) {
@@ -303,7 +325,8 @@ impl<R: Runtime> Broker<R> {
             let members = self.metadata.quorum().status().members;
             let mine = members.iter().find(|one| one.id == me);
             let votes = mine.is_some_and(|one| one.is_voter);
-            asks = !votes && (asks || mine.is_some() && members.len() == 2);
+            let lost = !votes && self.cluster.lost_vote.swap(false, Ordering::Relaxed);
+            asks = !votes && (asks || lost || mine.is_some() && members.len() == 2);
             if asks {
                 let call = Call::Join {
                     node: me,
@@ -320,8 +343,6 @@ impl<R: Runtime> Broker<R> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::Ordering;
-
     use highwater_sim_disk::TestRuntime;
 
     use super::*;

@@ -353,6 +353,7 @@ impl<R: Runtime> Broker<R> {
                     // An operator removed this broker, or its registration was lost with an
                     // undecided commit.
                     self.register(false).await;
+                    self.reclaim_vote();
                     self.act_on_changes().await;
                 }
                 Ok(_) | Err(_) => {}

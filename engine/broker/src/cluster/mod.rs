@@ -88,6 +88,8 @@ pub(crate) struct Cluster<R: Runtime> {
     given_away: Mutex<BTreeMap<(TopicId, u32), LeaderEpoch>>,
     /// This broker is stopping and gives its leaderships away.
     leaving: AtomicBool,
+    /// This node lost its vote, or is about to, although no operator asked for that.
+    lost_vote: AtomicBool,
     /// The controller's view of the brokers.
     sessions: Mutex<Sessions>,
     /// The positions of the replicas that copy from this broker, by connection.
@@ -117,6 +119,7 @@ impl<R: Runtime> Cluster<R> {
             awaited_until: Mutex::default(),
             given_away: Mutex::default(),
             leaving: AtomicBool::new(false),
+            lost_vote: AtomicBool::new(false),
             sessions: Mutex::default(),
             supplies: Mutex::default(),
             copied: Mutex::default(),

@@ -4,6 +4,7 @@
 //! any broker answers DescribeQuorum.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
 use highwater_protocol::message::StrBytes;
@@ -32,6 +33,10 @@ const LISTENER: &str = "INTERNAL";
 
 /// How many topics a refusal names.
 const TOPICS_NAMED_MAX: usize = 5;
+
+/// How long a change of voters waits for signs of life, and how often it looks for them.
+const ROLL_CALL_LIMIT: Duration = Duration::from_secs(1);
+const ROLL_CALL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Tells who leads the quorum, who votes, and how far each member's log reaches.
 pub(crate) async fn describe<R: Runtime>(
@@ -116,11 +121,16 @@ pub(crate) async fn add_voter<R: Runtime>(
     let id = node(request.voter_id);
     let member = members.iter().find(|member| Some(member.id) == id);
     let done = match (id, member) {
+        _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
         (_, Some(member)) if member.is_voter => Err((
             ResponseError::DuplicateVoter,
             "the node votes already".to_owned(),
         )),
         (Some(id), Some(_)) => change(broker, Change::AddVoter(id)).await,
+        (Some(id), None) if broker.metadata().state().broker(id).is_some() => Err((
+            ResponseError::RequestTimedOut,
+            format!("node {id} does not follow the quorum yet: see that it runs, and ask again"),
+        )),
         _ => Err((
             ResponseError::InvalidRequest,
             "no such node: start it with --cluster, and it joins by itself".to_owned(),
@@ -143,6 +153,7 @@ pub(crate) async fn remove_voter<R: Runtime>(
     let members = broker.metadata().quorum().status().members;
     let votes = |id: &Id| members.iter().any(|one| one.id == *id && one.is_voter);
     let done = match node(request.voter_id).filter(votes) {
+        _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
         Some(id) => change(broker, Change::Remove(id)).await,
         None => Err((
             ResponseError::VoterNotFound,
@@ -157,7 +168,53 @@ pub(crate) async fn remove_voter<R: Runtime>(
     }
 }
 
+/// Whether a request names a cluster, and not this one.
+fn is_other_cluster<R: Runtime>(broker: &Broker<R>, named: Option<&str>) -> bool {
+    let this = broker.metadata().state().cluster_id().to_string();
+    named.is_some_and(|named| !named.is_empty() && named != this)
+}
+
+fn other_cluster<R: Runtime>(broker: &Broker<R>) -> Explained {
+    let this = broker.metadata().state().cluster_id().to_owned();
+    let why = format!("this is the cluster {this}: see whether the address is the right one");
+    (ResponseError::InconsistentClusterId, why)
+}
+
+/// Waits until a majority of those who would vote after `change` has answered a new heartbeat. The
+/// old voters can commit a change that leaves no living majority, and nobody could take it back.
+async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
+    let (id, votes) = match change {
+        Change::AddVoter(id) => (id, true),
+        Change::Remove(id) => (id, false),
+        Change::AddLearner(_) => return Ok(()),
+    };
+    let (runtime, me) = (broker.runtime(), broker.metadata().broker());
+    let began = runtime.mono();
+    loop {
+        let status = broker.metadata().quorum().status();
+        let (here, silent): (Vec<Member>, Vec<Member>) = status
+            .members
+            .iter()
+            .filter(|one| if one.id == id { votes } else { one.is_voter })
+            .partition(|one| one.id == me || one.heard > Some(began));
+        // The quorum itself refuses on a node that does not lead, and keeps its last voter.
+        if here.len() > silent.len() || silent.is_empty() || status.leader != Some(me) {
+            return Ok(());
+        }
+        if runtime.mono() >= began + ROLL_CALL_LIMIT {
+            let why = format!(
+                "node {} does not answer, and too few voters would be left for a controller: start \
+                 it first, or remove it if it is gone for good",
+                silent[0].id
+            );
+            return Err((ResponseError::InvalidRequest, why));
+        }
+        runtime.sleep(ROLL_CALL_PAUSE).await;
+    }
+}
+
 async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
+    roll_call(broker, change).await?;
     let quorum = broker.metadata().quorum();
     let changed = quorum.change(change).await;
     if changed == Err(ChangeError::Transfer) {

@@ -30,7 +30,8 @@ use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::topics::{Explained, text};
 
-/// Kafka's number for an unclean election; 0 is the preferred one.
+/// Kafka's numbers for the kinds of election (KIP-460).
+const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 /// Gives leaderships to the preferred replicas, or to any live one.
@@ -41,7 +42,11 @@ pub(crate) async fn elect<R: Runtime>(
 ) -> ElectLeadersResponse {
     let election = match request.election_type {
         UNCLEAN => Election::Unclean,
-        _ => Election::Preferred,
+        PREFERRED => Election::Preferred,
+        _ => {
+            let code = ResponseError::InvalidRequest.code();
+            return ElectLeadersResponse::default().with_error_code(code);
+        }
     };
     let state = broker.metadata().state();
     let all = request.topic_partitions.is_none();

@@ -313,7 +313,7 @@ impl<R: Runtime> Log<R> {
         !is_inside
     }
 
-    /// Opens one segment file. The inner `Err` says that it has no valid header of this partition.
+    /// Opens one segment file. The inner `Err` says that it has no valid header of this segment.
     pub(super) fn load_segment(
         &self,
         no: SegmentNo,
@@ -347,7 +347,12 @@ impl<R: Runtime> Log<R> {
         if header.topic_id != self.topic_id {
             return Err(self.other_topic(header.topic_id));
         }
-        if header.segment_no != no || header.partition != self.name.partition {
+        // Not mere damage to the header: the batches behind it are good, and their offsets may fit.
+        if header.partition != self.name.partition {
+            let (file, found) = (path, header.partition);
+            return Err(LogError::OtherPartition { file, found });
+        }
+        if header.segment_no != no {
             return corrupt(CorruptReason::Facts);
         }
         let (start, created_ms) = (header.start_offset, header.created_ms);
