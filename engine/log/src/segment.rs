@@ -119,6 +119,11 @@ impl<F: File> Segment<F> {
         Ok(file)
     }
 
+    /// Has the next read of each byte that is there now check it again.
+    pub(crate) fn forget_checks(&self) {
+        self.cache().verified = Verified::from(self.len);
+    }
+
     /// Drops the file and the index of a sealed segment that nobody used since the last call.
     pub(crate) fn release_idle(&mut self) -> bool {
         let cache = self.cache_mut();
@@ -126,8 +131,6 @@ impl<F: File> Segment<F> {
             return false;
         }
         cache.index = None;
-        // A later read may get other bytes from the platter: it must check them again.
-        cache.verified = Verified::default();
         cache.file.take().is_some()
     }
 

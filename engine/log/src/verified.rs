@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 const RANGES_MAX: usize = 16;
 
 /// Ranges `[from, to)` of such bytes. Clones share them, so a check can add a range without the
-/// lock of the log. Bytes below a log's end change only where the disk fails, so this process does
-/// not check them again.
+/// lock of the log. They count for the active segment only, and until the sweeper's next round:
+/// readers near the log's end pay for no check, and nothing is trusted for long.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verified(Arc<Mutex<Vec<(u64, u64)>>>);
 

@@ -11,8 +11,11 @@ use crate::{Partition, Status};
 
 impl<R: Runtime> Partition<R> {
     /// Frees the tail's memory if nobody used it since the last call.
+    /// What is read from the file instead is checked anew.
     pub fn release_tail(&self) {
-        self.lock().tail.release_idle();
+        let mut state = self.lock();
+        state.tail.release_idle();
+        state.log.forget_checks();
     }
 
     /// Reports segments that could not be read when the log was opened, so that they are repaired.

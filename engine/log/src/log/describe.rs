@@ -132,6 +132,11 @@ impl<R: Runtime> Log<R> {
         size_of_val(self) + indexes + segments + self.producers.len() * 256
     }
 
+    /// Has readers check again what the active segment holds now. For the sweeper.
+    pub fn forget_checks(&self) {
+        self.last().forget_checks();
+    }
+
     /// Drops files and indexes of sealed segments that nobody used since the last call; answers
     /// how many. For the sweeper.
     pub fn release_idle(&mut self) -> usize {

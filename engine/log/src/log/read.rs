@@ -26,7 +26,7 @@ const SEEK_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct FoundSlice {
     slice: ReadSlice,
-    /// `None`: this process has checked the bytes before, or written them.
+    /// `None`: this process has checked the bytes lately, or written them.
     unchecked: Option<Unchecked>,
 }
 
@@ -138,7 +138,10 @@ impl<R: Runtime> Log<R> {
             position: Position(at),
         };
         let verified = segment.cache().verified.clone();
-        let unchecked = (!verified.covers(at, end_at)).then(|| Unchecked {
+        // A sealed segment is checked at every read: any process may have brought other bytes from
+        // the platter into the page cache, and most consumers check no CRC.
+        let is_trusted = segment.no == self.last().no && verified.covers(at, end_at);
+        let unchecked = (!is_trusted).then(|| Unchecked {
             path: segment.path(&self.folder),
             verified,
         });
@@ -166,10 +169,10 @@ impl<R: Runtime> Log<R> {
         let end = next.saturating_add(max_bytes as u64).min(segment.len);
         let len = usize::try_from(end.checked_sub(at)?).ok()?;
         let fetching = file.prefetch(at, len);
-        if fetching.is_some() && segment.no != self.last().no {
+        if fetching.is_some() {
             // The segment has left the page cache. The bytes that now come from the platter, in
             // this range and in the read-ahead behind it, may differ from those that were checked.
-            segment.cache().verified = Verified::default();
+            segment.forget_checks();
         }
         fetching
     }
@@ -232,7 +235,7 @@ impl FoundSlice {
         self
     }
 
-    /// The slice with every frame checked that this process neither wrote nor checked before, cut
+    /// The slice with every frame checked that this process neither wrote nor checked lately, cut
     /// before the first damaged batch.
     ///
     /// # Errors

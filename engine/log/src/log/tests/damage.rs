@@ -614,3 +614,26 @@ fn sealed_segments_that_lost_everything_stand_in_a_row() {
     assert!(!first.bytes.is_empty(), "others go on");
     assert_no_violations(&rt);
 }
+
+#[test]
+fn damage_to_bytes_that_were_written_and_read_before_is_not_served() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_synced(&rt);
+    append_until_rolled(&mut log, 3);
+    sync(&rt, &mut log);
+    let segments: Vec<_> = log.segments().collect();
+    for segment in &segments {
+        let last = Offset(segment.end.0 - 1);
+        assert!(log.read(last, segment.end, 1, true).is_ok());
+        let path = format!("orders-0/{}.msg", segment.no.0);
+        assert!(rt.disk().corrupt(&path, segment.bytes - 1, 3));
+        if segment.end == log.end() {
+            log.forget_checks();
+        }
+        let read = log.read(last, segment.end, 1, true);
+        assert!(
+            matches!(read, Err(ReadError::Corrupt { .. })),
+            "{path}: {read:?}"
+        );
+    }
+}
