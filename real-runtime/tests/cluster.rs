@@ -98,6 +98,12 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
     let (next, number) = (before % 3 + 1, before.to_string());
     let b = ["-b", &all];
 
+    for (to, why) in [("1,2,9", "no broker 9"), ("1,2,2", "broker 2 twice")] {
+        let reassign = ["cluster", "reassign", "t", "--dry-run", "--to", to];
+        let (_, message) = harness::failure_of(&[&reassign[..], &b].concat());
+        assert!(message.contains(why), "{message}");
+    }
+
     let drain = [&["cluster", "drain", &number][..], &b].concat();
     let planned = json_of(&[&drain[..], &["--dry-run"]].concat());
     let is_t = |one: &&Value| one["topic"] == "t";

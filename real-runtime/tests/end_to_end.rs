@@ -302,6 +302,14 @@ fn folders_that_cannot_be_looked_into_as_asked_are_explained() {
         "{compared}"
     );
 
+    // A segment in the folder of another partition of its topic.
+    std::fs::copy(of("t-1/0.msg"), format!("{root}/copy/t-0/0.msg")).expect("space");
+    let (code, message) = harness::failure_of(&["log", "verify", &format!("{root}/copy")]);
+    assert_eq!(code, Some(6), "{message}");
+    assert!(message.contains("belongs to partition 1"), "{message}");
+    let (code, message) = harness::failure_of(&["log", "diff", &data, &format!("{root}/copy")]);
+    assert_eq!(code, Some(6), "{message}");
+
     for command in ["dump", "verify", "scrub"] {
         let (code, message) = harness::failure_of(&["log", command, &root]);
         assert_eq!(code, Some(1), "{message}");

@@ -17,7 +17,7 @@ pub enum ClientError {
     },
     /// Somebody accepts connections at the address and closes them before the first answer.
     #[error(
-        "the broker at {addr} closes connections at once. It serves nobody before more than half of the nodes of its cluster are up: look at its output and try again."
+        "the broker at {addr} closes connections at once. It serves nobody before more than half of the nodes of its cluster are up, and all of a new one: look at its output and try again."
     )]
     Closed {
         /// Where.
@@ -77,6 +77,16 @@ pub enum ClientError {
         "no controller: more than half of the voting nodes must be up. See `highwater cluster status`. If they are back within seconds, what was asked may still be done."
     )]
     NoController,
+    /// Fetched records do not decode, or fail their checksum.
+    #[error(
+        "{addr} sent damaged records of {why}. Try again; `highwater log verify` on its data folder tells whether the disk is the cause."
+    )]
+    Damaged {
+        /// Where.
+        addr: String,
+        /// The partition, and what is wrong.
+        why: String,
+    },
     /// The broker's answer is not Kafka's protocol.
     #[error("{addr} answers, but not as a Kafka broker does: {why}. Check the port.")]
     Malformed {
@@ -136,6 +146,7 @@ impl ClientError {
             Self::Connect { .. }
             | Self::LeaderAway { .. }
             | Self::CoordinatorAway { .. }
+            | Self::Damaged { .. }
             | Self::Malformed { .. }
             | Self::NotServed { .. } => false,
         }

@@ -208,7 +208,7 @@ impl Client {
                 .flat_map(|topic| topic.partitions)
             {
                 let records = found.records.unwrap_or_default();
-                let batches = batch::read(&records).map_err(|error| ClientError::Malformed {
+                let batches = batch::read(&records).map_err(|error| ClientError::Damaged {
                     addr: leader.clone(),
                     why: format!("{}-{}: {error}", topic.name, found.partition_index),
                 })?;

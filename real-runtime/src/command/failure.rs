@@ -67,6 +67,7 @@ impl From<ClientError> for Failure {
             | ClientError::CoordinatorAway { .. } => exit::NO_CONNECTION,
             ClientError::TimedOut { .. } | ClientError::NoController => exit::TIMED_OUT,
             ClientError::Refused { code, .. } => refused(*code),
+            ClientError::Damaged { .. } => exit::DAMAGED,
             ClientError::Broken { .. }
             | ClientError::Malformed { .. }
             | ClientError::NotServed { .. } => exit::FAILED,

@@ -324,6 +324,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             Ok(bytes) => {
                 let next = logs.next_start(segment);
                 let mut verdict = inspect::verify(segment, &bytes, start, next);
+                verdict.damage.extend(misplaced(segment, &bytes));
                 if before.is_none() {
                     verdict
                         .damage
@@ -414,6 +415,14 @@ fn missing_front(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> O
     (start < found).then(|| {
         format!("the log starts at offset {start}, and the records [{start}, {found}) are missing")
     })
+}
+
+/// Says whose `segment` is, if it lies in another partition's folder of a data folder. A
+/// partition's folder that is named alone may be a copy, with any name.
+fn misplaced(segment: &SegmentFile, bytes: &[u8]) -> Option<String> {
+    let found = SegmentHeader::decode(bytes).ok()??.partition;
+    let named: u32 = folder_of(&segment.path).rsplit_once('-')?.1.parse().ok()?;
+    (found != named).then(|| format!("it belongs to partition {found}, and is not served here"))
 }
 
 /// The folder of a segment's file; empty if the file is directly in the folder that was asked for.

@@ -71,8 +71,8 @@ pub enum ElectError {
     /// The wanted replica leads already.
     #[error("the wanted replica leads already")]
     NotNeeded,
-    /// The wanted replica is not alive or not in sync.
-    #[error("the wanted replica is not there or not in sync")]
+    /// The wanted replica is not alive, not in sync, or drained.
+    #[error("the wanted replica is not there, not in sync, or on a drained broker")]
     PreferredNotAvailable,
     /// No live replica may lead.
     #[error("no replica is there that could lead")]

@@ -57,6 +57,9 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     let moving = &args.moving;
     let mut client = moving.bootstrap.connect()?;
     let (_, topic) = client.topic(&args.which.topic, false)?;
+    if moving.dry_run {
+        args.check_brokers(&mut client)?;
+    }
     let under_way = client.moves()?;
     let (mut moves, mut moved) = (BTreeMap::new(), Vec::new());
     // How many replicas each partition has that is to have fewer.
@@ -117,6 +120,22 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
 }
 
 impl ReassignArgs {
+    /// Refuses the lists that the controller would: Kafka's request cannot ask it without acting.
+    fn check_brokers(&self, client: &mut Client) -> Result<(), Failure> {
+        let known = client.brokers()?.brokers;
+        for (at, id) in self.to.iter().enumerate() {
+            if !known.contains_key(id) {
+                return Err(Failure::failed(format!(
+                    "no broker {id} is registered: `highwater cluster status` names all"
+                )));
+            }
+            if self.to[..at].contains(id) {
+                return Err(Failure::usage(format!("--to names broker {id} twice")));
+            }
+        }
+        Ok(())
+    }
+
     /// The brokers for one partition, the preferred leader first.
     fn target(&self, partition: i32) -> Vec<i32> {
         let mut target = self.to.clone();

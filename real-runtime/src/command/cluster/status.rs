@@ -94,7 +94,10 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     };
     Err(Failure {
         code: exit::TIMED_OUT,
-        message: format!("{what} not as it should be after {seconds} seconds."),
+        message: format!(
+            "{what} not well after {}.",
+            output::count(seconds, "second")
+        ),
     })
 }
 

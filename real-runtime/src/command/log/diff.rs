@@ -101,7 +101,8 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
         code: exit::DAMAGED,
         message: format!(
             "replicas differ:\n  {}\nRecords that were acknowledged are equal on all replicas in \
-             sync; above them a stopped broker may hold some that its next start cuts.",
+             sync; above them a stopped broker may hold some that its next start cuts. A damaged \
+             record counts as missing: `highwater log verify` tells.",
             differ.join("\n  ")
         ),
     })
@@ -142,9 +143,7 @@ impl Replica {
     /// header the name decides.
     fn is_namesake(&self, other: &Self) -> bool {
         match (self.front, other.front) {
-            (Some(one), Some(other)) => {
-                (one.topic, one.partition) != (other.topic, other.partition)
-            }
+            (Some(one), Some(other)) => one.topic != other.topic,
             _ => false,
         }
     }

@@ -23,7 +23,8 @@ Examples:
 
 For a broker that is stopped; a running one repairs itself. Only sealed segments that are damaged or gone are
 replaced, each by a copy that is byte for byte what its leader had. Nothing else changes. A broker may run on the
-folder that is copied from. Exit code 6 when something stays damaged.";
+folder that is copied from. Exit code 6 when a sealed segment stays damaged. The last segment of each log is
+not looked at: `highwater log verify` does that.";
 
 /// Arguments of `log repair`.
 #[derive(Args)]
