@@ -261,9 +261,12 @@ pub fn verify(
                 let wrong = verdict.end.filter(|end| *end != header.start_offset);
                 if let Some(end) = wrong {
                     let start = header.start_offset;
-                    verdict.damage.push(format!(
-                        "it starts at offset {start}, the one before ends at {end}"
-                    ));
+                    verdict.damage.push(match end < start {
+                        true => format!(
+                            "the records [{end}, {start}) before this file are missing: an earlier one is gone, or too short"
+                        ),
+                        false => format!("it starts at offset {start}, the one before ends at {end}"),
+                    });
                 }
                 if header.segment_no.0 != segment.number {
                     verdict

@@ -117,6 +117,12 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
     assert_eq!(leader(&all, "t"), before, "a dry run moved it");
     stdout_of(&drain);
     assert_ne!(leader(&all, "t"), before);
+    let elected = run(&[&["cluster", "elect"][..], &b].concat());
+    let said = String::from_utf8_lossy(&elected.stderr);
+    assert!(
+        elected.status.success() && said.contains("is drained"),
+        "{said}"
+    );
     let status = json_of(&[&["cluster", "status"][..], &b].concat());
     let index = usize::try_from(before - 1).expect("from 1 on");
     assert_eq!(status["brokers"][index]["state"], "drained", "{status}");
@@ -132,6 +138,14 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
         .concat(),
     );
     assert_eq!(leader(&all, "t"), next);
+    stdout_of(
+        &[
+            &["cluster", "transfer-leader", "t:0", "--to", &number][..],
+            &b,
+        ]
+        .concat(),
+    );
+    assert_eq!(leader(&all, "t"), before);
     assert_eq!(
         json_of(&[&["cluster", "elect"][..], &b].concat()),
         json!([])
@@ -147,7 +161,7 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
 
     let two = format!("{next},{before}");
     let reassign = [
-        &["cluster", "reassign", "t", "--to", &two, "--wait"][..],
+        &["cluster", "reassign", "t", "--to", &two, "--wait", "60"][..],
         &b,
     ]
     .concat();
@@ -177,6 +191,15 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
         )),
         "{said}"
     );
+}
+
+#[test]
+fn a_topic_that_cannot_be_made_for_want_of_brokers_says_so() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let broker = Broker::start(folder.path(), &["-c", "default.replication.factor=2"]);
+    let produced = run_with_input(&["produce", "t", "-b", &broker.all[0]], "a\n");
+    let said = String::from_utf8_lossy(&produced.stderr);
+    assert!(said.contains("default.replication.factor"), "{said}");
 }
 
 /// A terminal: what is written to the first end is typed at the second. `None` where the system has

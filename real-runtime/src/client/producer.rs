@@ -10,7 +10,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, TIMEOUT, Topic};
+use super::{Client, ClientError, Cluster, NewTopic, TIMEOUT, Topic};
 
 /// Later versions name topics by their ids.
 const PRODUCE_MAX: i16 = 12;
@@ -20,6 +20,9 @@ const INIT_PRODUCER_ID_MAX: i16 = 4;
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const NO_CONTROLLER: &str = "the cluster has no controller, for which more than half of its nodes must be up; \
     `highwater cluster status` shows them";
+
+/// Kafka's error for a topic with more replicas than there are brokers.
+const INVALID_REPLICATION_FACTOR: i16 = 38;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -89,6 +92,9 @@ impl Producer {
             match client.topic(name, true) {
                 Ok(found) => break found,
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
+                    if matches!(error, ClientError::Refused { .. }) {
+                        check_replicas(&mut client, name)?;
+                    }
                     thread::sleep(RETRY_PAUSE);
                 }
                 Err(error) => return Err(error),
@@ -276,5 +282,33 @@ impl Producer {
             partition,
             base_offset: Some(answer.base_offset),
         })
+    }
+}
+
+/// Fails if the topic `name` is not made for want of brokers: Metadata only says that it is unknown.
+fn check_replicas(client: &mut Client, name: &str) -> Result<(), ClientError> {
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: None,
+        replicas: None,
+        configs: Vec::new(),
+    };
+    match client.create_topic(&topic, true) {
+        Err(ClientError::Refused {
+            what,
+            code: code @ INVALID_REPLICATION_FACTOR,
+            message,
+        }) => {
+            let why = message.unwrap_or_default();
+            let message = Some(format!(
+                "{why}. Add brokers, or lower the setting with `highwater config set default.replication.factor=N`"
+            ));
+            Err(ClientError::Refused {
+                what,
+                code,
+                message,
+            })
+        }
+        _ => Ok(()),
     }
 }

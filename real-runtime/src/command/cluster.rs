@@ -117,7 +117,7 @@ impl Moving {
         let after = if self.dry_run { "would be" } else { now };
         let shown = |brokers: &Vec<i32>| match brokers[..] {
             [] | [-1] => "-".to_owned(),
-            [one] => one.to_string(),
+            [one] if what == "leader" => one.to_string(),
             _ => output::list(brokers),
         };
         let row = |one: &Moved| {

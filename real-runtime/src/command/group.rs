@@ -142,9 +142,17 @@ struct Row {
 }
 
 impl Row {
+    /// Not known for a commit behind the log end: the log has lost records, or was made anew.
     fn lag(&self) -> Option<i64> {
-        Some((self.end? - self.committed?).max(0))
+        Some(self.end? - self.committed?).filter(|lag| *lag >= 0)
     }
+}
+
+/// The sum of the lags that are known, if any is.
+fn lag(rows: &[Row]) -> Option<i64> {
+    rows.iter()
+        .filter_map(Row::lag)
+        .reduce(|sum, lag| sum + lag)
 }
 
 fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
@@ -208,15 +216,15 @@ fn to_json(group: &GroupDetail, rows: &[Row]) -> serde_json::Value {
         "assignor": group.assignor,
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
         "partitions": rows.iter().map(partition).collect::<Vec<_>>(),
-        "lag": rows.iter().filter_map(Row::lag).sum::<i64>(),
+        "lag": lag(rows),
     })
 }
 
 fn to_text(group: &GroupDetail, rows: &[Row]) -> String {
-    let lag: i64 = rows.iter().filter_map(Row::lag).sum();
+    let shown = |offset: Option<i64>| offset.map_or("-".to_owned(), |offset| offset.to_string());
+    let lag = shown(lag(rows));
     let (name, state, members) = (&group.name, &group.state, group.members.len());
     let mut text = format!("{name}  {state}  members {members}  lag {lag}\n");
-    let shown = |offset: Option<i64>| offset.map_or("-".to_owned(), |offset| offset.to_string());
     let cells: Vec<_> = rows
         .iter()
         .map(|row| {

@@ -1,12 +1,14 @@
 //! `highwater cluster elect`: the first replica of each partition leads it again.
 
 use std::collections::BTreeSet;
+use std::io::{self, Write};
 
 use clap::Args;
 
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::output;
+use super::view::{Standing, View};
 use super::which::{self, Which};
 use super::{Moved, Moving, check_all};
 use crate::client::{Client, Cluster, Election, Partition};
@@ -41,14 +43,14 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let moving = &args.moving;
     let mut client = moving.bootstrap.connect()?;
     let before = client.cluster()?;
-    let due: Vec<(String, i32)> = chosen(&mut client, &before, &args.which)?
-        .into_iter()
-        .filter(|(_, partition)| match args.unclean {
-            true => partition.leader < 0,
-            false => partition.replicas.first() != Some(&partition.leader),
-        })
-        .map(|(topic, partition)| (topic, partition.index))
-        .collect();
+    let mut due = chosen(&mut client, &before, &args.which)?;
+    due.retain(|(_, partition)| match args.unclean {
+        true => partition.leader < 0,
+        false => partition.replicas.first() != Some(&partition.leader),
+    });
+    let is_all = args.unclean || !leave_out_drained(&mut client, &mut due)?;
+    let place = |(topic, partition): (String, Partition)| (topic, partition.index);
+    let due: Vec<(String, i32)> = due.into_iter().map(place).collect();
     if !moving.dry_run && !due.is_empty() {
         let count = output::count(due.len() as u64, "partition");
         let plan = format!("records that are lost, for leaders of {count}");
@@ -91,9 +93,34 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     });
     let nothing = match args.unclean {
         true => "nothing to do: there is no partition without a leader",
-        false => "nothing to do: the first replica of each partition leads it",
+        false if is_all => "nothing to do: the first replica of each partition leads it",
+        false => "nothing else to do",
     };
     moving.print_leaders(&moved.collect::<Vec<_>>(), nothing)
+}
+
+/// Takes partitions out of `due` whose first replica is on a drained broker, and says so. Returns
+/// whether there were any.
+fn leave_out_drained(
+    client: &mut Client,
+    due: &mut Vec<(String, Partition)>,
+) -> Result<bool, Failure> {
+    if due.is_empty() {
+        return Ok(false);
+    }
+    let (all, standing) = (due.len(), View::of(client)?.standing);
+    for (id, _) in standing.iter().filter(|(_, is)| **is == Standing::Drained) {
+        let before = due.len();
+        due.retain(|(_, partition)| partition.replicas.first() != Some(id));
+        if due.len() < before {
+            let count = output::count((before - due.len()) as u64, "partition");
+            writeln!(
+                io::stderr(),
+                "Broker {id} is drained: it leads {count} again after `highwater cluster undrain {id}`."
+            )?;
+        }
+    }
+    Ok(due.len() < all)
 }
 
 /// The partitions that `which` names, each once; all partitions if it is empty.

@@ -1,6 +1,7 @@
 //! `highwater cluster reassign`: moves replicas to other brokers.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,8 +24,8 @@ Examples:
 
 The first broker is the one that leads when leaderships are balanced next; `highwater cluster elect` does
 that at once. For a whole topic the list turns from partition to partition, so that all of them lead some.
-The old replicas stay until the new ones have everything. Exit
-code 5 when they have not within the time of --wait; the move goes on.";
+The old replicas stay until the new ones have everything. Exit code 5 when they have not within the time
+of --wait; the move goes on. --cancel brings back the old replicas but, as in Kafka, not their order.";
 
 /// The pause between two looks.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -48,7 +49,7 @@ pub struct ReassignArgs {
     #[arg(short, long)]
     yes: bool,
     /// Wait until the replicas are there, at most so long [default: 3600].
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true)]
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1)]
     #[arg(default_missing_value = "3600")]
     wait: Option<u64>,
 }
@@ -97,6 +98,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     }
     if !moving.dry_run && !moves.is_empty() {
         check_all(client.reassign(&moves)?)?;
+        args.warn_of_absent(&mut client)?;
         if let Some(seconds) = args.wait {
             arrive(&mut client, moves.keys().cloned().collect(), seconds)?;
         }
@@ -132,6 +134,19 @@ impl ReassignArgs {
             if self.to[..at].contains(id) {
                 return Err(Failure::usage(format!("--to names broker {id} twice")));
             }
+        }
+        Ok(())
+    }
+
+    /// Says which of the new brokers are down: the move waits for them.
+    fn warn_of_absent(&self, client: &mut Client) -> Result<(), Failure> {
+        let known = client.brokers()?.brokers;
+        let is_absent = |id: &&i32| known.get(id).is_some_and(|broker| broker.is_fenced);
+        for id in self.to.iter().filter(is_absent) {
+            writeln!(
+                io::stderr(),
+                "Broker {id} is down: replicas that it lacks wait for it. --cancel takes the move back."
+            )?;
         }
         Ok(())
     }

@@ -7,14 +7,14 @@ use clap::Args;
 
 use super::super::failure::Failure;
 use super::view::{Standing, View};
-use super::which::Which;
+use super::which::{self, Which};
 use super::{Moved, Moving, check_all};
 use crate::client::Election;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  highwater cluster transfer-leader orders 0 --to 2 --dry-run
-  highwater cluster transfer-leader orders 0 --to 2
+  highwater cluster transfer-leader orders:0 --to 2 --dry-run
+  highwater cluster transfer-leader orders:0 --to 2
 
 The replica becomes the first one of the partition, which `cluster elect` and `cluster undrain` prefer.";
 
@@ -23,10 +23,11 @@ The replica becomes the first one of the partition, which `cluster elect` and `c
 pub struct TransferArgs {
     #[command(flatten)]
     moving: Moving,
-    /// The topic.
-    topic: String,
-    /// The partition.
-    partition: i32,
+    /// The topic, or the partition of it.
+    #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
+    which: Which,
+    /// The partition, if it does not stand behind the topic.
+    partition: Option<i32>,
     /// The broker that is to lead it; it must hold a replica in sync.
     #[arg(long, value_name = "BROKER")]
     to: i32,
@@ -34,19 +35,22 @@ pub struct TransferArgs {
 
 pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
     let (moving, to) = (&args.moving, args.to);
+    let Some(partition) = args.which.partition.xor(args.partition) else {
+        return Err(Failure::usage("name one partition, as in orders:0"));
+    };
     let mut client = moving.bootstrap.connect()?;
-    let (_, topic) = client.topic(&args.topic, false)?;
+    let (_, topic) = client.topic(&args.which.topic, false)?;
     let which = Which {
         topic: topic.name.clone(),
-        partition: Some(args.partition),
+        partition: Some(partition),
     };
     let known = which.of(&topic)?[0];
-    let name = format!("{}-{}", topic.name, args.partition);
+    let name = format!("{}-{partition}", topic.name);
     if !known.replicas.contains(&to) {
         return Err(Failure::failed(format!(
             "broker {to} holds no replica of {name}: `highwater cluster reassign {}:{} --to ...` \
              moves replicas",
-            topic.name, args.partition
+            topic.name, partition
         )));
     }
     if !known.isr.contains(&to) {
@@ -61,12 +65,12 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
              it lead again"
         )));
     }
-    let place = (topic.name.clone(), args.partition);
+    let place = (topic.name.clone(), partition);
     if client.moves()?.contains_key(&place) {
         return Err(Failure::failed(format!(
             "replicas of {name} are on their way to other brokers: wait for the end, or take that \
              back with `highwater cluster reassign {}:{} --cancel`",
-            topic.name, args.partition
+            topic.name, partition
         )));
     }
     let others = known.replicas.iter().filter(|id| **id != to);
@@ -80,7 +84,7 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
     }
     let moved = Moved {
         topic: topic.name.clone(),
-        partition: args.partition,
+        partition,
         before: vec![known.leader],
         after: vec![to],
     };

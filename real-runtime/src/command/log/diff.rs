@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
 use super::{folder_of, open};
+use crate::disk::RealDisk;
 use crate::inspect::Logs;
 use crate::sealed::LogStarts;
 
@@ -48,13 +49,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
             "one folder is a partition's, the other a broker's: name two of a kind",
         ));
     }
-    if let (Some(one), Some(other)) = (cluster_of(&left), cluster_of(&right))
-        && one != other
-    {
-        return Err(Failure::usage(format!(
-            "the folders are of two clusters, {one} and {other}: name two brokers of one"
-        )));
-    }
+    refuse_two_clusters(left.disk(), right.disk())?;
     let both = pairs(&in_left, &in_right)?;
     let (mut rows, mut json, mut differ) = (Vec::new(), Vec::new(), Vec::new());
     for (name, one, other) in both {
@@ -108,9 +103,18 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
     })
 }
 
-/// The cluster that a data folder belongs to, if its metadata says so.
-fn cluster_of(logs: &Logs) -> Option<String> {
-    let state = read_state(logs.disk()).ok().flatten()?;
+/// Fails if the metadata of two data folders says that they belong to two clusters.
+pub(super) fn refuse_two_clusters(one: &RealDisk, other: &RealDisk) -> Result<(), Failure> {
+    match (cluster_of(one), cluster_of(other)) {
+        (Some(one), Some(other)) if one != other => Err(Failure::usage(format!(
+            "the folders are of two clusters, {one} and {other}: name two brokers of one"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn cluster_of(disk: &RealDisk) -> Option<String> {
+    let state = read_state(disk).ok().flatten()?;
     state
         .has_cluster_id()
         .then(|| state.cluster_id().to_string())

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
+use super::diff::refuse_two_clusters;
 use super::refuse_several;
 use super::scrub::{damage, failure, place};
 use crate::disk::{OpenError, RealDisk};
@@ -79,6 +80,7 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
         )),
         other => Failure::failed(other.to_string()),
     })?;
+    refuse_two_clusters(&to, &from)?;
     let sealed = Sealed::over(to.clone(), folder).map_err(|error| failure(folder, error))?;
     let sealed = sealed.with_records_of(&from);
     let all = sealed

@@ -92,8 +92,12 @@ impl Node {
         if let Some(cluster) = &plan.cluster {
             let_in(&broker).await;
             // In a cluster of two only one node votes. A node without a vote serves clients as
-            // well.
-            if cluster.nodes.len() > 2 {
+            // well. The list may be older than the cluster, which has shrunk.
+            let nodes = match report.is_new {
+                true => cluster.nodes.len(),
+                false => broker.metadata().quorum().status().members.len(),
+            };
+            if nodes > 2 {
                 let _ = tokio::time::timeout(VOTE_LIMIT, votes(&broker)).await;
             }
         }
