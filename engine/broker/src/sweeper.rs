@@ -173,8 +173,10 @@ impl<R: Runtime> Broker<R> {
             } else {
                 "produce is taken again"
             };
-            self.runtime
-                .log(format_args!("{} MiB free on the disk: {state}", free >> 20));
+            self.runtime.log(format_args!(
+                "{} MiB or inodes free on the disk: {state}",
+                free >> 20
+            ));
         }
     }
 }

@@ -87,7 +87,8 @@ pub trait Disk: Clone + Send + Sync + 'static {
         content: Bytes,
     ) -> impl Future<Output = Result<(), DiskError>> + 'static;
 
-    /// Bytes that may still be written to this disk.
+    /// Bytes that may still be written to this disk, also to new files: a disk that can make none
+    /// is full.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].

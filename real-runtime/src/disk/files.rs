@@ -103,5 +103,41 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     }
     // SAFETY: the call succeeded, so it filled the whole struct.
     let facts = unsafe { facts.assume_init() };
-    Ok(facts.f_bavail * facts.f_frsize)
+    Ok(room(&facts))
+}
+
+/// The free bytes, but at most [`INODE_BYTES`] for each free inode: a log that cannot roll takes no
+/// records. A file system that counts no inodes has no limit for them.
+fn room(facts: &libc::statvfs) -> u64 {
+    let bytes = facts.f_bavail * facts.f_frsize;
+    match facts.f_files {
+        0 => bytes,
+        _ => bytes.min(facts.f_favail.saturating_mul(INODE_BYTES)),
+    }
+}
+
+/// So the broker's watermarks, which are some dozens of MiB, leave as many inodes.
+const INODE_BYTES: u64 = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_without_inodes_is_full() {
+        let with = |inodes, free| {
+            // SAFETY: the struct has only numbers, and zero is one.
+            let mut facts: libc::statvfs = unsafe { std::mem::zeroed() };
+            (facts.f_bavail, facts.f_frsize) = (1 << 20, 4096);
+            (facts.f_files, facts.f_favail) = (inodes, free);
+            room(&facts) >> 20
+        };
+        let rooms = [
+            with(200, 0),
+            with(200, 7),
+            with(u64::MAX, u64::MAX),
+            with(0, 0),
+        ];
+        assert_eq!(rooms, [0, 7, 4096, 4096]);
+    }
 }
