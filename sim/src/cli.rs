@@ -52,8 +52,14 @@ fn dispatch(args: &[String]) -> Result<u8, String> {
                 Some(_) => CLUSTER_SEEDS,
                 None => 1,
             };
+            let asked = flags.number("first")?.unwrap_or(first);
+            if first == CLUSTER_SEEDS && asked < first {
+                return Err(format!(
+                    "Seeds of clusters begin at {first}: --first {asked} is a lone broker's."
+                ));
+            }
             Ok(swarm::swarm(swarm::Batch {
-                first: flags.number("first")?.unwrap_or(first),
+                first: asked,
                 seeds: flags.number("seeds")?.ok_or("swarm needs --seeds N")?,
                 jobs: flags.jobs()?,
                 mutant: flags.mutant()?,

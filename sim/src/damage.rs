@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_log::LogCheckpoint;
 use highwater_record::{BatchKind, StoredBatch};
 use highwater_runtime::Disk;
 use highwater_sim_disk::SimDisk;
@@ -74,6 +75,30 @@ pub fn spoil(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> bool) -> Vec<
         .collect()
 }
 
+/// The numbers of the segments in `folder`, rising.
+pub fn segments(disk: &SimDisk, folder: &str) -> Vec<u64> {
+    let entries = disk.list(folder).unwrap_or_default().into_iter();
+    let numbers = entries.filter_map(|entry| entry.name.strip_suffix(".msg")?.parse().ok());
+    let mut numbers: Vec<u64> = numbers.collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// Flips a bit of the first batch behind `checkpoint` in `folder`, where a start takes it for a torn
+/// write; returns a description of the damage.
+pub fn rot_end(disk: &SimDisk, folder: &str, checkpoint: &LogCheckpoint) -> Option<String> {
+    let mut segments = segments(disk, folder).into_iter();
+    segments.find_map(|no| {
+        let path = format!("{folder}/{no}.msg");
+        let mut batches = disk.peek(&path, batches)?.into_iter();
+        let synced = (checkpoint.segment.0, checkpoint.position);
+        let (at, len) = batches.find(|(at, _)| (no, *at) >= synced)?;
+        let at = at + len as u64 / 2;
+        let what = format!("{path} has rotted at byte {at}");
+        disk.corrupt(&path, at, 3).then_some(what)
+    })
+}
+
 /// Bytes that a device reads as one.
 const SECTOR: u64 = 512;
 
@@ -93,13 +118,7 @@ impl Atlas {
         synced: SegmentNo,
         (how, turn): (Damage, usize),
     ) -> Option<String> {
-        let mut segments: Vec<u64> = disk
-            .list(folder)
-            .ok()?
-            .iter()
-            .filter_map(|entry| entry.name.strip_suffix(".msg")?.parse().ok())
-            .collect();
-        segments.sort_unstable();
+        let segments = segments(disk, folder);
         let old = segments.windows(2).filter(|pair| pair[1] < synced.0);
         let old: Vec<&[u64]> = old.collect();
         let [struck, next] = old.get(turn.checked_rem(old.len())?)?[..] else {

@@ -199,6 +199,7 @@ async fn world(plan: Plan, trace: Trace) -> Outcome {
     if let Some(failure) = &failure {
         let what = format!("BROKEN: {}: {}", failure.property, failure.place);
         trace.add(exec::now(), Event::Fault(what.into()));
+        trace.freeze();
     }
     workload.phase.set(Phase::Done);
     let virtual_time = exec::now();

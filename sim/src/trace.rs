@@ -87,6 +87,7 @@ struct Inner {
     hash: Fnv,
     count: u64,
     kept: VecDeque<(Duration, Event)>,
+    is_frozen: bool,
     text: Text,
 }
 
@@ -132,6 +133,7 @@ impl Trace {
             hash: Fnv::default(),
             count: 0,
             kept: VecDeque::new(),
+            is_frozen: false,
             text,
         };
         Self(Arc::new(Mutex::new(inner)))
@@ -151,6 +153,9 @@ impl Trace {
         event.hash(&mut inner.hash);
         inner.count += 1;
         inner.text.add(|| told(at, &event));
+        if inner.is_frozen {
+            return;
+        }
         if inner.kept.len() == KEPT {
             inner.kept.pop_front();
         }
@@ -173,6 +178,12 @@ impl Trace {
             Text::Kept(lines) => std::mem::take(lines),
             Text::Dropped | Text::Printed => Vec::new(),
         }
+    }
+
+    /// A property is broken: what happens from now on explains nothing, and is not kept for
+    /// [`Trace::last`].
+    pub fn freeze(&self) {
+        self.lock().is_frozen = true;
     }
 
     /// The last `count` events without successful disk steps, one line each.

@@ -321,6 +321,7 @@ impl Workload {
             exec::now(),
             Event::Fault(format!("BROKEN: {}", failure.property).into()),
         );
+        self.trace.freeze();
         self.history.borrow_mut().failures.push(failure);
     }
 

@@ -11,7 +11,7 @@ use highwater_sim_disk::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, SegmentNo, TopicId};
 
 use crate::astray::Strays;
-use crate::damage::{Atlas, Damage};
+use crate::damage::{self, Atlas, Damage};
 use crate::history::Place;
 use crate::node::{Node, SimBroker, Status};
 use crate::plan::{Durability, Message, Plan, Who};
@@ -385,12 +385,31 @@ impl World {
             let topic = truth.topic(&place.topic_name())?.id;
             let synced = checkpoints.get(&(topic, place.partition as u32))?.segment;
             let is_whole = !atlas.has_others(node, Some(&folder), |other| self.node(other).disk());
-            let may = is_whole && self.others_hold(node, *place);
+            // A move that is cancelled takes the replicas away that it has added.
+            let state = truth.partition_by_id((topic, place.partition as u32))?;
+            let has_another = state.replica_count_before_move() > 1;
+            let may = is_whole && has_another && self.others_hold(node, *place);
             may.then(|| atlas.strike(node, &disk, &folder, synced, (how, turn)))?
         });
         let is_struck = struck.is_some();
         struck.into_iter().for_each(|what| machine.log(what));
         is_struck
+    }
+
+    /// Flips a bit behind the checkpoint of every log on the disk of `node`, which has no power.
+    pub fn rot_ends(&self, node: u8) {
+        let machine = self.node(node);
+        let disk = machine.disk().reboot();
+        let (Some(truth), Ok((checkpoints, _))) = (self.truth(), read_checkpoints(&disk)) else {
+            return;
+        };
+        for place in &self.synced {
+            let topic = truth.topic(&place.topic_name());
+            let key = topic.map(|topic| (topic.id, place.partition as u32));
+            let checkpoint = key.and_then(|key| checkpoints.get(&key));
+            let rotted = checkpoint.and_then(|at| damage::rot_end(&disk, &place.to_string(), at));
+            rotted.into_iter().for_each(|what| machine.log(what));
+        }
     }
 
     /// Removes the oldest segment of every log on the disk of `node`, whose process has ended,
@@ -403,12 +422,7 @@ impl World {
         let machine = self.node(node);
         let disk = machine.disk().reboot();
         for folder in self.synced.iter().map(Place::to_string) {
-            let segments = disk.list(&folder).unwrap_or_default().into_iter();
-            let numbers =
-                segments.filter_map(|entry| entry.name.strip_suffix(".msg")?.parse().ok());
-            let mut numbers: Vec<u64> = numbers.collect();
-            numbers.sort_unstable();
-            if let [oldest, _, ..] = numbers[..] {
+            if let [oldest, _, ..] = damage::segments(&disk, &folder)[..] {
                 let path = format!("{folder}/{oldest}.msg");
                 disk.lose(&path);
                 machine.log(format!("{path} is gone"));

@@ -114,6 +114,11 @@ impl<R: Runtime> Broker<R> {
         let data_dir = DataDir::open(&runtime, options).await?;
         report.is_new = data_dir.is_new();
         report.was_clean = data_dir.was_clean();
+        if data_dir.checkpoint_was_damaged() {
+            runtime.log(format_args!(
+                "the file \"checkpoint\" is damaged or gone: this start cannot tell whether logs have lost their ends"
+            ));
+        }
         let kv = open_kv(&runtime, &mut report);
         let opened = open_metadata(&runtime, me, &config, &mut report).await?;
         let (gate, peers, metadata) = opened;
@@ -186,6 +191,7 @@ impl<R: Runtime> Broker<R> {
         self.groups.follow_leaderships(self);
         drop(turn);
         self.tell_lost(report).await;
+        self.compare_ends().await;
         self.take_part();
         if let Err(error) = self.data_dir.remove_deleted() {
             self.runtime

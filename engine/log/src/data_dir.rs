@@ -137,13 +137,12 @@ impl<R: Runtime> DataDir<R> {
         let clean = has(MARKER);
         let page_cache_trusted = has(page_cache::FILE) || rt.buggify("bug.page-cache-trusted");
         let same_boot = page_cache::same_boot(&disk);
-        let (checkpoints, checkpoint_damaged) = read_checkpoints(&disk)?;
+        let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
+        // A clean stop writes the checkpoint before its marker.
+        let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
         // Planted: the marker outlives this start (KAFKA-10471).
         if clean && !rt.buggify("bug.marker-stays") {
-            match disk.remove(MARKER) {
-                Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error.into()),
-                _ => disk.sync_dir("").await?,
-            }
+            remove_durably(&disk, MARKER).await?;
         }
         Ok(Self {
             node_id: identity.node_id,
@@ -186,10 +185,12 @@ impl<R: Runtime> DataDir<R> {
     }
 
     /// Whether the last run stopped cleanly with every log completely synced. After a disk error it
-    /// may have written the marker of a clean stop although records were only in memory.
+    /// may have written the marker of a clean stop although records were only in memory. Without the
+    /// checkpoint nobody would miss a log, or the end of one.
     #[must_use]
     pub fn kept_everything(&self) -> bool {
-        self.clean && self.lock_checkpoints().values().all(|point| point.clean)
+        let is_synced = self.lock_checkpoints().values().all(|point| point.clean);
+        self.clean && !self.checkpoint_damaged && is_synced
     }
 
     /// Whether the machine has not restarted since the last run, and no sync failed in that run:
@@ -206,8 +207,8 @@ impl<R: Runtime> DataDir<R> {
         self.page_cache_trusted
     }
 
-    /// Whether the checkpoint file was damaged: logs are recovered from the one before it, or
-    /// scanned in full.
+    /// Whether the checkpoint file was damaged, or is gone: logs are recovered from the one before
+    /// it, or scanned in full.
     #[must_use]
     pub fn checkpoint_was_damaged(&self) -> bool {
         self.checkpoint_damaged
@@ -361,6 +362,15 @@ impl<R: Runtime> DataDir<R> {
         self.published
             .lock()
             .expect("no step on the published bytes panics")
+    }
+}
+
+/// Removes `file` of the data folder, if it is there, so that no power loss brings it back. A full
+/// disk still does that.
+async fn remove_durably<D: Disk>(disk: &D, file: &str) -> Result<(), DiskError> {
+    match disk.remove(file) {
+        Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
+        _ => disk.sync_dir("").await,
     }
 }
 

@@ -14,9 +14,9 @@ use highwater_log::RecoveryReport;
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, SegmentNo};
 
-use crate::Partition;
 use crate::partition::State;
 use crate::role::Role;
+use crate::{Partition, Status};
 
 impl<R: Runtime> Partition<R> {
     /// Notes which synced records the disk lost, as the recovery of the log reports it. Other
@@ -29,6 +29,12 @@ impl<R: Runtime> Partition<R> {
     pub fn lacks_front(&self) -> bool {
         let state = self.lock();
         state.lost_from.is_some_and(|hole| hole < state.log.start())
+    }
+
+    /// The log end, unless the log is offline or lacks records that it had.
+    pub fn whole_end(&self) -> Option<Offset> {
+        let state = self.lock();
+        (state.status == Status::Online && !state.lacks_any()).then(|| state.log.end())
     }
 
     /// Has the lost records copied again from another replica. The records after them stay: the

@@ -1,11 +1,13 @@
 //! Carries out the faults of a cluster: each at its time, whatever else is going on.
 
+mod outage;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Strikes, settle, start_again, stop, strike, tell};
+use super::{Strikes, settle, start_again, strike, tell};
 use crate::exec;
 use crate::node::{Node, Status};
 use crate::plan::{Act, Fault, Side, Step, Way, Who};
@@ -166,6 +168,15 @@ impl Storm {
                 let Some(node) = find(*who) else { return };
                 self.cold_start(step, world.node(node), *age, *ahead).await;
             }
+            Act::Blackout {
+                who,
+                snapshot,
+                ahead,
+            } => {
+                let Some(node) = find(*who) else { return };
+                self.blackout(step, world.node(node), *snapshot, *ahead)
+                    .await;
+            }
         }
     }
 
@@ -218,40 +229,6 @@ impl Storm {
             }
             strike(&self.workload, node, &Fault::Stop { down }).await;
             node.comes_up(Duration::from_secs(5)).await;
-            world.release(node.number());
-        }
-    }
-
-    /// Copies the disk of `old` in a clean stop. After `age` stops all brokers cleanly, puts the
-    /// copy back, and starts `old` first, the others `ahead` apart.
-    async fn cold_start(&self, step: &Step, old: &Node, age: Duration, ahead: Duration) {
-        let world = &self.workload.world;
-        let nodes = world.nodes().iter();
-        let claimed: Vec<&Node> = nodes.filter(|node| world.claim(node.number())).collect();
-        if claimed.len() == world.nodes().len() {
-            stop(old).await;
-            old.copy_disk();
-            start_again(&self.workload, old);
-            old.comes_up(Duration::from_secs(5)).await;
-            self.rest(age).await;
-            settle(&self.workload).await;
-            if world.may_lose_disk(old.number()) {
-                self.count(step, &format!("broker {}", old.number()));
-                claimed.iter().for_each(|node| node.stop());
-                for node in &claimed {
-                    stop(node).await;
-                    // One that cannot give its leaderships away takes long.
-                    node.kill();
-                }
-                old.put_copy_back();
-                start_again(&self.workload, old);
-                for node in claimed.iter().filter(|node| node.number() != old.number()) {
-                    exec::sleep(ahead).await;
-                    start_again(&self.workload, node);
-                }
-            }
-        }
-        for node in claimed {
             world.release(node.number());
         }
     }

@@ -126,6 +126,17 @@ pub enum Act {
         /// How much earlier it starts than the next one, and that one than the one after it.
         ahead: Duration,
     },
+    /// All machines lose power. One disk lacks synced records afterwards and shows no sign of it;
+    /// its broker starts before the others.
+    Blackout {
+        /// The broker with that disk.
+        who: Who,
+        /// It gets a snapshot that was taken so long before, while it ran. `None`: a bit flips
+        /// behind the checkpoint of each log.
+        snapshot: Option<Duration>,
+        /// As in [`Act::ColdStart`].
+        ahead: Duration,
+    },
 }
 
 /// The kind of a message.
@@ -185,6 +196,7 @@ impl Act {
             Self::Messages(_) => "client-messages-astray",
             Self::Roll { .. } => "rolling-restart",
             Self::ColdStart { .. } => "cold-start",
+            Self::Blackout { .. } => "blackout",
         }
     }
 }
@@ -208,7 +220,7 @@ pub const REQUESTS: [(&str, i16); 14] = [
 ];
 
 /// The kinds of messages between brokers, by name.
-pub const KINDS: [(&str, u8); 24] = [
+pub const KINDS: [(&str, u8); 29] = [
     ("ping", 0),
     ("look", 1),
     ("join", 2),
@@ -221,6 +233,10 @@ pub const KINDS: [(&str, u8); 24] = [
     ("sealed", 9),
     ("segment", 10),
     ("records", 11),
+    ("lost", 12),
+    ("unread", 13),
+    ("ends", 14),
+    ("behind", 15),
     ("refused", 64),
     ("seen", 65),
     ("joined", 66),
@@ -231,6 +247,7 @@ pub const KINDS: [(&str, u8); 24] = [
     ("answer", 71),
     ("news", 72),
     ("piece", 73),
+    ("ended", 74),
     ("quorum", 128),
     ("progress", 129),
 ];

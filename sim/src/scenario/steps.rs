@@ -10,7 +10,7 @@ use crate::damage::{Damage, Files};
 use crate::plan::{Act, Astray, Fault, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who, kind};
 
 /// Everything that `do` can be.
-const DEEDS: [&str; 36] = [
+const DEEDS: [&str; 38] = [
     "kill",
     "power",
     "power-at",
@@ -47,6 +47,8 @@ const DEEDS: [&str; 36] = [
     "message",
     "roll",
     "full-power",
+    "cold-start",
+    "blackout",
 ];
 
 /// Disk steps after which the power may fail.
@@ -114,6 +116,11 @@ fn act(fields: &Fields<'_>, deed: &str) -> Result<Act, String> {
         "cold-start" => Act::ColdStart {
             who: who(fields, "node")?,
             age: fields.time("age")?.unwrap_or(Duration::from_secs(2)),
+            ahead: fields.time("ahead")?.unwrap_or(Duration::from_secs(1)),
+        },
+        "blackout" => Act::Blackout {
+            who: who(fields, "node")?,
+            snapshot: fields.time("snapshot")?,
             ahead: fields.time("ahead")?.unwrap_or(Duration::from_secs(1)),
         },
         machine => Act::Machine {

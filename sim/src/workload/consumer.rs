@@ -109,13 +109,16 @@ impl Consumer {
             Phase::Drain => {
                 // Reads the rest in large steps.
                 self.bytes_max = 1_000_000;
-                self.cursors.iter().all(|(place, cursor)| {
-                    self.workload.may_lose(*place)
-                        || cursor.next >= acknowledged_end(&self.workload, *place)
-                })
+                self.cursors.keys().all(|place| self.has_read(*place))
             }
             Phase::Done => true,
         }
+    }
+
+    /// Whether everything that `place` acknowledged so far was read, or may be lost.
+    fn has_read(&self, place: Place) -> bool {
+        self.workload.may_lose(place)
+            || self.cursors[&place].next >= acknowledged_end(&self.workload, place)
     }
 
     /// Fetches every partition from its leader, or from the replica that the leader named. Returns
@@ -171,10 +174,14 @@ impl Consumer {
         let (mut asked, mut went_well) = (BTreeMap::<u8, Vec<Asked>>::new(), true);
         let places: Vec<Place> = self.cursors.keys().copied().collect();
         for place in places {
-            // Once the faults are over no partition is left out: each answer may have only a few
-            // records.
             let left_out = !chance(&mut self.rng, 800);
-            if left_out && matches!(self.workload.phase.get(), Phase::Faults) {
+            let left_out = match self.workload.phase.get() {
+                Phase::Faults => left_out,
+                // An answer has one segment at most, which may be a few records. A broker with
+                // nothing left to give would make every round wait.
+                Phase::Drain | Phase::Done => self.has_read(place),
+            };
+            if left_out {
                 continue;
             }
             match self.route.leader(place).await {

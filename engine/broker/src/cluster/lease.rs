@@ -86,8 +86,7 @@ impl<R: Runtime> Broker<R> {
     pub(crate) fn heir(&self, partition: &PartitionState) -> Option<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there = |id: &BrokerId| state.broker(*id).is_some_and(|broker| !broker.fenced);
-        let is_complete =
-            |id: &BrokerId| partition.in_sync.contains(id) || partition.eligible.contains(id);
+        let is_complete = |id: &BrokerId| partition.is_complete(*id);
         let mut others = partition.replicas.iter().filter(|id| **id != me);
         others.find(|id| is_complete(id) && is_there(id)).copied()
     }

@@ -32,7 +32,8 @@ impl<R: Runtime> Broker<R> {
     /// Returns once the controller has committed that to the metadata, or the report was given up.
     pub(crate) async fn tell_lost(self: &Arc<Self>, report: &StartReport) {
         if self.cluster.is_alone() || self.runtime.buggify("bug.lost-front-untold") {
-            self.data_dir.forget_doubts();
+            // If the file stays, the next start forgets it.
+            let _ = self.data_dir.forget_doubts().await;
             return;
         }
         if report.unread.iter().any(|place| self.others_have(place)) {
@@ -49,7 +50,7 @@ impl<R: Runtime> Broker<R> {
         let lost: Vec<(TopicId, u32)> = lost.into_iter().collect();
         let count = lost.len();
         if count > 0 && self.report_until_heard(&Call::Lost(lost)).await {
-            self.data_dir.forget_doubts();
+            self.insist(|| self.data_dir.forget_doubts()).await;
             self.runtime.mark("replica.lost-front");
             self.runtime.log(format_args!(
                 "the disk lost records of {count} partitions, or may have: this broker leads them once it has them \
@@ -73,7 +74,7 @@ impl<R: Runtime> Broker<R> {
     /// Repeats `call` until the controller has committed it, however long there is no controller.
     /// False: the broker is stopping, or controllers only gave unexpected answers, like those of an
     /// older version.
-    async fn report_until_heard(self: &Arc<Self>, call: &Call) -> bool {
+    pub(super) async fn report_until_heard(self: &Arc<Self>, call: &Call) -> bool {
         let (mut answer, mut failed) = (String::new(), 0);
         while failed < ASKED_MAX {
             answer = match self.ask_controller(call.clone(), CALL_LIMIT).await {
@@ -104,14 +105,10 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether another replica is complete. If this one is the only one, the partition waits for
     /// its device.
-    fn others_have(&self, (topic, partition): &(TopicId, u32)) -> bool {
+    fn others_have(&self, place: &(TopicId, u32)) -> bool {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
-        let topic = state.topic_by_id(*topic);
-        let known = topic.and_then(|topic| topic.partitions.get(*partition as usize));
-        known.is_some_and(|known| {
-            let mut complete = known.in_sync.iter().chain(&known.eligible);
-            complete.any(|one| *one != me)
-        })
+        let known = state.partition_by_id(*place);
+        known.is_some_and(|known| known.complete().any(|one| one != me))
     }
 
     /// The controller's side: takes what `from` lost into account.

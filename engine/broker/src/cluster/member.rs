@@ -7,8 +7,8 @@ use std::time::Duration;
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
 use highwater_protocol::peer::{Call, Heartbeat, PeerRefusal, Registration, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, first, within};
+use highwater_runtime::{DiskError, Runtime};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -64,6 +64,7 @@ fn may_be_asked_twice(call: &Call) -> bool {
             | Call::Sealed(_)
             | Call::Lost(_)
             | Call::Unread(_)
+            | Call::Behind { .. }
     )
 }
 
@@ -220,10 +221,13 @@ impl<R: Runtime> Broker<R> {
             after: Vec::new(),
         };
         let start = registration.broker.incarnation;
-        self.data_dir.begin_start(start).await;
+        // In a cluster, the next start must name this one.
+        let was_in_cluster = !self.data_dir.starts().is_empty();
+        if was_in_cluster {
+            self.insist(|| self.data_dir.begin_start(start)).await;
+        }
         match self.metadata.register(&registration).await {
-            // In a cluster, the next start must name this one.
-            Ok(_) if !self.data_dir.starts().is_empty() => self.data_dir.end_start(start).await,
+            Ok(_) if was_in_cluster => self.data_dir.end_start(start).await,
             Ok(_) => {}
             Err(error) => self.runtime.log(format_args!(
                 "this start is not noted in the metadata: {error}"
@@ -259,7 +263,8 @@ impl<R: Runtime> Broker<R> {
             clean,
             after: self.data_dir.starts().to_vec(),
         };
-        self.data_dir.begin_start(registration.incarnation).await;
+        self.insist(|| self.data_dir.begin_start(registration.incarnation))
+            .await;
         let mut told = false;
         loop {
             let call = Call::Register(registration.clone());
@@ -299,6 +304,22 @@ impl<R: Runtime> Broker<R> {
                         .log(format_args!("waiting for the cluster: {error}{silent}"));
                 }
                 Err(_) => {}
+            }
+            self.ask_later().await;
+        }
+    }
+
+    /// Repeats a change of the data folder without which this start must not go on, until the disk
+    /// takes it.
+    pub(super) async fn insist<F>(&self, change: impl Fn() -> F)
+    where
+        F: Future<Output = Result<(), DiskError>>,
+    {
+        let mut told = false;
+        while let Err(error) = change().await {
+            if !std::mem::replace(&mut told, true) {
+                self.runtime
+                    .log(format_args!("waiting for the disk: {error}"));
             }
             self.ask_later().await;
         }

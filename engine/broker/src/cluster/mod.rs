@@ -5,6 +5,7 @@
 //!               join     finds or founds the cluster when the data folder is empty
 //!               lease    until when nobody else can lead what this broker leads
 //!               lost     reports lost or unreadable logs before this broker is unfenced
+//!               ends     after a crash, gives way to a complete replica with a longer log
 //!               forward  passes on what only the controller can answer
 //!               writes   forwards Produce to leaders (forward_writes); lines keeps the order
 //!               service  answers other nodes; queue keeps the order of what they forward
@@ -23,6 +24,7 @@
 mod admit;
 mod controller;
 mod copy;
+mod ends;
 mod forward;
 mod gather;
 mod groom;
@@ -90,6 +92,8 @@ pub(crate) struct Cluster<R: Runtime> {
     leaving: AtomicBool,
     /// This node lost its vote, or is about to, although no operator asked for that.
     lost_vote: AtomicBool,
+    /// The logs are open, and the controller knows what they lost.
+    gives_ends: AtomicBool,
     /// The controller's view of the brokers.
     sessions: Mutex<Sessions>,
     /// The positions of the replicas that copy from this broker, by connection.
@@ -120,6 +124,7 @@ impl<R: Runtime> Cluster<R> {
             given_away: Mutex::default(),
             leaving: AtomicBool::new(false),
             lost_vote: AtomicBool::new(false),
+            gives_ends: AtomicBool::new(false),
             sessions: Mutex::default(),
             supplies: Mutex::default(),
             copied: Mutex::default(),

@@ -52,6 +52,9 @@ const RECORDS_BYTES: usize = 1 << 20;
 pub(super) struct GivenUp {
     again_at: Duration,
     pause: Duration,
+    /// The replicas that were in sync at the last try. Another one is tried at once: it may have
+    /// the only good copy, and not for long.
+    sources: Vec<BrokerId>,
 }
 
 /// The segments that could not be repaired yet.
@@ -93,6 +96,7 @@ impl<R: Runtime> Broker<R> {
             }
             for (key, no) in suspects {
                 let partition = self.catalog().with_key(key).cloned();
+                let sources = self.other_replicas(key);
                 let is_good = match &partition {
                     Some(partition) => self.repair_segment(partition, no).await,
                     None => true,
@@ -100,7 +104,7 @@ impl<R: Runtime> Broker<R> {
                 if let Some(partition) = partition.filter(|_| is_good) {
                     partition.is_whole(no);
                 }
-                self.note_repaired(key, no, is_good);
+                self.note_repaired((key, no), sources, is_good);
             }
         }
     }
@@ -124,11 +128,19 @@ impl<R: Runtime> Broker<R> {
         let now = self.runtime.mono();
         let unrepaired = self.cluster.unrepaired.lock();
         let unrepaired = unrepaired.expect("no panic holds this lock");
-        let due = unrepaired.iter().filter(|(_, one)| one.again_at <= now);
+        let due = unrepaired.iter().filter(|((key, _), one)| {
+            let is_new = |source: &BrokerId| !one.sources.contains(source);
+            one.again_at <= now || self.other_replicas(*key).iter().any(is_new)
+        });
         due.map(|(segment, _)| *segment).collect()
     }
 
-    fn note_repaired(&self, key: PartitionKey, no: SegmentNo, is_good: bool) {
+    fn note_repaired(
+        &self,
+        (key, no): (PartitionKey, SegmentNo),
+        sources: Vec<BrokerId>,
+        is_good: bool,
+    ) {
         let now = self.runtime.mono();
         let unrepaired = self.cluster.unrepaired.lock();
         let mut unrepaired = unrepaired.expect("no panic holds this lock");
@@ -139,7 +151,14 @@ impl<R: Runtime> Broker<R> {
         let before = unrepaired.get(&(key, no)).map(|one| one.pause);
         let pause = before.map_or(PAUSE, |before| (before * 2).min(PAUSE_MAX));
         let again_at = now + pause;
-        unrepaired.insert((key, no), GivenUp { again_at, pause });
+        unrepaired.insert(
+            (key, no),
+            GivenUp {
+                again_at,
+                pause,
+                sources,
+            },
+        );
     }
 
     /// Checks a segment and copies it anew if it is damaged; answers whether it is good now.
@@ -187,7 +206,7 @@ impl<R: Runtime> Broker<R> {
             if front == Front::LeftOut && !is_front_deleted(partition, no) {
                 break;
             }
-            for replica in self.other_replicas(partition) {
+            for replica in self.other_replicas(partition.key()) {
                 let source = (replica, front);
                 match self.copy_segment(partition, no, record, source).await {
                     Ok(()) => {
@@ -230,11 +249,9 @@ impl<R: Runtime> Broker<R> {
 
     /// The replicas to copy from: the other in-sync ones. A replica that is not in sync may have
     /// other records, and the checksum on record may be one of theirs.
-    fn other_replicas(&self, partition: &Partition<R>) -> Vec<BrokerId> {
-        let (topic, number) = partition.key();
+    fn other_replicas(&self, key: PartitionKey) -> Vec<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
-        let known = state.topic_by_id(topic);
-        let known = known.and_then(|topic| topic.partitions.get(number as usize));
+        let known = state.partition_by_id(key);
         let in_sync = known.map_or(&[][..], |known| &known.in_sync);
         in_sync.iter().copied().filter(|id| *id != me).collect()
     }

@@ -69,6 +69,7 @@ impl<R: Runtime> Broker<R> {
                 | Call::Forward { .. }
                 | Call::Segment(_)
                 | Call::Records { .. }
+                | Call::Ends(_)
         );
         if needs_controller && !self.metadata.is_controller() {
             if let Call::Join { node, address, .. } = &call {
@@ -101,6 +102,8 @@ impl<R: Runtime> Broker<R> {
             } => self.give_records((topic, partition), from),
             Call::Lost(partitions) => self.take_lost(from, partitions, Loss::Memory).await,
             Call::Unread(partitions) => self.take_lost(from, partitions, Loss::Sight).await,
+            Call::Ends(partitions) => self.give_ends(&partitions),
+            Call::Behind { ahead, partitions } => self.take_behind(from, ahead, partitions).await,
         }
     }
 

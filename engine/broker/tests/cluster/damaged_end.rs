@@ -1,4 +1,4 @@
-//! All brokers are killed, and the end of one log is damaged: that broker must not lead.
+//! All brokers crash, and the end of one log is damaged: that broker must not lead.
 
 use super::*;
 
@@ -10,9 +10,25 @@ fn end_of(machine: &TestRuntime, path: &str) -> u64 {
     end.expect("it is there") as u64
 }
 
-/// All brokers are killed when two replicas have two records each. `damage` strikes the first
-/// replica's log, and its broker starts first. No record may be lost.
-fn survives(seed: u64, pause: Duration, damage: fn(&TestRuntime, &str)) {
+type Crash = fn(TestRuntime) -> TestRuntime;
+
+/// After a kill the damage shows, and the partition waits for the other replica however long.
+const KILL: (Crash, Duration) = (|machine| machine.kill(), Duration::from_secs(20));
+
+/// After a power loss it looks like a torn write: the other replica is given a session.
+const POWER_LOSS: (Crash, Duration) = (
+    |machine| machine.power_loss(Tear::default()),
+    Duration::from_secs(1),
+);
+
+/// All brokers crash when two replicas have two records each. `damage` strikes the first replica's
+/// log, and the broker of the second one starts `late`. No record may be lost.
+fn survives(
+    seed: u64,
+    pause: Duration,
+    (crash, late): (Crash, Duration),
+    damage: fn(&TestRuntime, &str),
+) {
     let world = TestRuntime::new(seed);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -28,25 +44,24 @@ fn survives(seed: u64, pause: Duration, damage: fn(&TestRuntime, &str)) {
         world.sleep(pause).await;
         let machines = nodes.into_iter().map(|node| {
             drop(node.broker);
-            node.runtime.kill()
+            crash(node.runtime)
         });
         let machines: Vec<TestRuntime> = machines.collect();
         damage(&machines[0], "u-0/0.msg");
 
         // The broker with the damage starts first.
-        let early = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));
-        let mut started = Vec::new();
-        for broker in early {
-            started.push(broker.await.expect("it starts"));
-        }
+        let [first, third] = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));
+        let third = third.await.expect("it starts");
+        world.sleep(late).await;
         let _late = begin(&machines[1], 2, 3).await.expect("it starts");
+        let _first = first.await.expect("it starts");
         until(&world, "somebody leads, and both are in sync", || {
-            let known = started[1].metadata().state();
+            let known = third.metadata().state();
             let known = &known.topic("u").expect("it is known").partitions[0];
             known.leader.is_some() && known.in_sync.len() == 2
         })
         .await;
-        let known = started[1].metadata().state();
+        let known = third.metadata().state();
         let leader = known.topic("u").expect("it is known").partitions[0].leader;
         let address = format!("10.0.0.{}:9092", leader.expect("somebody leads"));
         let mut client = Client::connect(&world, &address).await;
@@ -57,17 +72,66 @@ fn survives(seed: u64, pause: Duration, damage: fn(&TestRuntime, &str)) {
 
 #[test]
 fn a_replica_with_a_flipped_bit_at_its_end_lets_another_one_lead() {
-    survives(43, Duration::ZERO, |machine, path| {
-        assert!(machine.disk().corrupt(path, end_of(machine, path), 0));
-    });
+    for crash in [KILL, POWER_LOSS] {
+        survives(43, Duration::ZERO, crash, |machine, path| {
+            assert!(machine.disk().corrupt(path, end_of(machine, path), 0));
+        });
+    }
 }
 
 #[test]
 fn a_replica_that_lost_its_end_lets_another_one_lead() {
     // By then the checkpoint says that the log was longer.
-    survives(44, Duration::from_secs(5), |machine, path| {
+    survives(44, Duration::from_secs(5), KILL, |machine, path| {
         let file = machine.disk().open(path).expect("it is there");
         file.truncate(end_of(machine, path) / 2)
             .expect("a sound disk");
+    });
+}
+
+#[test]
+fn a_replica_leads_although_the_one_to_compare_with_never_comes_back() {
+    let world = TestRuntime::new(45);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        make_on(&world, &[1, 2], Some("1"), "u").await;
+        let mut client = client_of_leader(&world, &nodes, "u").await;
+        assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
+        let machines = nodes.into_iter().map(|node| POWER_LOSS.0(node.runtime));
+        let machines: Vec<TestRuntime> = machines.collect();
+
+        let [first, third] = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));
+        let (first, _third) = (first.await.expect("it starts"), third.await);
+        assert_eq!(machines[0].marked("replica.end-unconfirmed"), 1);
+        let (runtime, broker) = (machines[0].clone(), first);
+        let nodes = [Node { runtime, broker }];
+        until(&world, "it leads", || {
+            partition(&nodes[0], "u").leader == Some(BrokerId(1))
+        })
+        .await;
+        let mut client = client_of_leader(&world, &nodes, "u").await;
+        assert_eq!(client.read("u", 0).await, [(0, "a".to_owned())]);
+    });
+}
+
+#[test]
+fn no_replica_gives_way_to_one_that_is_not_complete() {
+    let world = TestRuntime::new(46);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        make_on(&world, &[1, 2], Some("1"), "u").await;
+        let is_controller = |node: &&Node| node.broker.metadata().is_controller();
+        let controller = nodes.iter().find(is_controller).expect("there is one");
+        let metadata = controller.broker.metadata();
+        let behind = [(metadata.state().topic("u").expect("it is known").id, 0)].into();
+        let gives_way = async |broker, ahead| {
+            let fell = metadata.fell_behind(BrokerId(broker), BrokerId(ahead), &behind);
+            fell.await.expect("it is committed");
+            partition(controller, "u").in_sync
+        };
+        assert_eq!(gives_way(1, 3).await, [BrokerId(1), BrokerId(2)]);
+        assert_eq!(gives_way(1, 2).await, [BrokerId(2)]);
+        assert_eq!(gives_way(2, 1).await, [BrokerId(2)]);
+        assert_eq!(partition(controller, "u").unclean.0, 0);
     });
 }

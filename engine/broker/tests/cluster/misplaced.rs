@@ -10,6 +10,11 @@ use super::*;
 /// Stops all brokers, lets `misplace` change the disk of broker 1, which leads `u-0`, and starts
 /// that one well before the other replica.
 fn records_survive(misplace: impl Fn(&TestRuntime)) {
+    records_survive_for(Duration::from_secs(5), misplace);
+}
+
+/// The same if the other replica starts `late`.
+fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
     for is_clean in [true, false] {
         let world = TestRuntime::new(43);
         world.block_on(async {
@@ -27,7 +32,7 @@ fn records_survive(misplace: impl Fn(&TestRuntime)) {
             misplace(&machines[0]);
 
             let early = [begin(&machines[0], 1, 3), begin(&machines[2], 3, 3)];
-            world.sleep(Duration::from_secs(5)).await;
+            world.sleep(late).await;
             let runtime = machines[1].clone();
             let broker = begin(&runtime, 2, 3).await.expect("it starts");
             let second = Node { runtime, broker };
@@ -96,5 +101,16 @@ fn a_folder_is_replaced_by_that_of_an_unknown_topic() {
         let config = LogConfig::default();
         drop(Log::create(machine, None, &name, TopicId([9; 16]), config, 0).expect("space"));
         swap(machine, "u-0", "unknown-0");
+    });
+}
+
+#[test]
+fn a_folder_is_gone_and_so_are_the_checkpoints_that_would_miss_it() {
+    records_survive_for(Duration::from_secs(1), |machine| {
+        let disk = machine.disk();
+        disk.remove_dir("u-0").expect("it is there");
+        disk.remove("checkpoint").expect("it is there");
+        // There is none if the first checkpoint named all records.
+        let _ = disk.remove("checkpoint.before");
     });
 }

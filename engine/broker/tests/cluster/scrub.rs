@@ -255,6 +255,30 @@ fn damage_that_all_replicas_have_stays_until_one_is_healthy() {
 }
 
 #[test]
+fn a_replica_that_comes_into_sync_is_asked_for_a_repair_at_once() {
+    let world = TestRuntime::new(15);
+    world.block_on(async {
+        let (mut nodes, _) = three_with_segments(&world).await;
+        let leader = place_of_leader(&nodes);
+        nodes.rotate_left(leader);
+        let healthy = nodes.pop().expect("three");
+        let (number, good) = (healthy.broker.metadata().broker(), file(&healthy, FILE));
+        drop(healthy.broker);
+        let machine = healthy.runtime.kill();
+        nodes.iter().for_each(|node| rot(node, &[500_000]));
+        // A scrub finds the damage after a minute. By now the pauses between tries are long.
+        world.sleep(Duration::from_secs(240)).await;
+        assert_eq!(nodes[0].runtime.marked("segment.unrepaired"), 1);
+
+        let _back = begin(&machine, number.0, 3).await.expect("it starts");
+        until(&world, "the leader has its segment back", || {
+            file(&nodes[0], FILE) == good
+        })
+        .await;
+    });
+}
+
+#[test]
 fn records_that_a_disk_lost_come_back_and_those_behind_them_stay() {
     let world = TestRuntime::new(16);
     world.block_on(async {

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::MutexGuard;
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::{Disk, Runtime};
+use highwater_runtime::{Disk, DiskError, Runtime};
 use highwater_types::TopicId;
 
-use super::DataDir;
+use super::{DataDir, remove_durably};
 use crate::coding::{self, Opened, Take};
 
 const FILE: &str = "doubted";
@@ -40,14 +40,18 @@ impl<R: Runtime> DataDir<R> {
         self.lock_doubts().clone()
     }
 
-    /// Forgets all doubts: the controller knows of them, or no other replica could have the
+    /// Durably forgets all doubts: the controller knows of them, or no other replica could have the
     /// records.
-    pub fn forget_doubts(&self) {
-        let mut doubts = self.lock_doubts();
-        if !std::mem::take(&mut *doubts).is_empty() {
-            // If the file comes back after a crash, the controller is told again.
-            let _ = self.disk.remove(FILE);
+    ///
+    /// # Errors
+    /// The disk refuses. Try again before a replica catches up: otherwise a later start may report
+    /// it again, when it is the only complete one.
+    pub async fn forget_doubts(&self) -> Result<(), DiskError> {
+        if !self.lock_doubts().is_empty() {
+            remove_durably(&self.disk, FILE).await?;
+            self.lock_doubts().clear();
         }
+        Ok(())
     }
 
     fn lock_doubts(&self) -> MutexGuard<'_, Doubts> {

@@ -11,9 +11,9 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::{Disk, Runtime};
+use highwater_runtime::{Disk, DiskError, Runtime};
 
-use super::DataDir;
+use super::{DataDir, remove_durably};
 use crate::coding::{self, Opened, Take};
 
 const FILE: &str = "starts";
@@ -31,32 +31,36 @@ impl<R: Runtime> DataDir<R> {
         &self.starts
     }
 
-    /// Durably adds the start `incarnation`, which is about to register.
-    pub async fn begin_start(&self, incarnation: u64) {
-        if self.starts.is_empty() {
-            // The registered one would be missing. Without the file nothing is taken for old.
-            return;
+    /// Durably adds the start `incarnation`, which is about to register. Where that cannot be done
+    /// the file is durably removed: without it no folder is taken for old.
+    ///
+    /// # Errors
+    /// The disk refuses both. Do not register: the next start might find a file that lacks this
+    /// one, and be taken for an old copy. Try again.
+    pub async fn begin_start(&self, incarnation: u64) -> Result<(), DiskError> {
+        if self.created {
+            return Ok(());
         }
-        let mut starts = self.starts.to_vec();
-        if starts.len() >= STARTS_MAX {
-            // The first one was registered for certain.
-            starts.remove(1);
+        // If no start is known, the registered one would be missing. The file may be there all the
+        // same: it could not be read, or its removal is not durable yet.
+        if !self.starts.is_empty() {
+            let mut starts = self.starts.to_vec();
+            if starts.len() >= STARTS_MAX {
+                // The first one was registered for certain.
+                starts.remove(1);
+            }
+            starts.push(incarnation);
+            if self.disk.publish(FILE, encode(&starts)).await.is_ok() {
+                return Ok(());
+            }
         }
-        starts.push(incarnation);
-        self.publish_starts(&starts).await;
+        remove_durably(&self.disk, FILE).await
     }
 
-    /// Durably notes that the start `incarnation` is registered.
+    /// Notes that the start `incarnation`, which was begun, is registered.
     pub async fn end_start(&self, incarnation: u64) {
-        self.publish_starts(&[incarnation]).await;
-    }
-
-    async fn publish_starts(&self, starts: &[u64]) {
-        if self.disk.publish(FILE, encode(starts)).await.is_err() {
-            // A file that lacks this start would make the folder look old. A full disk still
-            // removes files.
-            let _ = self.disk.remove(FILE);
-        }
+        // If this fails, the file stays as it was begun: it names this start too, or is missing.
+        let _ = self.disk.publish(FILE, encode(&[incarnation])).await;
     }
 }
 

@@ -276,8 +276,11 @@ fn doubts_outlive_a_power_loss_until_somebody_was_told() {
     let rt = rt.power_loss(NOTHING_KEPT);
     let data_dir = open(&rt).expect("its own folder");
     assert_eq!(data_dir.doubts(), [(TopicId([7; 16]), 3)].into());
-    data_dir.forget_doubts();
-    assert!(open(&rt.kill()).expect("again").doubts().is_empty());
+    rt.disk().fail_dir_syncs(1);
+    assert!(rt.block_on(data_dir.forget_doubts()).is_err());
+    rt.block_on(data_dir.forget_doubts()).expect("it syncs");
+    let rt = rt.power_loss(NOTHING_KEPT);
+    assert!(open(&rt).expect("again").doubts().is_empty());
 }
 
 #[test]
@@ -316,7 +319,7 @@ fn an_old_copy_of_the_folder_names_no_start_that_came_after_it() {
         let dir = open(&rt).expect("ours");
         assert_eq!(dir.starts().first(), Some(&5));
         assert_eq!(dir.starts().last(), Some(&(start - 1)));
-        rt.block_on(dir.begin_start(start));
+        rt.block_on(dir.begin_start(start)).expect("a sound disk");
     }
     rt = rt.power_loss(NOTHING_KEPT);
     rt.block_on(open(&rt).expect("ours").end_start(200));
@@ -328,12 +331,30 @@ fn an_old_copy_of_the_folder_names_no_start_that_came_after_it() {
 }
 
 #[test]
-fn a_folder_whose_starts_cannot_be_noted_names_none() {
-    let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
-    rt.block_on(dir.end_start(5));
-    rt.disk().set_free(0);
-    let dir = open(&rt.kill()).expect("ours");
-    rt.block_on(dir.begin_start(6));
-    assert!(open(&rt.kill()).expect("ours").starts().is_empty());
+fn whatever_the_disk_does_a_folder_names_the_start_that_may_register_or_none() {
+    type Trouble = fn(&TestRuntime);
+    let troubles: [(&str, Trouble); 5] = [
+        ("full", |rt| rt.disk().set_free(0)),
+        ("a sync fails", |rt| rt.disk().fail_syncs(1)),
+        ("folder syncs fail", |rt| rt.disk().fail_dir_syncs(3)),
+        ("unreadable", |rt| assert!(rt.disk().spoil("starts", 0, 1))),
+        ("removed in memory", |rt| drop(rt.disk().remove("starts"))),
+    ];
+    for seed in 0..16 {
+        for (name, trouble) in troubles {
+            let rt = TestRuntime::new(seed);
+            rt.block_on(open(&rt).expect("an empty folder").end_start(5));
+            let rt = rt.kill();
+            trouble(&rt);
+            let dir = open(&rt).expect("ours");
+            while rt.block_on(dir.begin_start(6)).is_err() {}
+            let rt = rt.power_loss(NOTHING_KEPT);
+            let is_there = rt.disk().peek("starts", |_| ()).is_some();
+            let starts = open(&rt).expect("ours").starts().to_vec();
+            assert!(
+                !is_there || starts == [5, 6],
+                "seed {seed}, {name}: {starts:?}"
+            );
+        }
+    }
 }

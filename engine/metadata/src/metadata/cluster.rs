@@ -165,9 +165,39 @@ impl<R: Runtime> Metadata<R> {
         partitions: &BTreeSet<(TopicId, u32)>,
         loss: Loss,
     ) -> Result<u64, CommitError<Infallible>> {
+        let is_lost = |topic: &Topic, partition| partitions.contains(&(topic.id, partition));
+        self.forget(broker, loss, is_lost).await
+    }
+
+    /// Notes that the logs of `partitions` end earlier at `broker` than at `ahead`. Where `ahead` is
+    /// still complete, `broker` is neither in sync nor eligible until it has caught up. Returns the
+    /// number of a commit that includes this.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn fell_behind(
+        &self,
+        broker: BrokerId,
+        ahead: BrokerId,
+        partitions: &BTreeSet<(TopicId, u32)>,
+    ) -> Result<u64, CommitError<Infallible>> {
+        self.forget(broker, Loss::Memory, |topic, partition| {
+            partitions.contains(&(topic.id, partition))
+                && ahead != broker
+                && topic.partitions[partition as usize].is_complete(ahead)
+        })
+        .await
+    }
+
+    /// Commits [`MetadataState::forgot`] and the elections that follow from it.
+    async fn forget(
+        &self,
+        broker: BrokerId,
+        loss: Loss,
+        is_lost: impl Fn(&Topic, u32) -> bool,
+    ) -> Result<u64, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            let lost = |topic: &Topic, partition| partitions.contains(&(topic.id, partition));
-            for record in draft.state().forgot(broker, loss, &lost) {
+            for record in draft.state().forgot(broker, loss, &is_lost) {
                 draft.add(record);
             }
             self.settle(draft, None);

@@ -172,9 +172,15 @@ impl PartitionState {
         self.last_known = last_known.filter(is_out);
     }
 
+    /// The replicas that hold everything committed: those in sync, then the eligible ones.
+    pub fn complete(&self) -> impl Iterator<Item = BrokerId> {
+        self.in_sync.iter().chain(&self.eligible).copied()
+    }
+
     /// Whether the replica certainly holds everything committed.
-    fn is_complete(&self, broker: BrokerId) -> bool {
-        self.in_sync.contains(&broker) || self.eligible.contains(&broker)
+    #[must_use]
+    pub fn is_complete(&self, broker: BrokerId) -> bool {
+        self.complete().any(|one| one == broker)
     }
 
     /// Picks a leader when no in-sync replica is alive, or all are leaving: a live eligible one. If there is none and

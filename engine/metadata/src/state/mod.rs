@@ -116,6 +116,12 @@ impl MetadataState {
             .get(of.partition as usize)
     }
 
+    /// A partition of the topic of that id.
+    #[must_use]
+    pub fn partition_by_id(&self, (id, partition): (TopicId, u32)) -> Option<&PartitionState> {
+        self.topic_by_id(id)?.partitions.get(partition as usize)
+    }
+
     /// The broker of that number, if it ever registered and was not removed.
     #[must_use]
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<BrokerState>> {

@@ -83,6 +83,8 @@ tagged!(Call {
     11 Records { topic, partition, from },
     12 Lost(partitions),
     13 Unread(partitions),
+    14 Ends(partitions),
+    15 Behind { ahead, partitions },
 });
 
 tagged!(Reply {
@@ -96,6 +98,7 @@ tagged!(Reply {
     71 Answer(frame),
     72 News(news),
     73 Piece(bytes),
+    74 Ends(ends),
 });
 
 tagged!(Notice {

@@ -8,7 +8,7 @@
 use highwater_types::BrokerId;
 
 /// The newest version of the frames that this code speaks.
-pub const PEER_VERSION: u16 = 7;
+pub const PEER_VERSION: u16 = 8;
 
 /// The oldest version that this code still speaks.
 pub const PEER_VERSION_OLDEST: u16 = 7;

@@ -58,6 +58,16 @@ pub enum Call {
     Lost(Vec<(TopicId, u32)>),
     /// The sender's disk cannot read these partitions: other replicas should lead them.
     Unread(Vec<(TopicId, u32)>),
+    /// Asks where the receiver's logs of these partitions end.
+    Ends(Vec<(TopicId, u32)>),
+    /// The sender's logs of these partitions end before those of another complete replica: while
+    /// that one is complete, they do not count as complete.
+    Behind {
+        /// The other replica.
+        ahead: BrokerId,
+        /// The partitions.
+        partitions: Vec<(TopicId, u32)>,
+    },
 }
 
 /// The answer to a [`Call`].
@@ -74,8 +84,8 @@ pub enum Reply {
     },
     /// To [`Call::Join`]: the quorum sends everything from now on.
     Joined,
-    /// To [`Call::Register`], [`Call::Lost`] and [`Call::Unread`]: it was committed. After a
-    /// registration, serve once this commit is applied.
+    /// To [`Call::Register`], [`Call::Lost`], [`Call::Unread`] and [`Call::Behind`]: it was
+    /// committed. After a registration, serve once this commit is applied.
     Registered {
         /// The commit's number.
         index: u64,
@@ -104,6 +114,8 @@ pub enum Reply {
     /// To [`Call::Segment`]: at most 1 MiB of the segment's file; empty at its end. To
     /// [`Call::Records`]: whole stored batches, at least one, of about 1 MiB; empty at the log end.
     Piece(Bytes),
+    /// To [`Call::Ends`], in its order. `None`: the log is not there, offline, or lacks records.
+    Ends(Vec<Option<Offset>>),
     /// To any call: not here, or not now.
     Refused(PeerRefusal),
 }

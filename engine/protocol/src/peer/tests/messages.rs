@@ -165,6 +165,14 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ("records", call(records_from)),
         ("lost", call(Call::Lost(vec![(TOPIC, 3)]))),
         ("unread", call(Call::Unread(vec![(TOPIC, 3)]))),
+        ("ends", call(Call::Ends(vec![(TOPIC, 3)]))),
+        (
+            "behind",
+            call(Call::Behind {
+                ahead: BrokerId(2),
+                partitions: vec![(TOPIC, 3)],
+            }),
+        ),
         (
             "not_controller",
             refused(PeerRefusal::NotController(Some(node))),
@@ -197,6 +205,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ),
         ("news", reply(Reply::News(all_news.map(news).to_vec()))),
         ("piece", reply(Reply::Piece(Bytes::from_static(b"piece")))),
+        ("ended", reply(Reply::Ends(vec![Some(Offset(7)), None]))),
         (
             "quorum",
             Frame::Notice(Notice::Quorum(Bytes::from_static(b"vote"))),
