@@ -81,3 +81,24 @@ fn what_follows_is_brought_in_behind_what_was_asked_for() {
         assert!(view == world.content[at as usize..][..1 << 20]);
     }
 }
+
+#[test]
+fn a_reader_may_lag_by_any_distance_while_the_file_outgrows_its_maps() {
+    const STEP: usize = 300_000;
+    for lag in [0, 1, 3, 4, 20] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let disk = RealDisk::open(folder.path()).expect("nobody else uses it");
+        let file = disk.create("f").expect("an empty folder");
+        // The first map has 16 MiB, the second twice as much.
+        for step in 0..140_usize {
+            file.append(&[&vec![step as u8; STEP]]).expect("space");
+            let Some(read) = step.checked_sub(lag) else {
+                continue;
+            };
+            let at = (read * STEP) as u64;
+            drop(file.prefetch(at, STEP));
+            let view = file.view(at, STEP).expect("a healthy disk");
+            assert_eq!([view[0], view[STEP - 1]], [read as u8; 2], "lag {lag}");
+        }
+    }
+}

@@ -139,7 +139,8 @@ def main():
         brokers, bootstrap = start(options.binary, folder)
         try:
             with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-                run = lambda number: run_number(suite, number, bootstrap, folder)
+                # Without brokers every test would wait for its time limit.
+                run = lambda number: run_number(suite, number, bootstrap, folder) if brokers.poll() is None else []
                 outcomes = []
                 for of_one in pool.map(run, numbers(suite, options.tests)):
                     for name, state, reason in of_one:
@@ -148,13 +149,14 @@ def main():
         finally:
             brokers.send_signal(signal.SIGTERM)
             ended = brokers.wait(timeout=60)
+        said = (Path(folder) / "log").read_text(errors="replace")
     counts = {state: sum(one == state for _, one in outcomes) for state in ("PASSED", "FAILED", "SKIPPED")}
     odd = [name for name, state in outcomes if state != "SKIPPED" and (state == "FAILED") != (name in REASONS)]
     print(", ".join(f"{count} {state.lower()}" for state, count in counts.items()))
     if odd:
         print(f"not as expected: {', '.join(odd)}")
     if ended != 0:
-        print(f"the brokers ended with {ended}")
+        print(f"the brokers ended with {ended}:\n{said[said.find('a bug, please report'):][:2000]}")
     sys.exit(bool(odd) or ended != 0)
 
 

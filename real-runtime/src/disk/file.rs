@@ -307,7 +307,8 @@ impl File for RealFile {
         // If the file cannot be mapped, a view of it fails, too, and says why.
         let map = self.inner.map(position, len).ok()?;
         let end = position + len as u64;
-        let ahead = end..self.len().min(end + AHEAD_BYTES);
+        // The file may have outgrown the map.
+        let ahead = end..self.len().min(map.capacity()).min(end + AHEAD_BYTES);
         let inner = Arc::clone(&self.inner);
         if map.is_resident(position, len) {
             // A reader that goes on in order finds the next bytes on their way.
