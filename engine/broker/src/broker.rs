@@ -20,6 +20,7 @@ use crate::cluster::Cluster;
 use crate::connection;
 use crate::error_code::ResponseError;
 use crate::groups::Groups;
+use crate::postponed::Postponed;
 use crate::scratch::ScratchPool;
 use crate::seldom::Seldom;
 use crate::session::SessionCache;
@@ -53,6 +54,8 @@ pub struct Broker<R: Runtime> {
     pub(crate) full: Seldom,
     /// The log line about connections that are closed because of what the client sent.
     pub(crate) rejected: Seldom,
+    /// Batches that were refused for now.
+    pub(crate) postponed: Postponed,
     pub(crate) disk_full: AtomicBool,
     /// So little disk space is free that no records are copied from leaders either.
     pub(crate) no_room: Arc<AtomicBool>,

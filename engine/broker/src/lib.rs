@@ -24,6 +24,7 @@ mod missing;
 mod news;
 mod open;
 mod peer;
+mod postponed;
 mod scratch;
 mod seldom;
 mod session;

@@ -19,6 +19,7 @@ use crate::cluster::{Beginning, Cluster, ClusterConfig, Gate, QuorumPost, begin}
 use crate::folders::any_partition_folder;
 use crate::groups::Groups;
 use crate::peer::{Identity, Peers, Secret, serve};
+use crate::postponed::Postponed;
 use crate::scratch::ScratchPool;
 use crate::seldom::Seldom;
 use crate::session::SessionCache;
@@ -147,6 +148,7 @@ impl<R: Runtime> Broker<R> {
             connections: AtomicUsize::new(0),
             full: Seldom::default(),
             rejected: Seldom::default(),
+            postponed: Postponed::default(),
             disk_full: AtomicBool::new(false),
             no_room: Arc::default(),
             page_cache: Arc::default(),

@@ -18,6 +18,8 @@ mod members;
 mod misplaced;
 #[path = "cluster/old_copy.rs"]
 mod old_copy;
+#[path = "cluster/postponed.rs"]
+mod postponed;
 #[path = "cluster/scrub.rs"]
 mod scrub;
 #[allow(dead_code, reason = "other tests use the rest")]

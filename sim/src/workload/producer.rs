@@ -368,6 +368,10 @@ impl Producer {
         );
         let place_of = || format!("{}, {place}, record {index}, error {code}", self.name);
         if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
+            if at > 0 {
+                // Kafka's answer, but librdkafka may double records after it.
+                self.workload.marks.add("workload.out-of-order-in-flight");
+            }
             if at == 0 && self.plan.idempotent {
                 // A replica that copied its log from the log start does not know producers whose
                 // records were deleted. As the leader it may take a later batch first, and then

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::AppendError;
+use highwater_log::{AppendError, ProducerRefusal};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol::batch::{self, Limits, Timestamps};
@@ -43,6 +43,24 @@ impl<R: Runtime> Shared<'_, R> {
         records: Option<Bytes>,
         work: &mut usize,
     ) -> Result<Appended, Refused> {
+        let appended = self.append_at(topic, index, records.as_ref(), work);
+        if let Err(why) = &appended
+            && let Some(place) = records.as_ref().and_then(|wire| batch::place(wire))
+        {
+            self.broker
+                .postponed
+                .note((topic.id, index), &place, why.error);
+        }
+        appended
+    }
+
+    fn append_at(
+        &self,
+        topic: &TopicEntry<R>,
+        index: i32,
+        records: Option<&Bytes>,
+        work: &mut usize,
+    ) -> Result<Appended, Refused> {
         let acks = self.acks?;
         if self.transactional {
             return Err(NO_TRANSACTIONS.into());
@@ -65,9 +83,9 @@ impl<R: Runtime> Shared<'_, R> {
                 "the request has no batch".to_owned(),
             )
         })?;
-        let appended = self.append_to(partition, topic, &wire, acks, work);
+        let appended = self.append_to(partition, topic, wire, acks, work);
         if appended.is_err()
-            && let Some(place) = batch::place(&wire)
+            && let Some(place) = batch::place(wire)
         {
             partition.refuse(&place);
         }
@@ -132,8 +150,25 @@ impl<R: Runtime> Shared<'_, R> {
                 self.broker.runtime().mark("produce.may-be-deposed");
                 Err(ResponseError::NotLeaderOrFollower.into())
             }
-            appended => Ok(appended?),
+            Err(error) => Err(self.refusal(partition, wire, error)),
+            Ok(appended) => Ok(appended),
         }
+    }
+
+    /// What the producer is told of `error`: to send the batch again, if one that was postponed
+    /// here is missing before it.
+    fn refusal(&self, partition: &Partition<R>, wire: &Bytes, error: ProduceError) -> Refused {
+        let (topic, index) = partition.key();
+        if let ProduceError::Log(AppendError::Producer(refusal)) = &error
+            && let ProducerRefusal::OutOfOrder { expected, .. } = *refusal
+            && let Some(place) = batch::place(wire)
+            && let named = (topic, index.cast_signed())
+            && let Some(later) = self.broker.postponed.in_gap(named, expected, &place)
+        {
+            self.broker.runtime().mark("produce.postponed");
+            return Refused::new(later, "an earlier batch has to be sent again".to_owned());
+        }
+        error.into()
     }
 }
 

@@ -1,0 +1,59 @@
+//! What keeps a leader from taking a batch ends before the producer's next one arrives.
+
+use highwater_metadata::ConfigsChange;
+use highwater_metadata::state::ConfigOp;
+
+use super::*;
+
+const NOT_ENOUGH_REPLICAS: i16 = 19;
+const OUT_OF_ORDER: i16 = 45;
+
+/// The answers to batches with these sequence numbers, after the one with number 1 was refused for
+/// want of replicas.
+fn answers_behind_a_postponed_batch(sequences: &[i32]) -> Vec<i16> {
+    let world = TestRuntime::new(47);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        // As by default. A broker that forwards holds such batches back before the log sees them.
+        let set = ConfigOp::set("forward_writes", Some("false"));
+        let change = ConfigsChange::Ops(std::slice::from_ref(&set));
+        let metadata = nodes[0].broker.metadata();
+        let altered = metadata.alter_broker_configs(None, change, false).await;
+        altered.expect("the first node is the controller");
+        make_on(&world, &[1, 2], Some("2"), "u").await;
+        let mut client = client_of_leader(&world, &nodes, "u").await;
+        let mut send = async |sequence| {
+            let batch = batch_of(&["a"]).with_producer(7, 0, sequence);
+            client.produce("u", &batch).await.error_code
+        };
+        assert_eq!(send(0).await, 0);
+        let machine = nodes.remove(1).runtime.kill();
+        let in_sync = |count| {
+            let is_so = partition(&nodes[0], "u").in_sync.len() == count;
+            is_so && !nodes[0].broker.metadata().has_waiting_changes()
+        };
+        until(&world, "one is in sync", || in_sync(1)).await;
+        assert_eq!(send(1).await, NOT_ENOUGH_REPLICAS);
+        let _back = begin(&machine, 2, 3).await.expect("it starts");
+        until(&world, "two are in sync", || in_sync(2)).await;
+
+        let mut answers = Vec::new();
+        for sequence in sequences {
+            answers.push(send(*sequence).await);
+        }
+        answers
+    })
+}
+
+#[test]
+fn batches_behind_a_postponed_one_are_postponed_and_not_out_of_order() {
+    let answers = answers_behind_a_postponed_batch(&[2, 3, 1, 2, 3, 5]);
+    let later = NOT_ENOUGH_REPLICAS;
+    assert_eq!(answers, [later, later, 0, 0, 0, OUT_OF_ORDER]);
+}
+
+#[test]
+fn a_producer_that_skips_a_postponed_batch_is_told_at_its_second_try() {
+    let answers = answers_behind_a_postponed_batch(&[2, 2]);
+    assert_eq!(answers, [NOT_ENOUGH_REPLICAS, OUT_OF_ORDER]);
+}
