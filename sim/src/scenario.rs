@@ -295,16 +295,16 @@ mod tests {
 
     #[test]
     fn what_must_never_happen_could() {
-        // An event that the engine never marks would pass as one that never happens.
+        // An event that neither the engine nor a client marks would pass as one that never happens.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let engine = sources(&root.join("engine"));
+        let code = sources(&root.join("engine")) + &sources(&root.join("sim/src/workload"));
         let files = std::fs::read_dir(root.join("scenarios")).expect("the folder is there");
         let paths = files.map(|file| file.expect("it can be listed").path());
         let mut count = 0;
         for path in paths.filter(|path| path.extension().is_some_and(|one| one == "toml")) {
             let text = std::fs::read_to_string(&path).expect("it can be read");
             for event in Scenario::parse(&text).expect("it is valid").never {
-                let is_marked = engine.contains(&format!("\"{event}\""));
+                let is_marked = code.contains(&format!("\"{event}\""));
                 assert!(is_marked, "{}: nobody marks {event:?}", path.display());
                 count += 1;
             }
