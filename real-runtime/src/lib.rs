@@ -1,22 +1,18 @@
 //! The production world: tokio, files, memory maps and RocksDB behind the engine's traits.
 //!
-//! Also the command line of the binary `highwater`: the broker's start ([`command::start`]) and
-//! the client commands, which speak to any broker through the small client in [`client`].
+//! [`process`] runs brokers on them: listeners, threads, signals and the startup banner.
 
 pub mod blocking;
-pub mod client;
 mod clock;
-pub mod command;
 pub mod disk;
-pub mod inspect;
 pub mod kv;
 pub mod log;
 mod lookup;
 pub mod net;
+pub mod process;
 mod rlimit;
 pub mod runtime;
-pub mod sealed;
-pub mod settings_file;
+pub mod text;
 pub mod time;
 
 pub use disk::{OpenError, RealDisk, RealFile};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::fd::AsRawFd;
 
-use highwater::{RealDisk, runtime};
+use highwater_real_runtime::{RealDisk, runtime};
 use highwater_runtime::{Disk, File};
 
 const LEN: usize = 6 << 20;

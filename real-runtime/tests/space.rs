@@ -4,7 +4,7 @@ use std::fs;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 
-use highwater::RealDisk;
+use highwater_real_runtime::RealDisk;
 use highwater_runtime::{Disk, File};
 
 const RESERVED: i64 = 8 << 20;

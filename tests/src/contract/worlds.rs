@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use highwater::{RealDisk, RealRuntime, runtime};
+use highwater_real_runtime::{RealDisk, RealRuntime, runtime};
 use highwater_sim_disk::TestRuntime;
 use tempfile::TempDir;
 

@@ -1,0 +1,155 @@
+//! Requests about the brokers of a cluster, and about its metadata quorum.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::describe_quorum_response::ReplicaState;
+use kafka_protocol::messages::{
+    BrokerId, DescribeClusterRequest, DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
+    UnregisterBrokerRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::{Client, ClientError, Connection};
+
+const DESCRIBE_CLUSTER_MAX: i16 = 2;
+const DESCRIBE_QUORUM_MAX: i16 = 2;
+const UNREGISTER_BROKER_MAX: i16 = 0;
+
+/// Kafka's name of the log that the quorum keeps.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// The brokers of a cluster.
+#[derive(Clone, Debug)]
+pub struct Brokers {
+    /// The cluster's identity.
+    pub cluster_id: String,
+    /// The brokers by number; fenced ones too if the broker that was asked lists them.
+    pub brokers: BTreeMap<i32, Broker>,
+}
+
+/// One broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broker {
+    /// Where clients reach it.
+    pub addr: String,
+    /// Its rack, if it has one.
+    pub rack: Option<String>,
+    /// Whether it is fenced: it sends no heartbeats, or has not caught up yet.
+    pub is_fenced: bool,
+}
+
+/// The quorum that keeps the cluster's metadata.
+#[derive(Clone, Debug)]
+pub struct Quorum {
+    /// The controller; -1 while there is none.
+    pub leader: i32,
+    /// Its members, by number.
+    pub members: BTreeMap<i32, QuorumMember>,
+}
+
+/// One member of the quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuorumMember {
+    /// Whether it is a voter; a learner only follows.
+    pub is_voter: bool,
+    /// How far it is behind the newest log end, as far as the leader knows; `None` without a
+    /// leader.
+    pub lag: Option<i64>,
+}
+
+impl Client {
+    /// Removes a broker that is gone for good from the cluster and from the quorum.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; also while it lives or holds replicas.
+    pub fn remove_broker(&mut self, id: i32) -> Result<(), ClientError> {
+        let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
+        let answer = self.ask(&request, UNREGISTER_BROKER_MAX)?;
+        let message = answer.error_message.map(|text| text.to_string());
+        ClientError::check("remove the broker", answer.error_code, message)
+    }
+
+    /// The brokers, fenced ones too.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn brokers(&mut self) -> Result<Brokers, ClientError> {
+        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
+        let answer = match self.ask(&request, DESCRIBE_CLUSTER_MAX) {
+            // An older broker lists only live brokers, and its version of the request cannot ask
+            // for others.
+            Err(ClientError::Malformed { .. }) => {
+                self.ask(&DescribeClusterRequest::default(), DESCRIBE_CLUSTER_MAX)?
+            }
+            answer => answer?,
+        };
+        let message = answer.error_message.map(|text| text.to_string());
+        ClientError::check("describe the cluster", answer.error_code, message)?;
+        let brokers = answer.brokers.into_iter().map(|broker| {
+            let host = broker.host.as_str();
+            let colons = host.contains(':');
+            let host = if colons {
+                format!("[{host}]")
+            } else {
+                host.to_owned()
+            };
+            let known = Broker {
+                addr: format!("{host}:{}", broker.port),
+                rack: broker.rack.map(|rack| rack.to_string()),
+                is_fenced: broker.is_fenced,
+            };
+            (*broker.broker_id, known)
+        });
+        Ok(Brokers {
+            cluster_id: answer.cluster_id.to_string(),
+            brokers: brokers.collect(),
+        })
+    }
+
+    /// The quorum, as its leader sees it.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn quorum(&mut self) -> Result<Quorum, ClientError> {
+        Quorum::read(&self.ask(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
+    }
+}
+
+impl Connection {
+    /// As [`Client::quorum`], from this broker.
+    pub(super) fn quorum(&mut self) -> Result<Quorum, ClientError> {
+        Quorum::read(&self.ask(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
+    }
+}
+
+impl Quorum {
+    fn request() -> DescribeQuorumRequest {
+        let topic = TopicData::default()
+            .with_topic_name(TopicName(StrBytes::from_static_str(METADATA_TOPIC)))
+            .with_partitions(vec![PartitionData::default()]);
+        DescribeQuorumRequest::default().with_topics(vec![topic])
+    }
+
+    fn read(answer: &DescribeQuorumResponse) -> Result<Self, ClientError> {
+        let what = "describe the quorum";
+        let message = answer.error_message.as_ref().map(|text| text.to_string());
+        ClientError::check(what, answer.error_code, message)?;
+        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let partition = partitions.next().cloned().unwrap_or_default();
+        ClientError::check(what, partition.error_code, None)?;
+        let (voters, others) = (&partition.current_voters, &partition.observers);
+        let end = voters.iter().map(|voter| voter.log_end_offset).max();
+        let member = |state: &ReplicaState, is_voter| {
+            let lag = end.filter(|_| *partition.leader_id >= 0);
+            let lag = lag.map(|end| (end - state.log_end_offset).max(0));
+            (*state.replica_id, QuorumMember { is_voter, lag })
+        };
+        let voters = voters.iter().map(|state| member(state, true));
+        let others = others.iter().map(|state| member(state, false));
+        Ok(Self {
+            leader: *partition.leader_id,
+            members: voters.chain(others).collect(),
+        })
+    }
+}

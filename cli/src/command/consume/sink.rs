@@ -1,0 +1,83 @@
+//! Records to standard output, in the way that the user asked for.
+
+use std::io::{self, BufWriter, Write};
+
+use highwater_protocol::batch::WireRecord;
+
+use super::super::format::{self, Format};
+use super::super::jsonl;
+use super::Style;
+use highwater_real_runtime::time;
+
+/// Where records go.
+pub(super) struct Sink {
+    style: Style,
+    format: Option<Format>,
+    topic: String,
+    out: BufWriter<io::Stdout>,
+    count: u64,
+}
+
+impl Sink {
+    pub(super) fn new(style: Style, format: Option<Format>, topic: &str) -> Self {
+        let out = BufWriter::with_capacity(1 << 16, io::stdout());
+        Self {
+            style,
+            format,
+            topic: topic.to_owned(),
+            out,
+            count: 0,
+        }
+    }
+
+    pub(super) fn write(&mut self, partition: i32, record: &WireRecord) -> io::Result<()> {
+        let first = self.count == 0;
+        self.count += 1;
+        if let Some(format) = &self.format {
+            return format.write(&mut self.out, &self.topic, partition, record);
+        }
+        match self.style {
+            Style::Lines => {
+                self.out.write_all(record.value.as_deref().unwrap_or(b""))?;
+                self.out.write_all(b"\n")
+            }
+            Style::Jsonl => writeln!(self.out, "{}", jsonl::write(&self.topic, partition, record)),
+            Style::Json => {
+                let before = if first { "[\n" } else { ",\n" };
+                let json = jsonl::write(&self.topic, partition, record);
+                write!(self.out, "{before}  {json}")
+            }
+            Style::Table => {
+                if first {
+                    let head = ["PARTITION", "OFFSET", "TIME", "KEY", "HEADERS", "VALUE"];
+                    let [a, b, c, d, e, f] = head;
+                    writeln!(self.out, "{a:>9}  {b:>10}  {c:24}  {d:16}  {e:16}  {f}")?;
+                }
+                let text = |bytes: &Option<bytes::Bytes>| {
+                    bytes.as_ref().map_or("-".to_owned(), |bytes| {
+                        String::from_utf8_lossy(bytes).escape_debug().to_string()
+                    })
+                };
+                let (key, value) = (text(&record.key), text(&record.value));
+                let (offset, time) = (record.offset, time::rfc3339(record.timestamp));
+                let headers = format::headers(record);
+                writeln!(
+                    self.out,
+                    "{partition:>9}  {offset:>10}  {time:24}  {key:16}  {headers:16}  {value}"
+                )
+            }
+        }
+    }
+
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+
+    pub(super) fn end(mut self) -> io::Result<()> {
+        if self.style == Style::Json && self.format.is_none() {
+            self.out
+                .write_all(if self.count == 0 { b"[]\n" } else { b"\n]\n" })?;
+        }
+        self.out.flush()
+    }
+}

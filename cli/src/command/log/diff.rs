@@ -1,0 +1,304 @@
+//! `highwater log diff`: the replicas in two folders, compared record by record.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::Args;
+use highwater_log::{Comparison, Difference, Differs, Side, diff};
+use highwater_metadata::read_state;
+use highwater_record::SegmentHeader;
+use highwater_runtime::DiskError;
+use highwater_types::{Offset, TopicId};
+use serde_json::{Value, json};
+
+use super::super::failure::{Failure, exit};
+use super::super::output::{self, Output};
+use super::{folder_of, open};
+use crate::inspect::Logs;
+use crate::sealed::LogStarts;
+use highwater_real_runtime::disk::RealDisk;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater log diff highwater-cluster/node-1 highwater-cluster/node-2
+  highwater log diff node-1/orders-0 node-2/orders-0
+  highwater log diff node-1 node-2 -o json | jq '.partitions[] | select(.difference != null)'
+
+Compared is what both folders hold: from the later log start to the earlier log end. Stop the brokers first
+for a whole comparison: a replica may lack the newest records while they run. A partition in one folder only is no
+difference: not every broker has every partition. Exit code 6 when a record differs.";
+
+/// Arguments of `log diff`.
+#[derive(Args)]
+pub struct DiffArgs {
+    /// A data folder, or a partition's folder in it.
+    left: PathBuf,
+    /// Another broker's.
+    right: PathBuf,
+    /// How to write it.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
+    let (left, right) = (open(&args.left)?, open(&args.right)?);
+    let (in_left, in_right) = (replicas(&left)?, replicas(&right)?);
+    let is_one = |all: &Replicas| all.values().any(|one| one.folder.is_empty());
+    if is_one(&in_left) != is_one(&in_right) {
+        return Err(Failure::usage(
+            "one folder is a partition's, the other a broker's: name two of a kind",
+        ));
+    }
+    refuse_two_clusters(left.disk(), right.disk())?;
+    let both = pairs(&in_left, &in_right)?;
+    let (mut rows, mut json, mut differ) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, one, other) in both {
+        let found = diff(left.disk(), right.disk(), &one.folder);
+        let mut found = found.map_err(|error| Failure::failed(error.to_string()))?;
+        if let (Some(left), Some(right)) = (one.front, other.front) {
+            compare_fronts(&mut found, left, right);
+        }
+        let verdict = verdict(&found);
+        if found.difference.is_some() {
+            differ.push(format!("{name}: {verdict}"));
+        }
+        rows.push(vec![
+            name.to_owned(),
+            found.start.to_string(),
+            found.end.to_string(),
+            verdict,
+        ]);
+        json.push(to_json(name, &found));
+    }
+    let (only_left, only_right) = (only(&in_left, &in_right), only(&in_right, &in_left));
+    for (names, side) in [(&only_left, Side::Left), (&only_right, Side::Right)] {
+        let row = |name: &String| {
+            let dash = || "-".to_owned();
+            let mut verdict = format!("only {}", place(side));
+            if in_left.contains_key(name) && in_right.contains_key(name) {
+                verdict.push_str("; the other has another topic of this name");
+            }
+            vec![name.clone(), dash(), dash(), verdict]
+        };
+        rows.extend(names.iter().map(row));
+    }
+    let json = json!({
+        "partitions": json,
+        "only_left": only_left,
+        "only_right": only_right,
+    });
+    let header = ["partition", "from", "to", "verdict"];
+    output::print(args.output, &json, &header, &rows)?;
+    if differ.is_empty() {
+        return Ok(());
+    }
+    Err(Failure {
+        code: exit::DAMAGED,
+        message: format!(
+            "replicas differ:\n  {}\nRecords that were acknowledged are equal on all replicas in \
+             sync; above them a stopped broker may hold some that its next start cuts. A damaged \
+             record counts as missing: `highwater log verify` tells.",
+            differ.join("\n  ")
+        ),
+    })
+}
+
+/// Fails if the metadata of two data folders says that they belong to two clusters.
+pub(super) fn refuse_two_clusters(one: &RealDisk, other: &RealDisk) -> Result<(), Failure> {
+    match (cluster_of(one), cluster_of(other)) {
+        (Some(one), Some(other)) if one != other => Err(Failure::usage(format!(
+            "the folders are of two clusters, {one} and {other}: name two brokers of one"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn cluster_of(disk: &RealDisk) -> Option<String> {
+    let state = read_state(disk).ok().flatten()?;
+    state
+        .has_cluster_id()
+        .then(|| state.cluster_id().to_string())
+}
+
+/// A partition's log in one of the two folders.
+struct Replica {
+    /// Its subfolder; empty if the folder that was asked for is that of one partition.
+    folder: String,
+    /// `None`: no segment has a readable header.
+    front: Option<Front>,
+}
+
+/// By the folder's name, such as `orders-0`.
+type Replicas = BTreeMap<String, Replica>;
+
+/// Where a log begins, and whose it is.
+#[derive(Clone, Copy)]
+struct Front {
+    topic: TopicId,
+    partition: u32,
+    /// The log start, as stored beside the segments.
+    log_start: Offset,
+    /// Where the first readable segment starts. The records between the two are lost.
+    first: Offset,
+}
+
+impl Replica {
+    /// Whether `other`, whose folder has the same name, is of another topic. Without a readable
+    /// header the name decides.
+    fn is_namesake(&self, other: &Self) -> bool {
+        match (self.front, other.front) {
+            (Some(one), Some(other)) => one.topic != other.topic,
+            _ => false,
+        }
+    }
+}
+
+fn replicas(logs: &Logs) -> Result<Replicas, Failure> {
+    let starts = LogStarts::read(logs.disk());
+    let mut all = Replicas::new();
+    for segment in logs.segments() {
+        let folder = folder_of(&segment.path);
+        if !all.contains_key(&segment.partition) {
+            let front = front(logs, &starts, folder)?;
+            let folder = folder.to_owned();
+            all.insert(segment.partition.clone(), Replica { folder, front });
+        }
+    }
+    Ok(all)
+}
+
+fn front(logs: &Logs, starts: &LogStarts, folder: &str) -> Result<Option<Front>, Failure> {
+    let failed = |error: DiskError| Failure::failed(error.to_string());
+    let segments = logs.segments().iter();
+    for segment in segments.filter(|segment| folder_of(&segment.path) == folder) {
+        let bytes = logs.read(segment).unwrap_or_default();
+        if let Ok(Some(header)) = SegmentHeader::decode(&bytes) {
+            let of = (header.topic_id, header.partition);
+            let log_start = starts.of(folder, of);
+            let first = header.start_offset;
+            return Ok(Some(Front {
+                topic: header.topic_id,
+                partition: header.partition,
+                log_start: log_start.map_err(failed)?.unwrap_or(first),
+                first,
+            }));
+        }
+    }
+    Ok(None)
+}
+
+/// The partitions that both folders hold, by name.
+fn pairs<'a>(
+    left: &'a Replicas,
+    right: &'a Replicas,
+) -> Result<Vec<(&'a str, &'a Replica, &'a Replica)>, Failure> {
+    // The two folders of a single partition may have different names.
+    if let (Some((name, one)), Some((other_name, other))) =
+        (left.iter().next(), right.iter().next())
+        && one.folder.is_empty()
+    {
+        refuse_others((name, one), (other_name, other))?;
+        return Ok(vec![(name, one, other)]);
+    }
+    let pair = |(name, one): (&'a String, &'a Replica)| {
+        let other = right.get(name).filter(|other| !one.is_namesake(other));
+        other.map(|other| (name.as_str(), one, other))
+    };
+    Ok(left.iter().filter_map(pair).collect())
+}
+
+/// Refuses the folders of two partitions that are not replicas of the same one.
+fn refuse_others(
+    (left_name, left): (&str, &Replica),
+    (right_name, right): (&str, &Replica),
+) -> Result<(), Failure> {
+    let whose = match (left.front, right.front) {
+        (Some(one), Some(other)) if one.topic != other.topic => {
+            format!("two topics, with the ids {} and {}", one.topic, other.topic)
+        }
+        (Some(one), Some(other)) if one.partition != other.partition => {
+            format!(
+                "partitions {} and {} of a topic",
+                one.partition, other.partition
+            )
+        }
+        (None, _) | (_, None) if left_name != right_name => {
+            format!("{left_name} and {right_name}, as their names say")
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(format!(
+        "the folders are of {whose}: name two replicas of one partition, such as node-1/orders-0 and \
+         node-2/orders-0"
+    )))
+}
+
+/// The names of the partitions that are `here` and not `there`.
+fn only(here: &Replicas, there: &Replicas) -> Vec<String> {
+    let is_alone = |(name, one): &(&String, &Replica)| {
+        let other = there.get(*name);
+        !one.folder.is_empty() && other.is_none_or(|other| one.is_namesake(other))
+    };
+    let alone = here.iter().filter(is_alone);
+    alone.map(|(name, _)| name.clone()).collect()
+}
+
+/// [`diff`] compares from the later of the two first segments on. If one log lacks earlier records
+/// that the other has, these are the first difference.
+fn compare_fronts(found: &mut Comparison, left: Front, right: Front) {
+    let lacks = |here: Front, there: Front| {
+        let at = here.log_start.max(there.log_start).max(there.first);
+        (at < here.first && at < found.end).then_some(at)
+    };
+    let in_left = lacks(left, right).map(|at| (at, Side::Left));
+    let lacking = in_left.or_else(|| lacks(right, left).map(|at| (at, Side::Right)));
+    if let Some((offset, side)) = lacking {
+        found.start = offset;
+        let what = Differs::Missing(side);
+        found.difference = Some(Difference { offset, what });
+    }
+}
+
+fn verdict(found: &Comparison) -> String {
+    match &found.difference {
+        Some(difference) => format!("offset {}: {}", difference.offset, how(&difference.what)),
+        None if found.borders.is_empty() => "equal".to_owned(),
+        None => format!(
+            "equal records, {} begin elsewhere",
+            output::count(found.borders.len() as u64, "segment")
+        ),
+    }
+}
+
+fn how(what: &Differs) -> String {
+    match what {
+        Differs::Epoch { left, right } => {
+            format!("written in leader epoch {left} here, {right} there")
+        }
+        Differs::Bytes => "other bytes".to_owned(),
+        Differs::Missing(side) => format!("missing {}", place(*side)),
+    }
+}
+
+fn place(side: Side) -> &'static str {
+    match side {
+        Side::Left => "in the first folder",
+        Side::Right => "in the second folder",
+    }
+}
+
+fn to_json(name: &str, found: &Comparison) -> Value {
+    let difference = found
+        .difference
+        .as_ref()
+        .map(|difference| json!({"offset": difference.offset.0, "how": how(&difference.what)}));
+    let borders = found.borders.iter();
+    let borders = borders.map(|(at, side)| json!({"offset": at.0, "only": place(*side)}));
+    json!({
+        "partition": name,
+        "start": found.start.0,
+        "end": found.end.0,
+        "difference": difference,
+        "borders": borders.collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,148 @@
+//! `highwater log repair`: damaged sealed segments copied anew from another broker's folder.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use clap::Args;
+use highwater_log::ReplaceError;
+use serde_json::json;
+
+use super::super::failure::{Failure, exit};
+use super::super::output::{self, Output};
+use super::diff::refuse_two_clusters;
+use super::refuse_several;
+use super::scrub::{damage, failure, place};
+use crate::sealed::{Compared, Sealed, copy};
+use highwater_real_runtime::disk::{OpenError, RealDisk};
+use highwater_real_runtime::runtime::on_core;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater log repair node-1 --from node-2
+  highwater log repair /var/lib/highwater --from /mnt/copy-of-another-broker
+
+For a broker that is stopped; a running one repairs itself. Only sealed segments that are damaged or gone are
+replaced, each by a copy that is byte for byte what its leader had. Nothing else changes. A broker may run on the
+folder that is copied from. Exit code 6 when a sealed segment stays damaged. The last segment of each log is
+not looked at: `highwater log verify` does that.";
+
+/// Arguments of `log repair`.
+#[derive(Args)]
+pub struct RepairArgs {
+    /// The data folder to repair.
+    #[arg(value_name = "DATA_DIR")]
+    folder: PathBuf,
+    /// The data folder of another broker of the cluster, or a copy of it.
+    #[arg(long, value_name = "OTHER_DATA_DIR")]
+    from: PathBuf,
+    /// How to write it.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+/// Why a segment stays as it is, and what helps.
+#[derive(Debug, thiserror::Error)]
+enum Stays {
+    #[error("{0}. Try another broker's folder.")]
+    Refused(#[from] ReplaceError),
+    #[error(
+        "neither folder's metadata has a record of it, so no copy can be trusted. Start the broker: it \
+         repairs the segment from the other replicas when somebody reads there, else within \
+         log.scrub.interval.seconds."
+    )]
+    Unrecorded,
+    #[error(
+        "no other broker has the partition, so there is no replica to copy it from. Restore the file from \
+         a backup of this folder."
+    )]
+    Alone,
+}
+
+pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
+    // Read-only first: opening the folder to write would create it, and its lock file.
+    let folder = &args.folder;
+    refuse_several(folder)?;
+    refuse_several(&args.from)?;
+    drop(Sealed::open(folder).map_err(|error| failure(folder, error))?);
+    let from =
+        RealDisk::open_read_only(&args.from).map_err(|error| failure(&args.from, error.into()))?;
+    if fs::canonicalize(folder)? == fs::canonicalize(&args.from)? {
+        return Err(Failure::usage(
+            "both folders are the same: name another broker's after --from",
+        ));
+    }
+    let to = RealDisk::open(folder).map_err(|error| match error {
+        OpenError::Locked { pid, .. } => Failure::failed(format!(
+            "a broker runs on {} (pid {pid}), and repairs itself from the other replicas. Stop it to \
+             repair the folder from outside. Nothing was changed.",
+            folder.display()
+        )),
+        other => Failure::failed(other.to_string()),
+    })?;
+    refuse_two_clusters(&to, &from)?;
+    let sealed = Sealed::over(to.clone(), folder).map_err(|error| failure(folder, error))?;
+    let sealed = sealed.with_records_of(&from);
+    let all = sealed
+        .compare()
+        .map_err(|error| Failure::failed(error.to_string()))?;
+    let (mut rows, mut json, mut left) = (Vec::new(), Vec::new(), Vec::new());
+    for one in all.iter().filter(|one| one.damage.is_some()) {
+        let why = repair(&sealed, (&from, &to), one)?.err();
+        let why = why.map(|why| why.to_string());
+        let result = why.as_ref().map_or("copied", |_| "STAYS DAMAGED");
+        let mut row = place(one);
+        row.push(result.to_owned());
+        rows.push(row);
+        json.push(json!({
+            "partition": one.folder,
+            "segment": one.no.map(|no| no.0),
+            "damage": one.damage.as_ref().map(ToString::to_string),
+            "copied": why.is_none(),
+            "why_not": why,
+        }));
+        if let Some(why) = why {
+            left.push(format!("{}\n    {why}", damage(one).unwrap_or_default()));
+        }
+    }
+    if rows.is_empty() && args.output == Output::Table {
+        let checked = output::count(all.len() as u64, "sealed segment");
+        writeln!(
+            io::stdout(),
+            "{checked} checked, none is damaged. `highwater log verify` looks at the last one of each partition, too."
+        )?;
+        return Ok(());
+    }
+    let header = ["partition", "segment", "from", "to", "result"];
+    let json = json!({"checked": all.len(), "damaged": json});
+    output::print(args.output, &json, &header, &rows)?;
+    if left.is_empty() {
+        return Ok(());
+    }
+    Err(Failure {
+        code: exit::DAMAGED,
+        message: format!(
+            "not repaired from {}:\n  {}\nThe broker serves everything else.",
+            args.from.display(),
+            left.join("\n  ")
+        ),
+    })
+}
+
+/// Copies one segment; the inner error says why it stays as it was.
+fn repair(
+    sealed: &Sealed,
+    (from, to): (&RealDisk, &RealDisk),
+    one: &Compared,
+) -> Result<Result<(), Stays>, Failure> {
+    let Some(record) = one.record else {
+        let is_replicated = sealed.is_replicated(one);
+        return Ok(Err(if is_replicated {
+            Stays::Unrecorded
+        } else {
+            Stays::Alone
+        }));
+    };
+    let copied = on_core(copy(from, to, one, record))?;
+    Ok(copied.map_err(Stays::from))
+}

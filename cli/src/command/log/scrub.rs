@@ -1,0 +1,125 @@
+//! `highwater log scrub`: compares sealed segments with the checksums in the folder's metadata.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::super::failure::{Failure, exit};
+use super::super::output::{self, Output};
+use super::refuse_several;
+use crate::sealed::{Compared, Sealed, SealedError};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater log scrub highwater-cluster/node-1
+  highwater log scrub highwater-cluster/node-1 -o json | jq '.segments[] | select(.damage != null)'
+
+Every byte of the sealed segments is read and compared with the checksums that the folder's own metadata has
+of their leader's. A broker may run on the folder meanwhile, and does the same by itself
+(log.scrub.interval.seconds). Exit code 6 when something is damaged; `highwater log repair` copies it anew.";
+
+/// Arguments of `log scrub`.
+#[derive(Args)]
+pub struct ScrubArgs {
+    /// A broker's data folder.
+    #[arg(value_name = "DATA_DIR")]
+    folder: PathBuf,
+    /// How to write it.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
+    refuse_several(&args.folder)?;
+    let sealed = Sealed::open(&args.folder).map_err(|error| failure(&args.folder, error))?;
+    let all = sealed
+        .compare()
+        .map_err(|error| Failure::failed(error.to_string()))?;
+    if all.is_empty() && args.output == Output::Table {
+        writeln!(
+            io::stdout(),
+            "No segment is sealed yet, so nothing was compared; `highwater log verify` checks the others."
+        )?;
+        return Ok(());
+    }
+    let rows: Vec<Vec<String>> = all
+        .iter()
+        .map(|one| {
+            let mut row = place(one);
+            row.push(verdict(one).to_owned());
+            row
+        })
+        .collect();
+    let damage: Vec<String> = all.iter().filter_map(damage).collect();
+    let segments: Vec<Value> = all.iter().map(to_json).collect();
+    let header = ["partition", "segment", "from", "to", "verdict"];
+    output::print(args.output, &json!({"segments": segments}), &header, &rows)?;
+    if damage.is_empty() {
+        return Ok(());
+    }
+    Err(Failure {
+        code: exit::DAMAGED,
+        message: format!(
+            "sealed segments in {} are damaged:\n  {}\nA broker of a cluster copies them anew from \
+             another replica while it runs. Without one: highwater log repair {} --from OTHER_DATA_DIR",
+            args.folder.display(),
+            damage.join("\n  "),
+            args.folder.display(),
+        ),
+    })
+}
+
+/// The message for a folder whose segments cannot be compared.
+pub(super) fn failure(folder: &Path, error: SealedError) -> Failure {
+    match error {
+        // The error's own text names a flag that only `start` has.
+        SealedError::Open(highwater_real_runtime::disk::OpenError::Failed { why, .. }) => {
+            Failure::failed(format!(
+                "{} cannot be read: {why}. Name a broker's data folder.",
+                folder.display()
+            ))
+        }
+        other => Failure::failed(other.to_string()),
+    }
+}
+
+/// The table cells that name a segment.
+pub(super) fn place(one: &Compared) -> Vec<String> {
+    vec![
+        one.folder.clone(),
+        one.no.map_or_else(|| "-".to_owned(), |no| no.to_string()),
+        one.start.to_string(),
+        one.end.to_string(),
+    ]
+}
+
+fn verdict(one: &Compared) -> &'static str {
+    match (&one.damage, &one.record) {
+        (Some(_), _) => "DAMAGED",
+        (None, Some(_)) => "good",
+        (None, None) => "good, not on record",
+    }
+}
+
+/// One sentence; `None` for a good segment.
+pub(super) fn damage(one: &Compared) -> Option<String> {
+    let damage = one.damage.as_ref()?;
+    let (folder, start, end) = (&one.folder, one.start, one.end);
+    Some(match one.no {
+        Some(no) => format!("{folder}/{no}.msg: {damage}"),
+        None => format!("{folder}: the records [{start}, {end}) are missing, and their file"),
+    })
+}
+
+fn to_json(one: &Compared) -> Value {
+    json!({
+        "partition": one.folder,
+        "segment": one.no.map(|no| no.0),
+        "start": one.start.0,
+        "end": one.end.0,
+        "on_record": one.record.is_some(),
+        "damage": one.damage.as_ref().map(ToString::to_string),
+    })
+}

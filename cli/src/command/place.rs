@@ -1,0 +1,112 @@
+//! A place in a partition, as the user writes it.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::client::OffsetSpec;
+use highwater_real_runtime::time;
+
+/// A number with fewer digits is not taken for milliseconds since 1970: it would be in the first 11
+/// days.
+const MS_DIGITS_MIN: usize = 10;
+
+const TIME_HINT: &str = "a time is such as @2026-11-30T10:00 (UTC), @-1h (an hour ago; s, m, h, d) or \
+    @1796069847123 (milliseconds since 1970, at least 10 digits)";
+
+/// Where to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// A place that the broker looks up.
+    Named(OffsetSpec),
+    /// At this offset.
+    At(i64),
+    /// This many records before the end.
+    BeforeEnd(i64),
+}
+
+/// Reads a place.
+///
+/// # Errors
+/// A text that says how to write a place.
+pub fn parse(text: &str) -> Result<Place, String> {
+    Ok(match text {
+        "start" | "beginning" | "earliest" => Place::Named(OffsetSpec::Start),
+        "end" | "latest" => Place::Named(OffsetSpec::End),
+        _ => {
+            if let Some(at) = text.strip_prefix('@') {
+                let ms = parse_time(at, now_ms()).ok_or(TIME_HINT)?;
+                return Ok(Place::Named(OffsetSpec::AtTime(ms)));
+            }
+            let number: i64 = text
+                .parse()
+                .map_err(|_| "use start, end, OFFSET, -COUNT or @TIME".to_owned())?;
+            if number < 0 || text.starts_with('-') {
+                Place::BeforeEnd(number.saturating_neg())
+            } else {
+                Place::At(number)
+            }
+        }
+    })
+}
+
+/// Milliseconds since 1970. `text` is a date, that number itself, or a time before `now_ms`.
+fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return (text.len() >= MS_DIGITS_MIN).then(|| text.parse().ok())?;
+    }
+    let Some(ago) = text.strip_prefix('-') else {
+        return time::parse(text);
+    };
+    let unit_ms = match ago.chars().last()? {
+        's' => 1000,
+        'm' => 60_000,
+        'h' => 3_600_000,
+        'd' => 86_400_000,
+        _ => return None,
+    };
+    let count: i64 = ago[..ago.len() - 1]
+        .parse()
+        .ok()
+        .filter(|count| *count >= 0)?;
+    Some(now_ms.checked_sub(count.checked_mul(unit_ms)?)?.max(0))
+}
+
+fn now_ms() -> i64 {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_read() {
+        assert_eq!(parse("start"), Ok(Place::Named(OffsetSpec::Start)));
+        assert_eq!(parse("42"), Ok(Place::At(42)));
+        assert_eq!(parse("-10"), Ok(Place::BeforeEnd(10)));
+        let at = parse("@1970-01-01T00:01");
+        assert_eq!(at, Ok(Place::Named(OffsetSpec::AtTime(60_000))));
+        assert!(parse("yesterday").is_err());
+    }
+
+    #[test]
+    fn a_time_is_a_date_a_number_of_milliseconds_or_before_now() {
+        const NOW: i64 = 1_796_069_847_123;
+        for (text, ms) in [
+            ("1796069847123", Some(NOW)),
+            ("-1h", Some(NOW - 3_600_000)),
+            ("-90s", Some(NOW - 90_000)),
+            ("-2d", Some(NOW - 172_800_000)),
+            ("-9999999999999999d", None),
+            ("-99999d", Some(0)),
+            ("2027", None),
+            ("-h", None),
+            ("-1w", None),
+            ("", None),
+        ] {
+            assert_eq!(parse_time(text, NOW), ms, "{text}");
+        }
+    }
+}

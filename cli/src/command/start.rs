@@ -1,0 +1,145 @@
+//! `highwater start`: a broker, alone or of a cluster, until a signal ends it.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use clap::Args;
+use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::SettingError;
+use highwater_real_runtime::process::{self, Options};
+
+use super::failure::Failure;
+use super::topic::key_value;
+use crate::settings_file::{self, FileError};
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater start                                            data in ./highwater-data
+  highwater start --kafka 0.0.0.0:9092 --advertised broker.example:9092
+  highwater start --config highwater.toml -c num.partitions=8
+  highwater start --ephemeral --kafka 127.0.0.1:0 --ready-file ready.json
+  highwater start --nodes 3                                  three brokers, to try a cluster
+  highwater start --node-id 1 --cluster 1@a:7001,2@b:7001,3@c:7001 --secret-file cluster.secret
+
+Settings, lowest to highest: default, --config FILE, -c KEY=VALUE, the other flags, what `highwater
+config set` changed. Names are Kafka's; `highwater config default` lists all. SIGTERM, SIGHUP or Ctrl-C stops cleanly, a
+second one at once; kill -9 loses nothing that was acknowledged at durability=fsync.
+
+A node of a cluster waits until more than half of the nodes are up; a new cluster begins when all are.";
+
+/// Arguments of `start`.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct StartArgs {
+    /// The folder that holds everything [default: ./highwater-data, with --nodes
+    /// ./highwater-cluster].
+    #[arg(short, long, value_name = "FOLDER", conflicts_with = "ephemeral")]
+    data_dir: Option<PathBuf>,
+    /// Where to serve Kafka clients; port 0 picks a free one [default: 127.0.0.1:9092].
+    #[arg(short, long, value_name = "HOST:PORT")]
+    kafka: Option<String>,
+    /// Where clients are told to connect [default: where the broker serves].
+    #[arg(short, long, value_name = "HOST:PORT")]
+    advertised: Option<String>,
+    /// Write addresses and pid to this file as JSON when the broker is ready.
+    #[arg(long, value_name = "FILE")]
+    ready_file: Option<PathBuf>,
+    /// Settings, as TOML.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// One setting; may be given several times.
+    #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
+    c: Vec<(String, String)>,
+    /// Keep the data in a temporary folder that is removed at the end.
+    #[arg(long)]
+    ephemeral: bool,
+    /// Run 2 to 9 brokers in this process, on ports from that of --kafka on.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(2..=9))]
+    nodes: Option<u8>,
+    /// This node's number in its cluster.
+    #[arg(long, value_name = "NUMBER", help_heading = "Cluster")]
+    node_id: Option<u32>,
+    /// Every node, this one among them, and where each listens for the others.
+    #[arg(long, value_name = "1@HOST:PORT,2@...", help_heading = "Cluster")]
+    cluster: Option<String>,
+    /// Where to listen for the other nodes [default: this node's address in --cluster].
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
+    internal: Option<String>,
+    /// The secret by which the nodes know each other; needed between machines.
+    #[arg(long, value_name = "FILE", help_heading = "Cluster")]
+    secret_file: Option<PathBuf>,
+}
+
+/// Runs a broker until a signal ends it.
+///
+/// # Errors
+/// See [`Failure`].
+pub fn run(args: &StartArgs) -> Result<(), Failure> {
+    let began = Instant::now();
+    let settings = args.settings()?;
+    Ok(process::run(Options {
+        settings,
+        ready_file: args.ready_file.clone(),
+        ephemeral: args.ephemeral,
+        nodes: args.nodes,
+        default_port: args.kafka.is_none(),
+        began,
+    })?)
+}
+
+impl StartArgs {
+    /// The settings of file and flags, checked; every wrong one is named.
+    fn settings(&self) -> Result<StaticSettings, Failure> {
+        let file = match &self.config {
+            Some(path) => {
+                settings_file::placed(path).map_err(|error| Failure::usage(error.to_string()))?
+            }
+            None => Vec::new(),
+        };
+        let single = self
+            .c
+            .iter()
+            .map(|(key, value)| (format!("-c {key}={value}"), key.clone(), value.clone()));
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let flags = [
+            ("--kafka", "listeners", self.kafka.clone()),
+            (
+                "--advertised",
+                "advertised.listeners",
+                self.advertised.clone(),
+            ),
+            ("--data-dir", "data_dir", path(&self.data_dir)),
+            (
+                "--node-id",
+                "node.id",
+                self.node_id.map(|id| id.to_string()),
+            ),
+            ("--cluster", "cluster.nodes", self.cluster.clone()),
+            ("--internal", "internal.listener", self.internal.clone()),
+            (
+                "--secret-file",
+                "cluster.secret.file",
+                path(&self.secret_file),
+            ),
+        ];
+        let flags = flags.into_iter();
+        let flags =
+            flags.filter_map(|(flag, key, value)| Some((flag.to_owned(), key.to_owned(), value?)));
+        settings_file::check(&[file, single.collect(), flags.collect()]).map_err(|errors| {
+            let lines: Vec<String> = errors.iter().map(refused).collect();
+            let all = "`highwater config default` lists every setting.";
+            Failure::usage(format!("{}\n{all}", lines.join("\n")))
+        })
+    }
+}
+
+/// Names a wrong value by its flag, because nobody typed the name of the setting behind it.
+fn refused(error: &FileError) -> String {
+    match error {
+        FileError::Refused {
+            place,
+            error: SettingError::BadValue { value, why, .. },
+        } if place.starts_with("--") => format!("{place} {value}: {why}"),
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,74 @@
+//! The binary `highwater`: parses the command line and turns failures into exit codes.
+
+mod client;
+mod command;
+mod inspect;
+mod sealed;
+mod settings_file;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::process::ExitCode;
+use std::{env, panic, process, thread};
+
+use clap::Parser;
+use highwater_real_runtime::log;
+
+use crate::command::{BOOTSTRAP, Cli};
+
+fn main() -> ExitCode {
+    panic::set_hook(Box::new(report_bug));
+    forget_empty_variables();
+    let cli = Cli::parse();
+    if !cli.is_start() {
+        end_quietly_with_a_closed_pipe();
+    }
+    let done = command::run(cli);
+    log::flush();
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            log::write(format!("highwater: {failure}\n"));
+            log::flush();
+            ExitCode::from(failure.code)
+        }
+    }
+}
+
+/// Treats an empty variable as one that is not set, as most shell scripts do.
+fn forget_empty_variables() {
+    if env::var_os(BOOTSTRAP).is_some_and(|value| value.is_empty()) {
+        // SAFETY: no other thread runs yet.
+        unsafe { env::remove_var(BOOTSTRAP) };
+    }
+}
+
+/// A panic is a bug: the process ends before it can write anything wrong.
+fn report_bug(facts: &panic::PanicHookInfo<'_>) {
+    let what = facts.payload_as_str().unwrap_or("no message");
+    let place = facts
+        .location()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    let thread = thread::current().name().unwrap_or("unnamed").to_owned();
+    let version = env!("CARGO_PKG_VERSION");
+    log::write(format!(
+        "highwater {version}: a bug, please report these lines.\n  {what}\n  at {place}, thread {thread}\n\
+         The process ends now, so that nothing wrong is written; the next start recovers, and \
+         nothing acknowledged is lost.\n"
+    ));
+    let trace = Backtrace::capture();
+    if trace.status() == BacktraceStatus::Captured {
+        log::write(format!("{trace}\n"));
+    }
+    // `flush` has a time limit: a reader of standard error that is stuck must not keep the process
+    // alive.
+    log::flush();
+    process::abort();
+}
+
+/// Makes `highwater consume t | head` end silently when `head` does. Not for the broker: there a
+/// write to a closed connection must stay an error and not become a signal.
+fn end_quietly_with_a_closed_pipe() {
+    // SAFETY: no other thread runs yet, and the default action needs no handler.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
+}

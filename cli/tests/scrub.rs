@@ -1,0 +1,388 @@
+//! `log scrub` and `log repair` on folders of brokers that are stopped.
+
+mod harness;
+
+use std::fs;
+use std::path::Path;
+
+use harness::{failure_of, run, stdout_of, text};
+use highwater_log::{Content, DataDir, DataDirOptions, Log, LogConfig, OpenOptions};
+use highwater_metadata::state::{Registration, SealedReport};
+use highwater_metadata::{
+    BrokerState, Metadata, MetadataOptions, NewTopic, StaticSettings, read_state,
+};
+use highwater_real_runtime::RealDisk;
+use highwater_real_runtime::runtime::{RealRuntime, on_core};
+use highwater_record::{BatchBuilder, Flags, NewRecord};
+use highwater_types::{
+    BrokerId, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId, TopicPartition,
+};
+use tempfile::TempDir;
+
+const NOW_MS: i64 = 1_000_000;
+
+/// The data folders of two replicas of a partition with four segments. Three of them are sealed,
+/// and the metadata has them on record.
+fn two_replicas() -> (TempDir, String, String) {
+    let root = tempfile::tempdir().expect("a folder");
+    let (one, two) = (root.path().join("one"), root.path().join("two"));
+    fill(&one, None);
+    copy_folder(&one, &two);
+    let (one, two) = (text(&one), text(&two));
+    (root, one, two)
+}
+
+/// As [`two_replicas`], but the first one's metadata has no record of a segment yet.
+fn two_replicas_of_which_one_knows_less() -> (TempDir, String, String) {
+    let root = tempfile::tempdir().expect("a folder");
+    let (one, two) = (root.path().join("one"), root.path().join("two"));
+    fill(&two, Some(&one));
+    let (one, two) = (text(&one), text(&two));
+    (root, one, two)
+}
+
+/// Fills `folder`. Copies it to `before` at the moment when only the records of its sealed segments
+/// are missing in the metadata.
+fn fill(folder: &Path, before: Option<&Path>) {
+    let disk = RealDisk::open(folder).expect("a new folder");
+    let runtime = RealRuntime::new(disk).expect("random bytes");
+    let filled = async {
+        let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
+        let opened = Metadata::open(runtime.clone(), statics, options).await;
+        let metadata = opened.expect("a good folder").0;
+        for id in [1, 2] {
+            let mut broker = BrokerState::started(BrokerId(id), 1);
+            broker.fenced = false;
+            let registration = Registration {
+                broker,
+                clean: true,
+                after: Vec::new(),
+            };
+            metadata.register(&registration).await.expect("space");
+        }
+        let mut wanted = [NewTopic::named("orders")];
+        wanted[0].replication = 2;
+        let made = metadata.create_topics(&wanted, false);
+        let topic = made
+            .await
+            .expect("space")
+            .0
+            .remove(0)
+            .expect("a good topic");
+        let name = TopicPartition {
+            topic: topic.name.clone(),
+            partition: 0,
+        };
+        let config = LogConfig::default();
+        let log = Log::create(&runtime, None, &name, topic.id, config, NOW_MS);
+        let mut log = log.expect("a new partition");
+        for segment in 0..4 {
+            for value in ["a", "b", "c"] {
+                let value = format!("{segment}{value}");
+                let mut batch = BatchBuilder::new(Flags::default(), 0, None, 64);
+                batch.push(&NewRecord {
+                    timestamp: 1,
+                    key: None,
+                    value: Some(value.as_bytes()),
+                    headers: &[],
+                });
+                let appended = log.append(&mut batch.finish(), LeaderEpoch(0), NOW_MS);
+                appended.expect("space");
+            }
+            if segment < 3 {
+                log.roll(NOW_MS).expect("space");
+            }
+        }
+        while let Some(job) = log.begin_sync() {
+            log.finish_sync(job.run().await.expect("the disk syncs"));
+        }
+        let mut sealed = Vec::new();
+        for (no, start, end) in log.sealed_segments() {
+            let mut reading = log.reading(no).expect("it opens").expect("it is sealed");
+            let content = reading.step().await.expect("it is good");
+            let Content { bytes, crc, .. } = content.expect("it is small");
+            sealed.push(SealedSegment {
+                no,
+                start,
+                end,
+                bytes,
+                crc,
+            });
+        }
+        if let Some(before) = before {
+            copy_folder(folder, before);
+        }
+        let report = SealedReport {
+            topic: topic.id,
+            partition: 0,
+            leader_epoch: topic.partitions[0].leader_epoch,
+            start: log.start(),
+            segments: sealed,
+        };
+        let leader = topic.partitions[0].leader.expect("both live");
+        let noted = metadata.note_sealed(leader, &[report]).await;
+        assert_eq!(noted, Ok(vec![Ok(())]));
+        metadata.quorum().stop().await;
+    };
+    on_core(filled).expect("a core");
+}
+
+/// Deletes the records before `offset`, and the files that hold no others.
+fn delete_before(folder: &str, offset: Offset) {
+    with_log(folder, async |_, _, mut log| {
+        log.delete_before(offset).expect("it is in the log");
+        for now_ms in [NOW_MS, 2 * NOW_MS, 3 * NOW_MS] {
+            log.retain(log.end(), now_ms);
+            while let Some(job) = log.begin_sync() {
+                log.finish_sync(job.run().await.expect("the disk syncs"));
+            }
+        }
+    });
+}
+
+/// Publishes a checkpoint of what is on the platter, as a broker does while it runs.
+fn publish_checkpoint(folder: &str) {
+    let entries = fs::read_dir(folder).expect("it is there");
+    let name = |entry: std::io::Result<fs::DirEntry>| {
+        let name = entry.expect("it can be read").file_name();
+        name.into_string().expect("text")
+    };
+    let ignored: Vec<String> = entries.map(name).collect();
+    with_log(folder, async |runtime, topic, mut log| {
+        while let Some(job) = log.begin_sync() {
+            log.finish_sync(job.run().await.expect("the disk syncs"));
+        }
+        let options = DataDirOptions {
+            node_id: BrokerId(1),
+            cluster_id: None,
+            ignored,
+        };
+        let opened = DataDir::open(runtime, options).await;
+        let logs = [(topic, 0, log.checkpoint())];
+        let published = opened.expect("a folder").publish_checkpoint(logs).await;
+        published.expect("space");
+    });
+}
+
+/// Opens the log in `folder` and runs `change` on it.
+fn with_log(folder: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<RealRuntime>)) {
+    let disk = RealDisk::open(Path::new(folder)).expect("nobody has it");
+    let state = read_state(&disk).expect("it reads").expect("it is there");
+    let runtime = RealRuntime::new(disk).expect("random bytes");
+    let topic = state.topics().next().expect("there is one");
+    let name = TopicPartition {
+        topic: topic.name.clone(),
+        partition: 0,
+    };
+    let options = OpenOptions {
+        topic_id: topic.id,
+        config: LogConfig::default(),
+        clean: false,
+        checkpoint: None,
+        page_cache_trusted: true,
+    };
+    let changed = async {
+        let opened = Log::open(&runtime, None, &name, options, NOW_MS);
+        change(&runtime, topic.id, opened.expect("a good log").0).await;
+    };
+    on_core(changed).expect("a core");
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir(to).expect("a new folder");
+    for entry in fs::read_dir(from).expect("a folder") {
+        let entry = entry.expect("an entry");
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_folder(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).expect("space");
+        }
+    }
+}
+
+/// Every file below `folder` but the lock, with its content.
+fn content(folder: &str) -> Vec<(String, Vec<u8>)> {
+    let mut all = Vec::new();
+    let mut folders = vec![Path::new(folder).to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).expect("a folder") {
+            let path = entry.expect("an entry").path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if !path.ends_with("LOCK") {
+                all.push((text(&path), fs::read(&path).expect("it reads")));
+            }
+        }
+    }
+    all.sort();
+    all
+}
+
+fn flip(folder: &str, no: SegmentNo, at: usize) {
+    let path = format!("{folder}/orders-0/{no}.msg");
+    let mut bytes = fs::read(&path).expect("it is there");
+    bytes[at] ^= 4;
+    fs::write(path, bytes).expect("space");
+}
+
+#[test]
+fn scrub_names_what_is_damaged_and_repair_makes_it_what_it_was() {
+    let (_root, one, two) = two_replicas();
+    let healthy = content(&one);
+    let good = stdout_of(&["log", "scrub", &one]);
+    assert_eq!(good.matches(" good\n").count(), 3, "{good}");
+    // A record, a header, and a whole file.
+    flip(&one, SegmentNo(0), 200);
+    flip(&one, SegmentNo(1), 30);
+    fs::remove_file(format!("{one}/orders-0/2.msg")).expect("it is there");
+    let damaged = content(&one);
+    let (code, message) = failure_of(&["log", "scrub", &one]);
+    assert_eq!(code, Some(6), "{message}");
+    for no in 0..3 {
+        assert!(
+            message.contains(&format!("orders-0/{no}.msg: damaged from")),
+            "{message}"
+        );
+    }
+    assert_eq!(content(&one), damaged, "scrub changes nothing");
+
+    let repaired = stdout_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(repaired.matches(" copied\n").count(), 3, "{repaired}");
+    assert_eq!(content(&one), healthy);
+    let again = stdout_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(
+        again,
+        "3 sealed segments checked, none is damaged. `highwater log verify` looks at the last one of each partition, too.\n"
+    );
+}
+
+#[test]
+fn what_the_other_folder_has_damaged_too_stays_as_it_is() {
+    let (_root, one, two) = two_replicas();
+    for folder in [&one, &two] {
+        flip(folder, SegmentNo(1), 200);
+    }
+    flip(&one, SegmentNo(0), 200);
+    let before = content(&one);
+    let (code, message) = failure_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(code, Some(6), "{message}");
+    assert!(message.contains("orders-0/1.msg") && !message.contains("orders-0/0.msg"));
+    let after = content(&one);
+    let changed = before.iter().zip(&after).filter(|(old, new)| old != new);
+    let changed: Vec<_> = changed.map(|(old, _)| old.0.clone()).collect();
+    assert_eq!(changed, [format!("{one}/orders-0/0.msg")]);
+}
+
+#[test]
+fn a_folder_with_a_broker_on_it_is_not_repaired_from_outside() {
+    let (_root, one, two) = two_replicas();
+    flip(&one, SegmentNo(1), 200);
+    let before = content(&one);
+    let lock = RealDisk::open(Path::new(&one)).expect("nobody has it");
+    let (code, message) = failure_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(code, Some(1));
+    assert!(message.contains("a broker runs on"), "{message}");
+    assert_eq!(content(&one), before);
+    drop(lock);
+    let repaired = run(&["log", "repair", &one, "--from", &two]);
+    assert!(repaired.status.success());
+    let same = failure_of(&["log", "repair", &one, "--from", &one]);
+    assert_eq!(same.0, Some(2), "{}", same.1);
+    let none = failure_of(&["log", "scrub", &format!("{one}/orders-0")]);
+    assert!(none.1.contains("holds no metadata"), "{}", none.1);
+}
+
+#[test]
+fn a_first_segment_that_is_gone_is_named_and_copied_back() {
+    let (_root, one, two) = two_replicas();
+    let healthy = content(&one);
+    fs::remove_file(format!("{one}/orders-0/0.msg")).expect("it is there");
+    let (code, message) = failure_of(&["log", "scrub", &one]);
+    assert_eq!(code, Some(6), "{message}");
+    let missing =
+        "orders-0/0.msg: damaged from offset 0 on, byte 0: records are missing up to offset 3";
+    assert!(message.contains(missing), "{message}");
+    for folder in [one.clone(), format!("{one}/orders-0")] {
+        let (code, message) = failure_of(&["log", "verify", &folder]);
+        assert_eq!(code, Some(6), "{message}");
+        assert!(
+            message.contains("the records [0, 3) are missing"),
+            "{message}"
+        );
+    }
+    for (left, right, place) in [(&one, &two, "first"), (&two, &one, "second")] {
+        let (code, message) = failure_of(&["log", "diff", left, right]);
+        assert_eq!(code, Some(6), "{message}");
+        let missing = format!("orders-0: offset 0: missing in the {place} folder");
+        assert!(message.contains(&missing), "{message}");
+    }
+    let repaired = stdout_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(repaired.matches(" copied\n").count(), 1, "{repaired}");
+    assert_eq!(content(&one), healthy);
+}
+
+#[test]
+fn a_partition_whose_folder_is_gone_is_named_and_copied_back() {
+    let (_root, one, two) = two_replicas();
+    publish_checkpoint(&one);
+    fs::remove_dir_all(format!("{one}/orders-0")).expect("it is there");
+    let (code, message) = failure_of(&["log", "scrub", &one]);
+    assert_eq!(code, Some(6), "{message}");
+    assert!(message.contains("orders-0/0.msg"), "{message}");
+    let compared = stdout_of(&["log", "diff", &one, &two]);
+    assert!(compared.contains("only in the second folder"), "{compared}");
+    let (_, message) = failure_of(&["log", "repair", &one, "--from", &two]);
+    // The metadata has no record of the active segment, so repair cannot bring it back. A broker
+    // that starts copies those records from the other replicas.
+    assert!(message.contains("are missing"), "{message}");
+    let sealed = Path::new(&one).join("orders-0/0.msg");
+    assert!(sealed.exists(), "{message}");
+}
+
+#[test]
+fn a_front_that_was_deleted_on_purpose_is_no_damage() {
+    let (_root, one, two) = two_replicas();
+    delete_before(&one, Offset(4));
+    let first = format!("{one}/orders-0/0.msg");
+    assert!(!Path::new(&first).exists(), "retention leaves {first}");
+    let before = content(&one);
+    stdout_of(&["log", "scrub", &one]);
+    stdout_of(&["log", "verify", &one]);
+    stdout_of(&["log", "diff", &one, &two]);
+    stdout_of(&["log", "diff", &two, &one]);
+    stdout_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(content(&one), before);
+}
+
+#[test]
+fn repair_goes_by_the_other_folders_metadata_where_its_own_has_no_record() {
+    let (_root, one, two) = two_replicas_of_which_one_knows_less();
+    let healthy = content(&one);
+    fs::remove_file(format!("{one}/orders-0/0.msg")).expect("it is there");
+    flip(&one, SegmentNo(1), 200);
+    flip(&one, SegmentNo(2), 30);
+    let (code, message) = failure_of(&["log", "scrub", &one]);
+    assert_eq!(code, Some(6), "{message}");
+    assert!(
+        message.contains("orders-0: the records [0, 3) are missing"),
+        "{message}"
+    );
+    let repaired = stdout_of(&["log", "repair", &one, "--from", &two]);
+    assert_eq!(repaired.matches(" copied\n").count(), 3, "{repaired}");
+    assert_eq!(content(&one), healthy);
+}
+
+#[test]
+fn a_segment_that_nobody_has_on_record_is_left_to_the_broker() {
+    let (root, one, _) = two_replicas_of_which_one_knows_less();
+    let other = root.path().join("other");
+    copy_folder(Path::new(&one), &other);
+    flip(&one, SegmentNo(1), 200);
+    let before = content(&one);
+    let (code, message) = failure_of(&["log", "repair", &one, "--from", &text(&other)]);
+    assert_eq!(code, Some(6), "{message}");
+    assert!(message.contains("Start the broker"), "{message}");
+    assert!(!message.contains("Try another"), "{message}");
+    assert_eq!(content(&one), before);
+}

@@ -1,0 +1,275 @@
+//! What a start prints for the operator: where everything is, and what recovery did.
+
+use std::fmt::Write as _;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+
+use highwater_broker::StartReport;
+use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::{Durability, Layers};
+
+use super::folder::Folder;
+use super::members::{self, Members};
+use super::node::Node;
+use crate::text;
+
+/// At most this many partitions are named; more would hide the rest of the banner.
+const NAMED_MAX: usize = 20;
+
+/// What the banner of one broker shows.
+pub(super) struct Facts<'a> {
+    pub folder: &'a Folder,
+    pub settings: &'a StaticSettings,
+    /// `None` for a lone broker.
+    pub members: Option<&'a Members>,
+    pub node: &'a Node,
+    pub ready_ms: u128,
+    pub default_port: bool,
+}
+
+/// What the banner shows of each of several brokers in this process.
+pub(super) struct Seated {
+    pub bound: Vec<SocketAddr>,
+    pub advertised: (String, u16),
+    pub cluster_id: String,
+    pub report: StartReport,
+}
+
+/// Writes a banner to standard output. A failure is ignored: the broker goes on when its terminal
+/// is gone, or when its output is on a full disk.
+pub(super) fn print(text: &str) {
+    let mut out = io::stdout().lock();
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}
+
+/// Writes one line to standard output and ignores a failure, as [`print`] does.
+pub(super) fn line(text: &str) {
+    let _ = writeln!(io::stdout(), "{text}");
+}
+
+fn durability(settings: &StaticSettings) -> &'static str {
+    match Layers::of_statics(settings)
+        .broker_settings()
+        .durability_default
+    {
+        Durability::Fsync => "fsync before ack",
+        Durability::Replicated => "ack from memory, flushed within an interval",
+    }
+}
+
+/// The banner of one broker.
+pub(super) fn of_one(facts: &Facts<'_>) -> String {
+    let Facts {
+        folder,
+        node,
+        ready_ms,
+        ..
+    } = facts;
+    let version = env!("CARGO_PKG_VERSION");
+    let new = if node.report.is_new { "new, " } else { "" };
+    let metadata = node.broker.metadata();
+    let kind = match facts.members {
+        None => "single node".to_owned(),
+        Some(members) => format!("node {}", members.me()),
+    };
+    let mut text = format!(
+        "highwater {version}  {kind}, pid {}, data in {} ({new}id {})    durability: {}\n",
+        std::process::id(),
+        folder.shown(),
+        metadata.state().cluster_id(),
+        durability(facts.settings),
+    );
+    let (host, port) = &node.advertised;
+    for bound in &node.bound {
+        let _ = writeln!(
+            text,
+            "  Kafka    {bound}   clients will be told {host}:{port}"
+        );
+    }
+    if let Some(members) = facts.members {
+        cluster(&mut text, members, node);
+    }
+    if node.bound.iter().any(|bound| !bound.ip().is_loopback()) {
+        text.push_str("  Anybody who reaches this port may read and write: there is no login.\n");
+    }
+    recovery(&mut text, "Recovery", &node.report);
+    let flag = match node.bound.first() {
+        Some(bound) if !facts.default_port || bound.port() != 9092 => {
+            format!(" -b 127.0.0.1:{}", bound.port())
+        }
+        _ => String::new(),
+    };
+    tries(&mut text, &flag);
+    let _ = writeln!(text, "Ready in {ready_ms} ms.");
+    text
+}
+
+fn tries(text: &mut String, flag: &str) {
+    let _ = writeln!(
+        text,
+        "Try:  echo hello | highwater produce greetings{flag}   then   \
+         highwater consume greetings -o start{flag}"
+    );
+}
+
+/// The nodes of the cluster, and its controller.
+fn cluster(text: &mut String, members: &Members, node: &Node) {
+    let metadata = node.broker.metadata();
+    let state = metadata.state();
+    let numbers: Vec<String> = state.brokers().map(|one| one.id.to_string()).collect();
+    let controller = match metadata.controller() {
+        Some(id) if id == members.me() => "this one is the controller".to_owned(),
+        Some(id) => format!("node {id} is the controller"),
+        None => "no controller is known".to_owned(),
+    };
+    let own = state.broker(members.me());
+    let address = own.map_or("", |own| &own.address);
+    let numbers = numbers.join(", ");
+    let _ = writeln!(text, "  Nodes    {address}   {numbers}; {controller}");
+    if members.is_on_a_network() && members::is_loopback(&node.advertised.0) {
+        let _ = writeln!(
+            text,
+            "  Clients on other machines cannot follow {}: start with --kafka 0.0.0.0:9092 and \
+             --advertised NAME:9092.",
+            node.advertised.0
+        );
+    }
+}
+
+/// The banner of several brokers in this process.
+pub(super) fn of_several(
+    folder: &Folder,
+    settings: &StaticSettings,
+    brokers: &[Seated],
+    ready_ms: u128,
+) -> String {
+    let version = env!("CARGO_PKG_VERSION");
+    let is_new = brokers.iter().all(|one| one.report.is_new);
+    let new = if is_new { "new, " } else { "" };
+    let id = brokers.first().map_or("", |one| &one.cluster_id);
+    let mut text = format!(
+        "highwater {version}  {} brokers in one process, pid {}, data in {} ({new}id {id})    \
+         durability: {}\n",
+        brokers.len(),
+        std::process::id(),
+        folder.shown(),
+        durability(settings),
+    );
+    for (one, number) in brokers.iter().zip(1..) {
+        let (host, port) = &one.advertised;
+        for bound in &one.bound {
+            let _ = writeln!(
+                text,
+                "  Broker {number}  {bound}   clients will be told {host}:{port}"
+            );
+        }
+    }
+    let layers = Layers::of_statics(settings);
+    let replicas = layers.broker_settings().default_replication_factor;
+    let in_sync = layers
+        .topic_settings(&Default::default())
+        .min_insync_replicas;
+    let _ = writeln!(
+        text,
+        "A new topic has {}; acks=all needs {} in sync.",
+        text::count(u64::from(replicas), "replica"),
+        in_sync.min(replicas),
+    );
+    for (one, number) in brokers.iter().zip(1..) {
+        recovery(
+            &mut text,
+            &format!("Recovery of broker {number}"),
+            &one.report,
+        );
+    }
+    let addresses = brokers.iter().flat_map(|one| one.bound.first());
+    let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
+    tries(&mut text, &format!(" -b {}", addresses.join(",")));
+    let _ = writeln!(text, "Ready in {ready_ms} ms.");
+    text
+}
+
+/// What recovery found, cut and rebuilt; nothing for a new folder.
+fn recovery(text: &mut String, title: &str, report: &StartReport) {
+    let StartReport {
+        topics, partitions, ..
+    } = report;
+    if !report.is_new {
+        let held = format!(
+            "{}, {}",
+            text::count(*topics as u64, "topic"),
+            text::count(*partitions as u64, "partition")
+        );
+        let _ = if report.was_clean {
+            writeln!(
+                text,
+                "{title}: the last run stopped cleanly; {held}, nothing to scan."
+            )
+        } else if report.scanned_bytes == 0 && report.cut_bytes == 0 {
+            writeln!(
+                text,
+                "{title}: the last run did not stop cleanly; {held}, everything was on disk \
+                 before the last checkpoint, nothing to scan."
+            )
+        } else {
+            let (scanned, cut) = (size(report.scanned_bytes), size(report.cut_bytes));
+            writeln!(
+                text,
+                "{title}: the last run did not stop cleanly; {held}, scanned {scanned}, \
+                 cut {cut} of torn writes."
+            )
+        };
+    }
+    for (partition, recovered) in report.notable.iter().take(NAMED_MAX) {
+        let _ = writeln!(text, "  {partition}: {recovered}");
+    }
+    if let Some(more) = report
+        .notable
+        .len()
+        .checked_sub(NAMED_MAX)
+        .filter(|more| *more > 0)
+    {
+        let _ = writeln!(text, "  and {more} more partitions");
+    }
+    if let Some(why) = &report.index_rebuilt {
+        let _ = writeln!(
+            text,
+            "  The index is rebuilt from the logs as it is needed: {why}"
+        );
+    }
+    for (partition, why) in report.offline.iter().take(NAMED_MAX) {
+        let _ = writeln!(text, "  {partition} IS OFFLINE, the rest is served: {why}");
+    }
+    if let Some(more) = report
+        .offline
+        .len()
+        .checked_sub(NAMED_MAX)
+        .filter(|more| *more > 0)
+    {
+        let _ = writeln!(text, "  and {more} more partitions ARE OFFLINE");
+    }
+}
+
+/// `17 bytes`, `1.5 MiB`.
+fn size(bytes: u64) -> String {
+    let (shift, unit) = match bytes {
+        0..1024 => return format!("{bytes} bytes"),
+        1024..1_048_576 => (10, "KiB"),
+        1_048_576..1_073_741_824 => (20, "MiB"),
+        _ => (30, "GiB"),
+    };
+    let tenths = (bytes % (1 << shift) * 10) >> shift;
+    format!("{}.{tenths} {unit}", bytes >> shift)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_short() {
+        assert_eq!(size(17), "17 bytes");
+        assert_eq!(size(3 * 1024 / 2), "1.5 KiB");
+        assert_eq!(size(1_073_741_824), "1.0 GiB");
+    }
+}

@@ -1,0 +1,308 @@
+//! The cluster that the settings describe: its nodes, where each listens, and their secret.
+
+use std::fs;
+use std::net::{IpAddr, ToSocketAddrs};
+
+use highwater_broker::ClusterConfig;
+use highwater_metadata::settings::{ClusterNode, Layers, Listener as Address};
+use highwater_metadata::{StaticSettings, read_state};
+use highwater_types::BrokerId;
+
+use super::{ProcessError, limits};
+use crate::disk::RealDisk;
+
+/// The shortest secret that is accepted: whoever records a handshake can test guesses on it.
+const SECRET_BYTES_MIN: usize = 16;
+
+const MAKE_SECRET: &str = "Make one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy \
+    it to every node, and start each with --secret-file cluster.secret";
+
+/// What the settings say about a broker's cluster.
+pub(super) struct Members {
+    me: BrokerId,
+    nodes: Vec<ClusterNode>,
+    /// Where this node listens for the others.
+    listener: Address,
+    secret_file: Option<String>,
+}
+
+impl Members {
+    /// The cluster that `settings` describe; `None` for a lone broker.
+    ///
+    /// # Errors
+    /// When this node is not in the list of nodes, or the nodes would talk over a network without a
+    /// secret.
+    pub(super) fn of(settings: &StaticSettings) -> Result<Option<Self>, ProcessError> {
+        let known = Layers::of_statics(settings).broker_settings();
+        let (me, mut nodes) = (BrokerId(known.node_id), known.cluster_nodes);
+        let secret_file = known.cluster_secret_file;
+        let listener = match (known.internal_listener, &nodes[..]) {
+            (None, []) if secret_file.is_some() => {
+                return Err(ProcessError::usage(
+                    "a secret is for several nodes, and this broker was told of no others. Name \
+                     them with --cluster 1@HOST:PORT,2@HOST:PORT,..., or leave --secret-file out.",
+                ));
+            }
+            (None, []) => return Ok(None),
+            (Some(listener), []) => {
+                nodes.push(ClusterNode {
+                    id: me,
+                    address: reachable(&listener),
+                });
+                listener
+            }
+            (listener, _) => {
+                let own = own_entry(settings, me, &nodes)?;
+                listener.unwrap_or_else(|| {
+                    let own = &own.address;
+                    let named = (own.host.as_str(), own.port).to_socket_addrs();
+                    let named: Vec<IpAddr> =
+                        named.into_iter().flatten().map(|one| one.ip()).collect();
+                    listener_for(own, &nodes, &named)
+                })
+            }
+        };
+        let members = Self {
+            me,
+            nodes,
+            listener,
+            secret_file,
+        };
+        members.check_secret()?;
+        Ok(Some(members))
+    }
+
+    /// Refuses nodes that would talk over a network without a secret.
+    fn check_secret(&self) -> Result<(), ProcessError> {
+        let addresses = self.nodes.iter().map(|node| &node.address);
+        let mut addresses = addresses.chain([&self.listener]);
+        match addresses.find(|address| !is_loopback(&address.host)) {
+            Some(outside) if self.secret_file.is_none() => Err(ProcessError::usage(format!(
+                "the nodes of this cluster talk over a network ({}) and have no secret by which \
+                 they know each other. {MAKE_SECRET}.",
+                outside.addr()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// How many nodes the cluster begins with.
+    pub(super) fn count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Whether clients on other machines are likely.
+    pub(super) fn is_on_a_network(&self) -> bool {
+        self.nodes
+            .iter()
+            .any(|node| !is_loopback(&node.address.host))
+    }
+
+    /// The engine's configuration of the cluster, with the secret from its file.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or the secret is too short.
+    pub(super) fn config(&self) -> Result<ClusterConfig, ProcessError> {
+        let secret = self.secret_file.as_deref().map(read_secret).transpose()?;
+        let nodes = self.nodes.iter();
+        Ok(ClusterConfig {
+            nodes: nodes.map(|node| (node.id, node.address.addr())).collect(),
+            internal: self.listener.addr(),
+            secret: secret.unwrap_or_default(),
+        })
+    }
+
+    /// This node's number.
+    pub(super) fn me(&self) -> BrokerId {
+        self.me
+    }
+}
+
+/// Refuses to start a node of a cluster as a lone broker: it would wait for the others for ever.
+/// `folder` is its data folder as messages show it.
+///
+/// # Errors
+/// How to start it.
+pub(super) fn refuse_alone(disk: &RealDisk, folder: &str) -> Result<(), ProcessError> {
+    // If the metadata cannot be read, the start itself reports it.
+    let Ok(Some(state)) = read_state(disk) else {
+        return Ok(());
+    };
+    // A broker that was always alone has no address for others.
+    let nodes = state.brokers().filter(|node| !node.address.is_empty());
+    let nodes: Vec<String> = nodes
+        .map(|node| format!("{}@{}", node.id, node.address))
+        .collect();
+    if nodes.len() < 2 {
+        return Ok(());
+    }
+    Err(ProcessError::failed(format!(
+        "{folder} belongs to a node of a cluster, and this start names no others: it would wait for them \
+         for ever. Start it with --node-id N --cluster {}, and with --secret-file if they have a secret.",
+        nodes.join(",")
+    )))
+}
+
+/// This node's own entry among `nodes`.
+fn own_entry<'a>(
+    settings: &StaticSettings,
+    me: BrokerId,
+    nodes: &'a [ClusterNode],
+) -> Result<&'a ClusterNode, ProcessError> {
+    let numbers: Vec<String> = nodes.iter().map(|node| node.id.to_string()).collect();
+    let numbers = numbers.join(", ");
+    if settings.value("node.id").is_none() && nodes.len() > 1 {
+        return Err(ProcessError::usage(format!(
+            "the cluster has the nodes {numbers}, and nobody said which one this is. Add \
+             --node-id N."
+        )));
+    }
+    nodes.iter().find(|node| node.id == me).ok_or_else(|| {
+        ProcessError::usage(format!(
+            "this is node {me}, and the cluster has the nodes {numbers}. Start it with its own \
+             number (--node-id N), or add it to --cluster: {me}@HOST:PORT."
+        ))
+    })
+}
+
+/// `listener` as others find it: an address of every interface becomes this machine's name.
+fn reachable(listener: &Address) -> Address {
+    match listener.host.as_str() {
+        "" | "0.0.0.0" | "::" => Address {
+            host: limits::host_name(),
+            port: listener.port,
+        },
+        _ => listener.clone(),
+    }
+}
+
+/// Where a node listens whose address for the others is `own`; `named` are the IP addresses of its
+/// host. On many machines the own name stands for 127.0.1.1, where no other machine can reach it:
+/// then the node listens on every interface.
+fn listener_for(own: &Address, nodes: &[ClusterNode], named: &[IpAddr]) -> Address {
+    let has_others = nodes.iter().any(|node| !is_loopback(&node.address.host));
+    let is_hidden = !named.is_empty() && named.iter().all(IpAddr::is_loopback);
+    match has_others && is_hidden && !is_loopback(&own.host) {
+        true => Address {
+            host: "0.0.0.0".to_owned(),
+            port: own.port,
+        },
+        false => own.clone(),
+    }
+}
+
+/// Whether `host` is a loopback address. Names other than `localhost` are not looked up.
+pub(super) fn is_loopback(host: &str) -> bool {
+    let ip: Result<IpAddr, _> = host.parse();
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+fn read_secret(path: &str) -> Result<Vec<u8>, ProcessError> {
+    let content = fs::read(path).map_err(|error| {
+        ProcessError::usage(format!(
+            "cannot read the cluster's secret from {path}: {error}. {MAKE_SECRET}."
+        ))
+    })?;
+    let secret = content.trim_ascii();
+    if secret.len() < SECRET_BYTES_MIN {
+        return Err(ProcessError::usage(format!(
+            "the secret in {path} has {} characters, and fewer than {SECRET_BYTES_MIN} can be \
+             guessed. {MAKE_SECRET}.",
+            secret.len()
+        )));
+    }
+    Ok(secret.to_vec())
+}
+
+/// `settings` with the defaults for this many `nodes`: in a cluster more than one broker has each
+/// record.
+pub(super) fn with_replicas(settings: StaticSettings, nodes: usize) -> StaticSettings {
+    let defaults: &[(&str, &str)] = match nodes {
+        0 | 1 => &[],
+        2 => &[("default.replication.factor", "2")],
+        _ => &[
+            ("default.replication.factor", "3"),
+            ("min.insync.replicas", "2"),
+        ],
+    };
+    let missing = defaults
+        .iter()
+        .filter(|(key, _)| settings.value(key).is_none());
+    let missing: Vec<(&str, &str)> = missing.copied().collect();
+    settings
+        .overridden_by(missing)
+        .expect("both are right, with any other setting")
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_metadata::settings::SettingsLimits;
+
+    use super::*;
+
+    fn of(pairs: &[(&str, &str)]) -> Result<Option<Members>, String> {
+        let settings = StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default());
+        Members::of(&settings.expect("each is right alone")).map_err(|failure| failure.message)
+    }
+
+    const THREE: (&str, &str) = ("cluster.nodes", "1@localhost:1,2@127.0.0.1:2,3@[::1]:3");
+
+    #[test]
+    fn a_node_listens_where_the_list_says_unless_it_is_told_otherwise() {
+        let members = of(&[THREE, ("node.id", "2")])
+            .expect("right")
+            .expect("three");
+        let config = members.config().expect("it needs no secret");
+        assert_eq!(
+            (config.internal.as_str(), config.nodes.len()),
+            ("127.0.0.1:2", 3)
+        );
+        let other = ("internal.listener", "127.0.0.9:9");
+        let members = of(&[THREE, ("node.id", "2"), other]).expect("right");
+        let config = members.expect("three").config().expect("right");
+        assert_eq!(config.internal, "127.0.0.9:9");
+    }
+
+    #[test]
+    fn a_node_whose_name_stands_for_loopback_is_reached_from_elsewhere() {
+        let address = |host: &str| Address {
+            host: host.to_owned(),
+            port: 7001,
+        };
+        let nodes = ["a", "b"].map(|host| ClusterNode {
+            id: BrokerId(1),
+            address: address(host),
+        });
+        let listener = |named: [u8; 4]| listener_for(&address("a"), &nodes, &[named.into()]).host;
+        assert_eq!(listener([127, 0, 1, 1]), "0.0.0.0");
+        assert_eq!(listener([10, 0, 0, 1]), "a");
+        let here = [address("localhost")].map(|address| ClusterNode {
+            id: BrokerId(1),
+            address,
+        });
+        let own = listener_for(&address("localhost"), &here, &[[127, 0, 0, 1].into()]);
+        assert_eq!(own.host, "localhost");
+    }
+
+    #[test]
+    fn a_broker_that_was_told_of_nobody_is_alone_until_it_listens() {
+        assert!(of(&[("node.id", "7")]).expect("right").is_none());
+        let members = of(&[("internal.listener", "127.0.0.1:9")]).expect("right");
+        let config = members.expect("a cluster of one").config().expect("right");
+        assert_eq!(config.nodes, [(BrokerId(1), "127.0.0.1:9".to_owned())]);
+    }
+
+    #[test]
+    fn what_cannot_be_a_cluster_is_refused() {
+        for (pairs, why) in [
+            (&[THREE][..], "nobody said which one this is"),
+            (&[THREE, ("node.id", "4")], "this is node 4"),
+            (&[("cluster.nodes", "1@10.0.0.1:1")], "have no secret"),
+            (&[("internal.listener", "0.0.0.0:1")], "have no secret"),
+            (&[("cluster.secret.file", "s")], "told of no others"),
+        ] {
+            let message = of(pairs).err().unwrap_or_default();
+            assert!(message.contains(why), "{pairs:?}: {message:?}");
+        }
+    }
+}

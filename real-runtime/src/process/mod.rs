@@ -1,0 +1,202 @@
+//! The broker process: runs one broker, or a local cluster, until a signal stops it.
+//!
+//! [`run`] is synchronous and not generic, so the engine is compiled for the production runtime in
+//! this crate, and a change to the command line does not compile it again.
+
+mod banner;
+mod desk;
+mod error;
+mod folder;
+mod keys;
+mod limits;
+mod members;
+mod node;
+mod ports;
+mod ready;
+mod refusal;
+mod serve;
+mod signals;
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::Layers;
+use highwater_runtime::Runtime;
+
+use crate::disk::RealDisk;
+use crate::runtime::{self, RealRuntime};
+pub use error::{EXIT_CORRUPT, ProcessError, ProcessErrorKind};
+use folder::Folder;
+use members::Members;
+use node::{Node, Plan};
+use ready::ReadyFile;
+use signals::Signals;
+
+/// Bytes of producers' batches kept in memory for readers at the tail.
+const TAIL_BYTES: usize = 64 * 1024 * 1024;
+
+/// What the process runs.
+#[derive(Debug)]
+pub struct Options {
+    /// The validated settings of the configuration file and the command line.
+    pub settings: StaticSettings,
+    /// A file that receives the addresses and the process id as JSON once the broker serves.
+    pub ready_file: Option<PathBuf>,
+    /// Whether the data is kept in a temporary directory that is removed at exit.
+    pub ephemeral: bool,
+    /// The size of a local cluster in this process, 2 to 9; `None` runs one broker.
+    pub nodes: Option<u8>,
+    /// Whether the user left the Kafka address at its default.
+    pub default_port: bool,
+    /// When the process started; the banner reports the startup time.
+    pub began: Instant,
+}
+
+/// Runs the broker until a signal stops it. Blocks the calling thread.
+///
+/// # Errors
+/// [`ProcessError`] if startup or the clean shutdown fails. Its message says what to do.
+pub fn run(options: Options) -> Result<(), ProcessError> {
+    let (settings, began) = (options.settings, options.began);
+    let ready = options
+        .ready_file
+        .as_deref()
+        .map(ReadyFile::new)
+        .transpose()?;
+    limits::raise_open_files();
+    signals::explain_failing_maps();
+    signals::survive_large_files();
+    if let Some(count) = options.nodes {
+        return desk::run(count, settings, options.ephemeral, ready, began);
+    }
+    let members = Members::of(&settings)?;
+    let count = members.as_ref().map_or(1, Members::count);
+    let plan = Plan {
+        settings: members::with_replicas(settings, count),
+        cluster: members.as_ref().map(Members::config).transpose()?,
+        cores: runtime::core_count(),
+        tail_bytes: TAIL_BYTES,
+    };
+    let data_dir = Layers::of_statics(&plan.settings)
+        .broker_settings()
+        .data_dir;
+    let folder = Folder::choose(options.ephemeral, &data_dir)?;
+    if members.is_none() {
+        ports::refuse_shared(folder.path())?;
+    }
+    let runtime = world(&folder)?;
+    if members.is_none() {
+        members::refuse_alone(runtime.disk(), &folder.shown())?;
+    }
+    let started = Started {
+        default_port: options.default_port,
+        began,
+        plan,
+        members,
+        runtime,
+        ready,
+        folder: &folder,
+    };
+    on_core(started.run())
+}
+
+/// Validates the cluster settings and reads the cluster secret, as [`run`] does.
+///
+/// # Errors
+/// [`ProcessError`] with the setting that the operator must correct.
+pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessError> {
+    if let Some(members) = Members::of(settings)? {
+        members.config()?;
+    }
+    Ok(())
+}
+
+fn world(folder: &Folder) -> Result<RealRuntime, ProcessError> {
+    let disk = RealDisk::open(folder.path()).map_err(|error| refusal::no_folder(&error))?;
+    RealRuntime::new(disk).map_err(|error| refusal::no_random(&error))
+}
+
+fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), ProcessError> {
+    runtime::on_core(main).map_err(|error| refusal::no_event_loop(&error))?
+}
+
+/// Everything that a start needs, once the data folder is locked.
+struct Started<'a> {
+    default_port: bool,
+    began: Instant,
+    plan: Plan,
+    members: Option<Members>,
+    runtime: RealRuntime,
+    ready: Option<ReadyFile>,
+    folder: &'a Folder,
+}
+
+impl Started<'_> {
+    async fn run(self) -> Result<(), ProcessError> {
+        // A lone broker starts in milliseconds, and until then a signal ends the process, which is
+        // safe. A node of a cluster may wait long for the others, so it handles signals from the
+        // start.
+        let mut early = match self.plan.cluster {
+            None => None,
+            Some(_) => Some(Signals::new()?),
+        };
+        let folder = self.folder.shown();
+        let node = tokio::select! {
+            biased;
+            node = Node::start(&self.plan, &self.runtime, &folder) => node?,
+            signal = signals::first_of(&mut early) => {
+                banner::line(&format!("{signal}: ended before the cluster was there."));
+                return Ok(());
+            }
+        };
+        let mut signals = match early {
+            Some(signals) => signals,
+            None => Signals::new()?,
+        };
+        if let Some(ready) = &self.ready {
+            ready.write(&node.bound[..1])?;
+        }
+        banner::print(&banner::of_one(&banner::Facts {
+            folder: self.folder,
+            settings: &self.plan.settings,
+            members: self.members.as_ref(),
+            node: &node,
+            ready_ms: self.began.elapsed().as_millis(),
+            default_port: self.default_port,
+        }));
+        let signal = signals.wait().await;
+        let stopped = stop(node.stop(), signal, &mut signals).await;
+        if let Some(ready) = &self.ready {
+            ready.remove();
+        }
+        stopped
+    }
+}
+
+/// Waits for the clean stop `stopping`, for which `signal` is the reason. Another signal ends it
+/// early.
+async fn stop(
+    stopping: impl Future<Output = Result<(), ProcessError>>,
+    signal: &'static str,
+    signals: &mut Signals,
+) -> Result<(), ProcessError> {
+    let began = Instant::now();
+    banner::line(&format!(
+        "{signal}: stopping. A second one stops at once, which loses nothing acknowledged."
+    ));
+    tokio::select! {
+        biased;
+        stopped = stopping => stopped?,
+        signal = signals.wait() => {
+            return Err(ProcessError::failed(format!(
+                "{signal} again: stopped at once; the next start recovers the logs."
+            )));
+        }
+    }
+    banner::line(&format!(
+        "Stopped cleanly in {} ms.",
+        began.elapsed().as_millis()
+    ));
+    Ok(())
+}

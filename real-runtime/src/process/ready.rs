@@ -1,0 +1,56 @@
+//! The ready file: tells scripts the brokers' addresses once they serve.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process;
+
+use serde_json::json;
+
+use super::ProcessError;
+
+/// A file that exists while the broker serves.
+pub(super) struct ReadyFile(PathBuf);
+
+impl ReadyFile {
+    /// Removes the file that an earlier run left at `path`, so that no script takes it for this
+    /// run's.
+    pub(super) fn new(path: &Path) -> Result<Self, ProcessError> {
+        match fs::remove_file(path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(Self(path.to_owned()).failure(&error))
+            }
+            _ => Ok(Self(path.to_owned())),
+        }
+    }
+
+    /// Writes the file with the address of each broker in this process. A reader sees the whole
+    /// file or none.
+    pub(super) fn write(&self, brokers: &[SocketAddr]) -> Result<(), ProcessError> {
+        let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+        let content = json!({
+            "kafka": brokers.first(),
+            "brokers": brokers,
+            "pid": process::id(),
+        });
+        let mut beside = self.0.clone().into_os_string();
+        beside.push(".tmp");
+        fs::write(&beside, format!("{content}\n"))
+            .and_then(|()| fs::rename(&beside, &self.0))
+            .map_err(|error| self.failure(&error))
+    }
+
+    pub(super) fn remove(&self) {
+        // It may be gone already.
+        let _ = fs::remove_file(&self.0);
+    }
+
+    fn failure(&self, error: &std::io::Error) -> ProcessError {
+        let path = self.0.display();
+        ProcessError::failed(format!(
+            "cannot write the ready file {path}: {error}. Choose a place that this user may \
+             write with --ready-file."
+        ))
+    }
+}

@@ -1,0 +1,121 @@
+//! One thread a core: each serves its own connections until the broker ends.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use highwater_broker::Broker;
+use tokio::sync::watch;
+
+use super::{ProcessError, refusal};
+use crate::net::RealListener;
+use crate::runtime::{EventLoop, RealRuntime};
+
+/// What the cores should do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    /// Accept and serve.
+    Serving,
+    /// Serve what is connected.
+    Draining,
+    /// End.
+    Ended,
+}
+
+/// The threads that serve the clients of a broker. That of a lone broker also serves them.
+pub(super) struct Cores {
+    phase: watch::Sender<Phase>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Cores {
+    /// Serves `listeners` on `count` threads. `is_alone`: this thread is one of them. In a cluster
+    /// it is not, because it sends the heartbeats: clients that keep their cores busy must not have
+    /// the broker fenced.
+    ///
+    /// # Errors
+    /// When the system gives a core no thread or no event loop. The threads that run already have
+    /// ended then.
+    pub(super) fn start(
+        broker: &Arc<Broker<RealRuntime>>,
+        runtime: &RealRuntime,
+        listeners: Vec<RealListener>,
+        (count, is_alone): (usize, bool),
+    ) -> Result<Self, ProcessError> {
+        let threads = if is_alone { count - 1 } else { count };
+        let loops: io::Result<Vec<EventLoop>> = (0..threads).map(|_| EventLoop::new()).collect();
+        let loops = loops.map_err(|error| refusal::no_event_loop(&error))?;
+        let (phase, seen) = watch::channel(Phase::Serving);
+        let mut shares: Vec<Vec<RealListener>> = (0..count).map(|_| Vec::new()).collect();
+        for listener in listeners {
+            for (core, share) in shares.iter_mut().zip(listener.split(count)) {
+                core.push(share);
+            }
+        }
+        let mut shares = shares.into_iter();
+        if is_alone {
+            let own = shares.next().unwrap_or_default();
+            serve_all(broker, runtime, own, &seen);
+        }
+        let mut cores = Self {
+            phase,
+            threads: Vec::new(),
+        };
+        for (index, (share, event_loop)) in shares.zip(loops).enumerate() {
+            let (broker, runtime, mut seen) = (Arc::clone(broker), runtime.clone(), seen.clone());
+            let core = move || {
+                let main = async {
+                    serve_all(&broker, &runtime, share, &seen);
+                    // An error means that the starting thread has ended, and so does this one.
+                    let _ = seen.wait_for(|phase| *phase == Phase::Ended).await;
+                };
+                event_loop.run(main);
+            };
+            let name = format!("highwater-core-{}", index + 1);
+            let started = thread::Builder::new().name(name).spawn(core);
+            let started = started.map_err(|error| refusal::no_thread(&error))?;
+            cores.threads.push(started);
+        }
+        Ok(cores)
+    }
+
+    /// Refuses new connections from now on, and goes on serving the others.
+    pub(super) fn accept_no_more(&self) {
+        self.phase.send_replace(Phase::Draining);
+    }
+
+    /// Ends every other thread, with its connections.
+    pub(super) fn end(self) {
+        drop(self);
+    }
+}
+
+impl Drop for Cores {
+    /// Waits for the threads: none may write to the folder after its broker has ended.
+    fn drop(&mut self) {
+        self.phase.send_replace(Phase::Ended);
+        for thread in self.threads.drain(..) {
+            // A panic on that core would have ended the process.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Spawns the service of `listeners` on this core.
+fn serve_all(
+    broker: &Arc<Broker<RealRuntime>>,
+    runtime: &RealRuntime,
+    listeners: Vec<RealListener>,
+    seen: &watch::Receiver<Phase>,
+) {
+    use highwater_runtime::Runtime;
+    for listener in listeners {
+        let (broker, own, mut seen) = (Arc::clone(broker), runtime.clone(), seen.clone());
+        runtime.spawn("accept", async move {
+            tokio::select! {
+                () = broker.serve(own, listener) => {}
+                _ = seen.wait_for(|phase| *phase >= Phase::Draining) => {}
+            }
+        });
+    }
+}
