@@ -1,12 +1,12 @@
 //! The broker's process: the one place that knows how a broker is started and stopped.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{Broker, BrokerConfig, ClusterConfig};
+use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::SettingsLimits;
 use highwater_runtime::{Net, Runtime};
+use highwater_server::Server;
 use highwater_types::BrokerId;
 
 use crate::node::Node;
@@ -24,7 +24,7 @@ pub const PEER_PORT: u16 = 9093;
 
 /// Runs a broker from its start to its end; returns why it ended.
 pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
-    let (broker, report) = match Broker::start(runtime.clone(), config(plan, node.number())).await {
+    let (server, report) = match Server::start(runtime.clone(), config(plan, node.number())).await {
         Ok(started) => started,
         Err(error) => return format!("cannot start: {error}"),
     };
@@ -33,13 +33,10 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         Ok(listener) => listener,
         Err(error) => return format!("cannot listen: {error}"),
     };
-    runtime.spawn(
-        "serve",
-        Arc::clone(&broker).serve(runtime.clone(), listener),
-    );
-    node.set_up(&broker);
+    runtime.spawn("serve", server.clone().serve(runtime.clone(), listener));
+    node.set_up(server.broker());
     node.is_asked_to_stop().await;
-    match broker.stop().await {
+    match server.stop().await {
         Ok(()) => "stopped cleanly".to_owned(),
         Err(error) => format!("stopped: {error}"),
     }

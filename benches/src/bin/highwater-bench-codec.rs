@@ -10,7 +10,7 @@ use std::hint::black_box;
 use std::io::Write;
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol::batch::{
+use highwater_protocol_kafka::batch::{
     self, Codec, Limits, Scratch, Timestamps, WireBatch, WireHeader, WireRecord,
 };
 use highwater_record::StoredBatch;

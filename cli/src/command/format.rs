@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use highwater_protocol::batch::WireRecord;
+use highwater_protocol_kafka::batch::WireRecord;
 
 use super::failure::Failure;
 use highwater_real_runtime::time;

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use highwater_metadata::settings::nearest;
-use highwater_protocol::batch::{WireHeader, WireRecord};
+use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
 use serde_json::{Map, Value, json};
 
 /// What a line looks like, for the message about a wrong one.

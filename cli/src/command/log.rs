@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use clap::{Args, Subcommand, ValueEnum};
-use highwater_protocol::batch::{self, Codec, WireRecord};
+use highwater_protocol_kafka::batch::{self, Codec, WireRecord};
 use highwater_record::{BatchKind, SegmentHeader, StoredBatch};
 use highwater_runtime::DiskErrorKind;
 use highwater_types::Offset;

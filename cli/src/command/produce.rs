@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use highwater_protocol::batch::{Codec, WireRecord};
+use highwater_protocol_kafka::batch::{Codec, WireRecord};
 
 use super::Bootstrap;
 use super::failure::Failure;

@@ -41,7 +41,7 @@ const ROOM_PAUSE: Duration = Duration::from_millis(50);
 
 /// The unfinished requests of a broker.
 #[derive(Default)]
-pub(crate) struct Arriving {
+pub struct Arriving {
     ordinary: Arc<Mutex<Pool>>,
     large: Arc<Mutex<Pool>>,
 }
@@ -57,7 +57,7 @@ struct Pool {
 
 /// What a connection does about the rest of its request. Afterwards it asks again.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub enum Next {
     /// It reads once, for at most so long.
     Read(Duration),
     /// It reads nothing for so long.
@@ -67,7 +67,7 @@ pub(crate) enum Next {
 }
 
 /// A request that has begun to arrive. Counts until this is dropped.
-pub(crate) struct Arrival {
+pub struct Arrival {
     /// By when it must be there, apart from what its length gives it. Time in which the broker does
     /// not read does not count.
     due: Duration,
@@ -84,7 +84,7 @@ struct Share {
 
 impl Arrival {
     /// The first bytes are there, at `now`.
-    pub(crate) fn begin(now: Duration) -> Self {
+    pub fn begin(now: Duration) -> Self {
         Self {
             due: now + TIME_MIN,
             hurry: None,
@@ -93,13 +93,7 @@ impl Arrival {
     }
 
     /// What to do at `now`, when `arrived` of `len` bytes are there.
-    pub(crate) fn next(
-        &mut self,
-        all: &Arriving,
-        now: Duration,
-        arrived: usize,
-        len: usize,
-    ) -> Next {
+    pub fn next(&mut self, all: &Arriving, now: Duration, arrived: usize, len: usize) -> Next {
         let due = self.due + Duration::from_secs((len / SPEED_MIN) as u64);
         if now >= due {
             return Next::Close;

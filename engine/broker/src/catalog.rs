@@ -23,6 +23,23 @@ pub struct TopicEntry<R: Runtime> {
     pub partitions: Vec<Place<R>>,
 }
 
+/// Why this broker has no usable replica of a partition. The client should refresh its metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PartitionLookupError {
+    /// No topic has this name, or the topic has no such partition.
+    #[error("unknown topic or partition")]
+    UnknownTopicOrPartition,
+    /// No topic has this id.
+    #[error("unknown topic id")]
+    UnknownTopicId,
+    /// The replica could not be created or opened; the broker keeps retrying.
+    #[error("the replica on this broker is offline")]
+    Offline,
+    /// Only other brokers have replicas.
+    #[error("this broker has no replica of the partition")]
+    NotAReplica,
+}
+
 /// Where a partition is, as seen from this broker.
 #[derive(Debug)]
 pub enum Place<R: Runtime> {

@@ -13,7 +13,7 @@ impl<R: Runtime> Broker<R> {
     /// have taken effect.
     ///
     /// The work runs in its own task: if the client disconnects, no topic is left half made.
-    pub(crate) async fn act_on_changes(self: &Arc<Self>) {
+    pub async fn act_on_changes(self: &Arc<Self>) {
         let (done, acted) = oneshot::channel();
         let broker = Arc::clone(self);
         self.runtime.spawn("metadata-changes", async move {

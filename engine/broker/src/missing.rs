@@ -65,7 +65,8 @@ impl<R: Runtime> Broker<R> {
         self.copy_from_leaders();
         // Followers may have reported their positions before the partition was open.
         self.count_again(|_| true);
-        self.groups.follow_leaderships(self);
+        self.frontends
+            .notify(|frontend| frontend.leadership_changed());
     }
 
     /// Whether the unreadable replica here may be dropped and copied again. Another broker must

@@ -2,22 +2,12 @@
 //! only the controller does.
 
 use std::fmt::Write as _;
-use std::net::SocketAddr;
-use std::time::Duration;
 
 use highwater_metadata::state::{ConfigChange, MetadataRecord};
-use highwater_protocol::message::MessageError;
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::Broker;
-
-/// The pause between two log lines about refused connections: a client may try again and again.
-const FULL_PAUSE: Duration = Duration::from_secs(60);
-
-/// The pause between two log lines about clients that do not speak Kafka's protocol: whoever reaches
-/// the port may connect again and again.
-const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 
 impl<R: Runtime> Broker<R> {
     /// Logs what `record` changes. Called before the change takes effect, while the catalog still
@@ -91,30 +81,6 @@ impl<R: Runtime> Broker<R> {
                  with: `highwater config set --delete {key}` takes it back"
             ));
         }
-    }
-
-    /// Logs that a connection is refused because `max.connections` are open.
-    pub(crate) fn log_full(&self, max: usize) {
-        if self.full.may_say(self.runtime.mono(), FULL_PAUSE).is_some() {
-            self.runtime.log(format_args!(
-                "a connection is refused: {max} are open, which is max.connections; further ones \
-                 are not named for a minute"
-            ));
-        }
-    }
-
-    /// Logs that a client's request is malformed or not supported. The caller closes the
-    /// connection.
-    pub(crate) fn log_rejected(&self, peer: SocketAddr, error: &MessageError) {
-        let now = self.runtime.mono();
-        let others = match self.rejected.may_say(now, REJECTED_PAUSE) {
-            None => return,
-            Some(0) => String::new(),
-            Some(count) => format!("; so were {count} others since the last such line"),
-        };
-        self.runtime.log(format_args!(
-            "connection from {peer} closed: {error}{others}"
-        ));
     }
 
     fn name_of(&self, id: TopicId) -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Lets one line pass in each pause and counts the others. Shared by all cores.
 #[derive(Default)]
-pub(crate) struct Seldom {
+pub struct Seldom {
     /// When the next line may pass, in milliseconds of the runtime's clock.
     next_ms: AtomicU64,
     left_out: AtomicU64,
@@ -14,7 +14,7 @@ pub(crate) struct Seldom {
 impl Seldom {
     /// Whether a line may be logged at `now`: if so, how many were left out since the last one.
     /// The next one may come after `pause`.
-    pub(crate) fn may_say(&self, now: Duration, pause: Duration) -> Option<u64> {
+    pub fn may_say(&self, now: Duration, pause: Duration) -> Option<u64> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (next, later) = (
             self.next_ms.load(Ordering::Relaxed),

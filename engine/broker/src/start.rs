@@ -13,16 +13,12 @@ use highwater_runtime::{DiskError, KvError, Net, NetError, Runtime};
 use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::arriving::Arriving;
-use crate::buffers::Buffers;
 use crate::catalog::Catalog;
 use crate::cluster::{Beginning, Cluster, ClusterConfig, Gate, QuorumPost, begin};
 use crate::folders::any_partition_folder;
-use crate::groups::Groups;
+use crate::frontend::{Frontend, Frontends};
 use crate::peer::{Identity, Peers, Secret, serve};
-use crate::postponed::Postponed;
-use crate::scratch::ScratchPool;
 use crate::seldom::Seldom;
-use crate::session::SessionCache;
 use crate::unsent::Unsent;
 use crate::{Broker, BrokerConfig};
 
@@ -92,16 +88,39 @@ pub struct StartReport {
     pub index_rebuilt: Option<String>,
 }
 
+/// A broker whose metadata is open and whose front ends can now be built.
+pub struct Startup<R: Runtime> {
+    broker: Arc<Broker<R>>,
+    gate: Arc<Gate<R>>,
+    cluster: Option<ClusterConfig>,
+    report: StartReport,
+}
+
+impl<R: Runtime> Startup<R> {
+    /// The broker. It has no open partitions until [`Startup::run`] returns.
+    pub fn broker(&self) -> &Arc<Broker<R>> {
+        &self.broker
+    }
+
+    /// Joins the cluster, recovers the logs and starts the background tasks. `frontends` are
+    /// attached first, because other brokers forward requests during startup.
+    pub async fn run(mut self, frontends: &[Arc<dyn Frontend>]) -> StartReport {
+        self.broker.frontends.attach(frontends);
+        let cluster = self.cluster.as_ref();
+        self.broker
+            .come_up(&self.gate, cluster, &mut self.report)
+            .await;
+        self.report
+    }
+}
+
 impl<R: Runtime> Broker<R> {
-    /// Opens the data folder of `runtime` and recovers what is in it. Serves nothing yet: bind a
-    /// listener, then call [`Broker::serve`] on every core.
+    /// Opens the data directory of `runtime` and its metadata. [`Startup::run`] then joins the
+    /// cluster and recovers the logs.
     ///
     /// # Errors
     /// [`StartError`]; the operator must act.
-    pub async fn start(
-        runtime: R,
-        config: BrokerConfig,
-    ) -> Result<(Arc<Self>, StartReport), StartError> {
+    pub async fn open(runtime: R, config: BrokerConfig) -> Result<Startup<R>, StartError> {
         let mut report = StartReport::default();
         let node_id = Layers::of_statics(&config.settings)
             .broker_settings()
@@ -124,31 +143,25 @@ impl<R: Runtime> Broker<R> {
         let opened = open_metadata(&runtime, me, &config, &mut report).await?;
         let (gate, peers, metadata) = opened;
         let settings = metadata.broker_settings();
-        let slots = usize::try_from(settings.fetch_session_slots).unwrap_or(usize::MAX);
         let address = config.cluster.as_ref().map_or_else(String::new, |cluster| {
             let own = cluster.nodes.iter().find(|(node, _)| *node == me);
             own.map_or(&cluster.internal, |(_, address)| address)
                 .clone()
         });
         let broker = Arc::new(Self {
+            frontends: Frontends::default(),
             cluster: Cluster::new(peers, address),
             kv,
             data_dir,
             metadata,
             settings: Mutex::new(Arc::new(settings)),
             catalog: Mutex::new(Arc::new(Catalog::default())),
-            sessions: Mutex::new(SessionCache::new(slots)),
-            groups: Groups::default(),
             advertised: config.advertised.clone(),
             tails: TailBudget::new(config.tail_bytes),
-            scratch: ScratchPool::default(),
-            buffers: Buffers::default(),
             unsent: Unsent::default(),
             arriving: Arriving::default(),
             connections: AtomicUsize::new(0),
             full: Seldom::default(),
-            rejected: Seldom::default(),
-            postponed: Postponed::default(),
             disk_full: AtomicBool::new(false),
             no_room: Arc::default(),
             page_cache: Arc::default(),
@@ -160,10 +173,12 @@ impl<R: Runtime> Broker<R> {
         });
         broker.know_members();
         broker.look_at_disk();
-        broker
-            .come_up(&gate, config.cluster.as_ref(), &mut report)
-            .await;
-        Ok((broker, report))
+        Ok(Startup {
+            broker,
+            gate,
+            cluster: config.cluster,
+            report,
+        })
     }
 
     /// Enters the cluster, opens the partitions, and starts the tasks in the background.
@@ -190,7 +205,8 @@ impl<R: Runtime> Broker<R> {
             self.outgrow_logs().await;
         }
         self.name_strays();
-        self.groups.follow_leaderships(self);
+        self.frontends
+            .notify(|frontend| frontend.leadership_changed());
         drop(turn);
         self.tell_lost(report).await;
         self.compare_ends().await;

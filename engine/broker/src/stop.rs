@@ -21,7 +21,7 @@ impl<R: Runtime> Broker<R> {
         self.leave().await;
         self.stopping.store(true, Ordering::SeqCst);
         self.end_sweep().await;
-        self.groups.close();
+        self.frontends.notify(|frontend| frontend.close());
         let _turn = self.metadata.changes().await;
         let catalog = self.catalog();
         catalog.partitions().for_each(Partition::flush);

@@ -124,7 +124,7 @@ impl<R: Runtime> Broker<R> {
             self.catalog()
                 .partitions()
                 .for_each(|partition| partition.release_tail());
-            self.buffers.release_idle();
+            self.frontends.notify(|frontend| frontend.release_idle());
         }
         if due(
             &mut done.flush,

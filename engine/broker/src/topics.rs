@@ -79,7 +79,8 @@ impl<R: Runtime> Broker<R> {
         self.bring_in_line(live).await;
         self.copy_from_leaders();
         self.count_again(|topic| brokers_came || changed.contains(&topic));
-        self.groups.follow_leaderships(self);
+        self.frontends
+            .notify(|frontend| frontend.leadership_changed());
     }
 
     /// Splits `changed` into topics that metadata knows and topics that must go: deleted ones, and
@@ -226,7 +227,8 @@ impl<R: Runtime> Broker<R> {
             deleted.extend(taken.iter().map(|entry| Arc::clone(&entry.name)));
         }
         for entry in &taken {
-            self.groups.topic_deleted(entry.id);
+            self.frontends
+                .notify(|frontend| frontend.topic_deleted(entry.id));
             entry.here().for_each(|partition| partition.delete());
         }
         for partition in taken.iter().flat_map(|entry| entry.here()) {

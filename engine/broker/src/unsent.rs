@@ -16,20 +16,20 @@ const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// The unsent answers of a broker.
 #[derive(Debug, Default)]
-pub(crate) struct Unsent {
+pub struct Unsent {
     bytes: AtomicUsize,
 }
 
 impl Unsent {
     /// How many bytes one more answer may have: a quarter of what is left, so that several
     /// connections get a share.
-    pub(crate) fn room(&self) -> usize {
+    pub fn room(&self) -> usize {
         let left = BYTES_MAX.saturating_sub(self.bytes.load(Ordering::Relaxed));
         (left / 4).max(BYTES_MIN)
     }
 
     /// Counts an answer of `bytes` bytes as unsent until the returned value is dropped.
-    pub(crate) fn hold(&self, bytes: usize) -> Option<Held<'_>> {
+    pub fn hold(&self, bytes: usize) -> Option<Held<'_>> {
         (bytes >= COUNTED_BYTES_MIN).then(|| {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
             Held {
@@ -42,7 +42,7 @@ impl Unsent {
 
 /// An answer that counts as unsent.
 #[derive(Debug)]
-pub(crate) struct Held<'a> {
+pub struct Held<'a> {
     unsent: &'a Unsent,
     bytes: usize,
 }

@@ -67,7 +67,7 @@ pub(super) fn of_one(facts: &Facts<'_>) -> String {
     } = facts;
     let version = env!("CARGO_PKG_VERSION");
     let new = if node.report.is_new { "new, " } else { "" };
-    let metadata = node.broker.metadata();
+    let metadata = node.server.broker().metadata();
     let kind = match facts.members {
         None => "single node".to_owned(),
         Some(members) => format!("node {}", members.me()),
@@ -114,7 +114,7 @@ fn tries(text: &mut String, flag: &str) {
 
 /// The nodes of the cluster, and its controller.
 fn cluster(text: &mut String, members: &Members, node: &Node) {
-    let metadata = node.broker.metadata();
+    let metadata = node.server.broker().metadata();
     let state = metadata.state();
     let numbers: Vec<String> = state.brokers().map(|one| one.id.to_string()).collect();
     let controller = match metadata.controller() {

@@ -240,7 +240,13 @@ async fn serve(
     up(Seated {
         bound: node.bound.clone(),
         advertised: node.advertised.clone(),
-        cluster_id: node.broker.metadata().state().cluster_id().to_string(),
+        cluster_id: node
+            .server
+            .broker()
+            .metadata()
+            .state()
+            .cluster_id()
+            .to_string(),
         report: std::mem::take(&mut node.report),
     });
     let order = heard.wait_for(|order| *order != Order::Serve).await;

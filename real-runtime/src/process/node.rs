@@ -3,13 +3,13 @@
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig, StartReport};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{BrokerSettings, Layers};
 use highwater_runtime::{Listener, Net, Runtime};
+use highwater_server::Server;
 
 use super::{ProcessError, limits, refusal, serve};
 use crate::net::RealListener;
@@ -39,7 +39,7 @@ pub(super) struct Plan {
 
 /// A broker that serves.
 pub(super) struct Node {
-    pub broker: Arc<Broker<RealRuntime>>,
+    pub server: Server<RealRuntime>,
     pub report: StartReport,
     /// Where it serves clients.
     pub bound: Vec<SocketAddr>,
@@ -74,23 +74,24 @@ impl Node {
             cluster: plan.cluster.clone(),
             tail_bytes: plan.tail_bytes,
         };
-        let starting = Broker::start(runtime.clone(), config);
+        let starting = Server::start(runtime.clone(), config);
         let started = match plan.cluster {
             // A lone broker starts in milliseconds: clients that connect meanwhile are answered
             // then.
             None => starting.await,
             Some(_) => turning_away(&mut listeners, starting).await,
         };
-        let (broker, report) = started.map_err(|error| refusal::no_start(&error, folder))?;
+        let (server, report) = started.map_err(|error| refusal::no_start(&error, folder))?;
         let bound = listeners.iter().map(Listener::local_addr).collect();
         let cores = serve::Cores::start(
-            &broker,
+            &server,
             runtime,
             listeners,
             (plan.cores, plan.cluster.is_none()),
         )?;
         if let Some(cluster) = &plan.cluster {
-            let_in(&broker).await;
+            let broker = server.broker();
+            let_in(broker).await;
             // In a cluster of two only one node votes. A node without a vote serves clients as
             // well. The list may be older than the cluster, which has shrunk.
             let nodes = match report.is_new {
@@ -98,11 +99,11 @@ impl Node {
                 false => broker.metadata().quorum().status().members.len(),
             };
             if nodes > 2 {
-                let _ = tokio::time::timeout(VOTE_LIMIT, votes(&broker)).await;
+                let _ = tokio::time::timeout(VOTE_LIMIT, votes(broker)).await;
             }
         }
         Ok(Self {
-            broker,
+            server,
             report,
             bound,
             advertised,
@@ -116,7 +117,7 @@ impl Node {
     /// When the folder could not be marked clean.
     pub(super) async fn stop(self) -> Result<(), ProcessError> {
         self.cores.accept_no_more();
-        let stopped = self.broker.stop().await;
+        let stopped = self.server.stop().await;
         self.cores.end();
         stopped.map_err(|error| {
             ProcessError::failed(format!(

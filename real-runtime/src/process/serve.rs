@@ -1,10 +1,9 @@
 //! One thread a core: each serves its own connections until the broker ends.
 
 use std::io;
-use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use highwater_broker::Broker;
+use highwater_server::Server;
 use tokio::sync::watch;
 
 use super::{ProcessError, refusal};
@@ -37,7 +36,7 @@ impl Cores {
     /// When the system gives a core no thread or no event loop. The threads that run already have
     /// ended then.
     pub(super) fn start(
-        broker: &Arc<Broker<RealRuntime>>,
+        server: &Server<RealRuntime>,
         runtime: &RealRuntime,
         listeners: Vec<RealListener>,
         (count, is_alone): (usize, bool),
@@ -55,17 +54,17 @@ impl Cores {
         let mut shares = shares.into_iter();
         if is_alone {
             let own = shares.next().unwrap_or_default();
-            serve_all(broker, runtime, own, &seen);
+            serve_all(server, runtime, own, &seen);
         }
         let mut cores = Self {
             phase,
             threads: Vec::new(),
         };
         for (index, (share, event_loop)) in shares.zip(loops).enumerate() {
-            let (broker, runtime, mut seen) = (Arc::clone(broker), runtime.clone(), seen.clone());
+            let (server, runtime, mut seen) = (server.clone(), runtime.clone(), seen.clone());
             let core = move || {
                 let main = async {
-                    serve_all(&broker, &runtime, share, &seen);
+                    serve_all(&server, &runtime, share, &seen);
                     // An error means that the starting thread has ended, and so does this one.
                     let _ = seen.wait_for(|phase| *phase == Phase::Ended).await;
                 };
@@ -103,17 +102,17 @@ impl Drop for Cores {
 
 /// Spawns the service of `listeners` on this core.
 fn serve_all(
-    broker: &Arc<Broker<RealRuntime>>,
+    server: &Server<RealRuntime>,
     runtime: &RealRuntime,
     listeners: Vec<RealListener>,
     seen: &watch::Receiver<Phase>,
 ) {
     use highwater_runtime::Runtime;
     for listener in listeners {
-        let (broker, own, mut seen) = (Arc::clone(broker), runtime.clone(), seen.clone());
+        let (server, own, mut seen) = (server.clone(), runtime.clone(), seen.clone());
         runtime.spawn("accept", async move {
             tokio::select! {
-                () = broker.serve(own, listener) => {}
+                () = server.serve(own, listener) => {}
                 _ = seen.wait_for(|phase| *phase >= Phase::Draining) => {}
             }
         });

@@ -292,7 +292,6 @@ mod tests {
         };
         let mut quorum = Quorum {
             leader: 1,
-            epoch: 1,
             members: BTreeMap::from([(1, member(true))]),
         };
         assert_eq!(absent(&view, &quorum), [2, 3]);
@@ -325,7 +324,6 @@ mod tests {
         };
         let quorum = Quorum {
             leader: -1,
-            epoch: 3,
             members: BTreeMap::from([(1, member), (2, member)]),
         };
         assert!(!is_well(&view, None, &quorum));

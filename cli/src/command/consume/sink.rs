@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, Write};
 
-use highwater_protocol::batch::WireRecord;
+use highwater_protocol_kafka::batch::WireRecord;
 
 use super::super::format::{self, Format};
 use super::super::jsonl;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use highwater_protocol::batch::{WireHeader, WireRecord};
+use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
 
 use super::super::jsonl;
 use super::ProduceArgs;

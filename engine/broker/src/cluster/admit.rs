@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol::peer::{PeerRefusal, Reply};
+use highwater_protocol_peer::{PeerRefusal, Reply};
 use highwater_quorum::{Change, ChangeError, Member};
 use highwater_runtime::Runtime;
 use highwater_types::BrokerId;

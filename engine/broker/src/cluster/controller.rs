@@ -9,7 +9,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_metadata::{BrokerState, CommitError};
-use highwater_protocol::peer::{PeerRefusal, Reply};
+use highwater_protocol_peer::{PeerRefusal, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, within};
 use highwater_types::BrokerId;
@@ -89,7 +89,8 @@ impl<R: Runtime> Broker<R> {
             self.runtime.sleep(TICK).await;
             if self.may_be_deposed() != is_cut_off {
                 is_cut_off = !is_cut_off;
-                self.groups.cut_off(is_cut_off);
+                self.frontends
+                    .notify(|frontend| frontend.lease_changed(is_cut_off));
             }
             if is_cut_off && slept_at >= let_go_at {
                 let_go_at = slept_at + LET_GO_PAUSE;
@@ -303,7 +304,7 @@ impl<R: Runtime> Broker<R> {
     /// Waits until every live broker has applied what is committed by now, at most
     /// [`EVERYWHERE_LIMIT`]: clients expect all brokers to know a topic once CreateTopics has
     /// succeeded.
-    pub(crate) async fn act_everywhere(self: &Arc<Self>) {
+    pub async fn act_everywhere(self: &Arc<Self>) {
         self.act_on_changes().await;
         if self.cluster.is_alone() {
             return;

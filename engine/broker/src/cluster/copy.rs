@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{Bell, PartitionKey, ReplicaNews as Lacks};
-use highwater_protocol::peer::{Call, News, Notice, ReplicaFetch, ReplicaNews, Reply};
+use highwater_protocol_peer::{Call, News, Notice, ReplicaFetch, ReplicaNews, Reply};
 use highwater_replication::EpochEnd;
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, first};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::Durability;
 use highwater_partition::PartitionKey;
-use highwater_protocol::peer::{Call, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::within;
 use highwater_types::{BrokerId, Offset};

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_log::{Content, ContentCheck, Replaced};
 use highwater_partition::Partition;
-use highwater_protocol::peer::Call;
+use highwater_protocol_peer::Call;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
-use highwater_protocol::peer::{Heartbeat, PeerRefusal, Registration, Reply};
+use highwater_protocol_peer::{Heartbeat, PeerRefusal, Registration, Reply};
 use highwater_runtime::Runtime;
 
 use super::admit::unchanged;

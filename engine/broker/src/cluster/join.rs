@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use highwater_protocol::peer::{Call, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::within;
 use highwater_types::BrokerId;

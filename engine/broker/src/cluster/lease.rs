@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::PartitionState;
-use highwater_protocol::peer::InSyncChange;
+use highwater_protocol_peer::InSyncChange;
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
@@ -21,7 +21,24 @@ const LEAVING_LEASE: Duration = Duration::from_millis(300);
 /// Others lead at most this long after the end of a lease, if a majority of the cluster is up.
 const SUCCESSION_LIMIT: Duration = Duration::from_secs(5);
 
+/// A controller that is silent for longer may be gone.
+const SILENT_MAX: Duration = Duration::from_secs(3);
+
 impl<R: Runtime> Broker<R> {
+    /// The controller, if this node heard it lately. Metadata alone is not enough: on a node
+    /// without a vote it names the last controller even when that is gone.
+    pub fn live_controller(&self) -> Option<BrokerId> {
+        let controller = self.metadata.controller()?;
+        if self.metadata.is_controller() {
+            return Some(controller);
+        }
+        let now = self.runtime.mono();
+        let members = self.metadata.quorum().status().members;
+        let known = members.iter().find(|member| member.id == controller)?;
+        let heard = known.heard.is_some_and(|heard| now <= heard + SILENT_MAX);
+        heard.then_some(controller)
+    }
+
     /// Renews the lease: the controller answered a heartbeat or registration that was sent at
     /// `asked_at` or later.
     pub(super) fn extend_lease(&self, asked_at: Duration) {
@@ -75,7 +92,7 @@ impl<R: Runtime> Broker<R> {
     /// learned of it. It was cut off, or stood still.
     ///
     /// Always false for a lone broker.
-    pub(crate) fn may_be_deposed(&self) -> bool {
+    pub fn may_be_deposed(&self) -> bool {
         let now = self.runtime.mono();
         !self.cluster.is_alone() && now >= self.awaited_until(now)
     }
@@ -83,7 +100,7 @@ impl<R: Runtime> Broker<R> {
     /// The broker that most probably leads `partition` now, if this broker led it and is cut off:
     /// the first other complete replica that is not fenced. A client that is connected to no other
     /// broker finds the others through it.
-    pub(crate) fn heir(&self, partition: &PartitionState) -> Option<BrokerId> {
+    pub fn heir(&self, partition: &PartitionState) -> Option<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there = |id: &BrokerId| state.broker(*id).is_some_and(|broker| !broker.fenced);
         let is_complete = |id: &BrokerId| partition.is_complete(*id);
@@ -96,7 +113,7 @@ impl<R: Runtime> Broker<R> {
     ///
     /// After it they are sent to this broker again: if no majority is left, its records can still
     /// be read.
-    pub(crate) fn awaits_heirs(&self) -> bool {
+    pub fn awaits_heirs(&self) -> bool {
         let now = self.runtime.mono();
         let until = self.awaited_until(now);
         !self.cluster.is_alone() && (until..until + SUCCESSION_LIMIT).contains(&now)
@@ -104,7 +121,7 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether this broker resigned from this leadership and the controller agreed. Its own
     /// metadata shows that only once its disk takes changes.
-    pub(crate) fn gave_away(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
+    pub fn gave_away(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
         let given_away = self.cluster.given_away.lock();
         let given_away = given_away.expect("no panic holds this lock");
         given_away.get(&(topic, partition)) == Some(&epoch)
@@ -138,7 +155,8 @@ impl<R: Runtime> Broker<R> {
             known.is_some_and(|known| known.leader_epoch == *epoch)
         });
         drop(given_away);
-        self.groups.follow_leaderships(self);
+        self.frontends
+            .notify(|frontend| frontend.leadership_changed());
     }
 
     /// Fails acks=all batches that wait for replicas while this broker is cut off: their producers

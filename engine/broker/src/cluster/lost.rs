@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::state::Loss;
-use highwater_protocol::peer::{Call, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
-use highwater_protocol::peer::{Call, Heartbeat, PeerRefusal, Registration, Reply};
+use highwater_protocol_peer::{Call, Heartbeat, PeerRefusal, Registration, Reply};
 use highwater_runtime::task::{Either, first, within};
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::BrokerId;
@@ -39,7 +39,7 @@ const HEIR_LIMIT: Duration = Duration::from_secs(2);
 
 /// Why the controller gave no answer.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AskError {
+pub enum AskError {
     /// No controller was found in time: nobody has done what was asked.
     #[error("no controller is known: a majority of the cluster's nodes must be up")]
     NoController,
@@ -92,7 +92,7 @@ impl<R: Runtime> Broker<R> {
     ///
     /// # Errors
     /// [`AskError`]; after [`AskError::Peer`] it may have done what was asked.
-    pub(crate) async fn ask_controller(
+    pub async fn ask_controller(
         self: &Arc<Self>,
         call: Call,
         limit: Duration,
@@ -403,7 +403,7 @@ impl<R: Runtime> Broker<R> {
     /// Metadata soon brings that epoch. If not, either this broker is cut off
     /// ([`Broker::may_be_deposed`]), or the epoch belongs to an earlier topic of the same name and
     /// never comes.
-    pub(crate) async fn catch_up(&self, is_behind: impl Fn() -> bool) {
+    pub async fn catch_up(&self, is_behind: impl Fn() -> bool) {
         let session = Duration::from_millis(self.settings().session_timeout_ms);
         let deadline = self.runtime.mono() + session;
         while !self.cluster.is_alone() && is_behind() && self.runtime.mono() < deadline {
@@ -506,7 +506,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Where clients reach `broker`.
-    pub(crate) fn endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
+    pub fn endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
         if broker == self.metadata.broker() {
             return Some(self.advertised());
         }

@@ -25,16 +25,13 @@ mod admit;
 mod controller;
 mod copy;
 mod ends;
-mod forward;
 mod gather;
 mod groom;
 mod heartbeats;
 mod join;
 mod lease;
-mod lines;
 mod lost;
 mod member;
-mod queue;
 mod repair;
 mod scrub;
 mod seal;
@@ -42,23 +39,21 @@ mod service;
 mod sessions;
 mod supply;
 mod wishes;
-mod writes;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_partition::Bell;
-use highwater_protocol::peer::Notice;
+use highwater_protocol_peer::Notice;
 use highwater_quorum::Post;
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 pub(crate) use join::{Beginning, Gate, begin};
-use lines::Lines;
-use queue::Queue;
+pub use member::AskError;
 use repair::Unrepaired;
 pub(crate) use sessions::Sessions;
 use supply::Supply;
@@ -104,12 +99,6 @@ pub(crate) struct Cluster<R: Runtime> {
     wishes: Arc<Bell>,
     /// Partitions with a sealed segment that may be damaged.
     pub(crate) damage: Arc<Bell>,
-    /// Bytes of forwarded Produce requests that have no answer yet.
-    forwarded: Arc<AtomicUsize>,
-    /// The order of forwarded batches.
-    lines: Arc<Mutex<Lines>>,
-    /// Produce requests of other nodes' clients that are being appended here.
-    queue: Queue,
     /// Damaged segments that no replica could repair yet.
     unrepaired: Mutex<Unrepaired>,
 }
@@ -130,9 +119,6 @@ impl<R: Runtime> Cluster<R> {
             copied: Mutex::default(),
             wishes: Bell::new(),
             damage: Bell::new(),
-            forwarded: Arc::default(),
-            lines: Arc::default(),
-            queue: Queue::default(),
             unrepaired: Mutex::default(),
         }
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{Damage, DamageReason, ReplaceError, Replaced};
 use highwater_partition::{Partition, PartitionKey};
-use highwater_protocol::peer::{Call, PeerRefusal, Reply, SealedReport, SegmentFetch};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply, SealedReport, SegmentFetch};
 use highwater_runtime::task::within;
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{BrokerId, Offset, SealedSegment, SegmentNo};

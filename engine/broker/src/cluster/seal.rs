@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::SealedReport as Told;
 use highwater_partition::{Partition, Unrecorded};
-use highwater_protocol::peer::{Call, PeerRefusal, Reply, SealedReport, SealedSegment};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply, SealedReport, SealedSegment};
 use highwater_runtime::Runtime;
 use highwater_types::SegmentNo;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_metadata::state::{AlterRefused, InSyncChange as Change, Loss};
-use highwater_protocol::peer::{AlterRefusal, Call, InSyncChange, Notice, PeerRefusal, Reply};
+use highwater_protocol_peer::{AlterRefusal, Call, InSyncChange, Notice, PeerRefusal, Reply};
 use highwater_runtime::Runtime;
 
 use super::controller::refused;
@@ -91,7 +91,16 @@ impl<R: Runtime> Broker<R> {
                 Ok((first, end)) => Reply::ProducerIds { first, end },
                 Err(error) => refused(error),
             },
-            Call::Forward { client, frame } => self.answer_forwarded(&client, frame).await,
+            Call::Forward { client, frame } => {
+                let mut frontends = self.frontends.iter();
+                match frontends.find_map(|one| one.handle_forwarded(&client, frame.clone())) {
+                    Some(response) => response.await,
+                    None => {
+                        let why = "no front end handles the forwarded request".to_owned();
+                        Reply::Refused(PeerRefusal::Impossible(why))
+                    }
+                }
+            }
             Call::Fetch(fetch) => self.supply(from, &fetch).await,
             Call::Sealed(reports) => self.take_sealed(from, reports).await,
             Call::Segment(fetch) => self.give_segment(fetch).await,

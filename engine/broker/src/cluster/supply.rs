@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_partition::{Bell, PartitionKey, ReplicaNews as Lacks};
-use highwater_protocol::peer::{News, ReplicaFetch, ReplicaNews, Reply};
+use highwater_protocol_peer::{News, ReplicaFetch, ReplicaNews, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::within;
 use highwater_types::{LeaderEpoch, ReplicaPosition, TopicId};

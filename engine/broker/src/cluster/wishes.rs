@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{InSyncWish, Partition, PartitionKey, Status, WishAnswer};
-use highwater_protocol::peer::{AlterRefusal, Call, InSyncChange, Reply};
+use highwater_protocol_peer::{AlterRefusal, Call, InSyncChange, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::within;
 use highwater_types::BrokerId;
@@ -176,7 +176,7 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether this broker still leads the partition, and not only in its own metadata. Asks the
     /// controller for a change that changes nothing, which it accepts only from the current leader.
-    pub(crate) async fn certainly_leads(self: &Arc<Self>, key: PartitionKey) -> bool {
+    pub async fn certainly_leads(self: &Arc<Self>, key: PartitionKey) -> bool {
         let state = self.metadata.state();
         let topic = state.topic_by_id(key.0);
         let Some(known) = topic.and_then(|topic| topic.partitions.get(key.1 as usize)) else {

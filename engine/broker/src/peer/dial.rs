@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol::peer::Hello;
+use highwater_protocol_peer::Hello;
 use highwater_runtime::task::within;
 use highwater_runtime::{Net, NetError, Runtime};
 use highwater_types::BrokerId;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use highwater_protocol::peer::{BadFrame, FrameTooLarge};
+use highwater_protocol_peer::{BadFrame, FrameTooLarge};
 use highwater_runtime::NetError;
 use highwater_types::BrokerId;
 
 /// A call that got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PeerError {
+pub enum PeerError {
     /// Nothing was sent: wait until the node is known.
     #[error("nobody has said yet where node {0} listens for other nodes")]
     NoAddress(BrokerId),
@@ -59,7 +59,7 @@ pub(crate) enum PeerError {
 
 impl PeerError {
     /// Whether the call may have been carried out all the same.
-    pub(crate) fn may_have_acted(&self) -> bool {
+    pub fn may_have_acted(&self) -> bool {
         match self {
             Self::Broken { .. } => true,
             Self::TimedOut { sent, .. } => *sent,
@@ -74,7 +74,7 @@ impl PeerError {
 
 /// Why a connection that worked ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Ended {
+pub enum Ended {
     /// The other side closed it, or died.
     #[error("it was closed")]
     Closed,
@@ -104,7 +104,7 @@ pub(crate) enum Ended {
 
 /// Why two nodes do not talk to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The other side does not speak the protocol between nodes.
     #[error(
         "no node speaks like that; nodes listen for each other on a port of their own, not on the \

@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use highwater_protocol::peer::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
+use highwater_protocol_peer::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 use highwater_types::BrokerId;
 use hmac::{Hmac, Mac};

@@ -2,7 +2,7 @@
 //! length.
 
 use bytes::{Buf, Bytes, BytesMut};
-use highwater_protocol::peer::{PEER_LEN_BYTES, peer_frame_len};
+use highwater_protocol_peer::{PEER_LEN_BYTES, peer_frame_len};
 use highwater_runtime::{NetError, Reader};
 
 use super::Ended;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use highwater_protocol::peer::{Call, Frame, Notice, Reply};
+use highwater_protocol_peer::{Call, Frame, Notice, Reply};
 use highwater_runtime::Runtime;
 
 use super::dial::Dialed;

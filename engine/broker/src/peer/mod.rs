@@ -24,9 +24,11 @@ mod serve;
 mod tests;
 mod wire;
 
-pub(crate) use error::{Ended, PeerError, Refusal};
+pub use error::PeerError;
+pub(crate) use error::{Ended, Refusal};
 pub(crate) use handshake::is_loopback_address;
 pub(crate) use identity::{Identity, Secret};
 pub(crate) use link::Link;
-pub(crate) use peers::{Peers, Probe};
+pub use peers::Peers;
+pub(crate) use peers::Probe;
 pub(crate) use serve::{Caller, Service, serve};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
-use highwater_protocol::peer::{Call, Frame, Notice, Reply};
+use highwater_protocol_peer::{Call, Frame, Notice, Reply};
 use highwater_runtime::task::{Either, first};
 use highwater_runtime::{NetError, Runtime};
 use highwater_types::BrokerId;
@@ -24,7 +24,7 @@ use super::{Ended, Identity, Link, PeerError};
 /// One shared link per node carries all calls and notices. It is made when it is first needed, and
 /// ends after a minute without use. Bulk data takes a connection of its own ([`Peers::dial`]),
 /// because heartbeats would wait behind it.
-pub(crate) struct Peers<R: Runtime> {
+pub struct Peers<R: Runtime> {
     runtime: R,
     me: Identity,
     ids: AtomicU64,
@@ -152,7 +152,7 @@ impl<R: Runtime> Peers<R> {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(crate) fn call(
+    pub fn call(
         &self,
         to: BrokerId,
         call: Call,
@@ -206,7 +206,7 @@ impl<R: Runtime> Peers<R> {
 
     /// The number of the link that the next call to `to` takes. Calls over an earlier link may be
     /// lost.
-    pub(crate) fn link_to(&self, to: BrokerId) -> u64 {
+    pub fn link_to(&self, to: BrokerId) -> u64 {
         // Makes a new link if the last one has ended. If there is no address, the call itself says
         // so.
         drop(self.wire(to));

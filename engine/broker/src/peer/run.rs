@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use highwater_protocol::peer::Frame;
+use highwater_protocol_peer::Frame;
 use highwater_runtime::task::{Either, first};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use highwater_protocol::peer::{
+use highwater_protocol_peer::{
     Call, Frame, Hello, Notice, PEER_FRAME_BYTES_MAX, PeerRefusal, Reply,
 };
 use highwater_runtime::task::{Either, first, oneshot, within};

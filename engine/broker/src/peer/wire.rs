@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::peer::{Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, Reply};
+use highwater_protocol_peer::{Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, within};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::peer::{Call, Notice, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, Notice, PeerRefusal, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol::peer::{Call, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
+use highwater_protocol_peer::{Call, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 use highwater_runtime::{Listener, Net, NetError, Reader, Runtime, Writer};
 use highwater_sim_disk::{SimReader, SimWriter, TestRuntime};
 use highwater_types::BrokerId;

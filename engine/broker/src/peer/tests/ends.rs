@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::peer::{Frame, Notice};
+use highwater_protocol_peer::{Frame, Notice};
 use highwater_runtime::{Listener, Net, NetError, Runtime, Writer};
 
 use super::super::handshake;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::peer::{Call, Notice, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, Notice, PeerRefusal, Reply};
 use highwater_runtime::{Net, Runtime};
 use highwater_sim_disk::TestRuntime;
 use highwater_types::BrokerId;

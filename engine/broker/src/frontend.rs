@@ -1,0 +1,54 @@
+//! The interface through which the core calls its front ends, one for each client protocol.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use highwater_protocol_peer::Reply;
+use highwater_types::TopicId;
+
+/// The response to a request that another broker forwarded.
+pub type ForwardedResponse = Pin<Box<dyn Future<Output = Reply>>>;
+
+/// One client protocol on top of the core. The core may call it from any thread; no method blocks.
+pub trait Frontend: Send + Sync + 'static {
+    /// This broker may have gained or lost the leadership of partitions.
+    fn leadership_changed(&self);
+
+    /// The topic was deleted. Called before its partitions are closed.
+    fn topic_deleted(&self, topic: TopicId);
+
+    /// The leadership lease has expired (`is_expired`), or was renewed after it had expired.
+    fn lease_changed(&self, is_expired: bool);
+
+    /// Releases cached memory that was not used since the previous call, a few seconds ago.
+    fn release_idle(&self);
+
+    /// The broker is shutting down: fails all waiting requests and appends nothing more.
+    fn close(&self);
+
+    /// Handles the request `frame` that another broker forwarded for the client at address
+    /// `client`. Returns `None` if the request does not belong to this front end.
+    fn handle_forwarded(self: Arc<Self>, client: &str, frame: Bytes) -> Option<ForwardedResponse>;
+}
+
+/// The front ends of a broker. They own the core, so the core refers to them weakly.
+#[derive(Default)]
+pub(crate) struct Frontends(OnceLock<Vec<Weak<dyn Frontend>>>);
+
+impl Frontends {
+    /// Called once, before the broker accepts calls from other brokers.
+    pub(crate) fn attach(&self, frontends: &[Arc<dyn Frontend>]) {
+        let attached = self.0.set(frontends.iter().map(Arc::downgrade).collect());
+        assert!(attached.is_ok(), "front ends are attached once");
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<dyn Frontend>> {
+        self.0.get().into_iter().flatten().filter_map(Weak::upgrade)
+    }
+
+    pub(crate) fn notify(&self, event: impl Fn(&dyn Frontend)) {
+        self.iter().for_each(|frontend| event(&*frontend));
+    }
+}

@@ -1,0 +1,281 @@
+//! Decodes a request, runs its handler and encodes the answer.
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_broker::Broker;
+use highwater_protocol_kafka::message::{
+    MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
+    encode_response,
+};
+use highwater_runtime::Runtime;
+
+use crate::KafkaFrontend;
+use crate::context::Context;
+use crate::handlers;
+
+/// What the connection does after a request was handled.
+pub(crate) enum Reply {
+    /// Sends these parts.
+    Now(Vec<Bytes>),
+    /// Sends the result of this future, in the order of the requests; may read the next request
+    /// meanwhile.
+    Later(Pin<Box<dyn Future<Output = Reply>>>),
+    /// Sends nothing (acks=0).
+    Silent,
+    /// Closes the connection: there is no answer that the client could read.
+    Close,
+}
+
+/// Decodes `frame` and runs its handler. Handlers run in boxes of their own: otherwise every idle
+/// connection would keep memory for the largest handler's state.
+pub(crate) async fn dispatch<R: Runtime>(
+    frontend: &Arc<KafkaFrontend<R>>,
+    peer: SocketAddr,
+    frame: Bytes,
+) -> Reply {
+    match decode_request(&frame) {
+        Ok((header, request)) if frontend.forwards(&request) => {
+            match Box::pin(frontend.forward(peer, request.key(), frame)).await {
+                Some(reply) => reply,
+                None => answer(frontend, peer, header, request).await,
+            }
+        }
+        Ok((header, request)) => answer(frontend, peer, header, request).await,
+        Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
+            Reply::Now(vec![encode_api_versions_too_new(correlation_id)])
+        }
+        Err(error) => {
+            frontend.log_rejected(peer, &error);
+            Reply::Close
+        }
+    }
+}
+
+/// Runs `$handler` and encodes its answer.
+macro_rules! answer_by {
+    ($broker:ident, $context:ident, $handler:expr) => {{
+        let response = Box::pin($handler).await;
+        encoded($broker, $context.header, &response)
+    }};
+}
+
+async fn answer<R: Runtime>(
+    frontend: &Arc<KafkaFrontend<R>>,
+    peer: SocketAddr,
+    header: RequestHeader,
+    request: Request,
+) -> Reply {
+    let broker = &frontend.broker;
+    use handlers as h;
+    let context = Context {
+        peer,
+        header: &header,
+    };
+    match request {
+        Request::Produce(body) if h::produce::names_twice(&body) => {
+            h::produce::refuse_twice(broker, &context, &body)
+        }
+        Request::Produce(body) if frontend.may_write_elsewhere(&body) => {
+            Box::pin(frontend.write(&context, body)).await
+        }
+        Request::Produce(body) => {
+            h::produce::handle(frontend, &context, body)
+                .appended()
+                .await
+        }
+        Request::Fetch(body) => Box::pin(h::fetch::handle(frontend, &context, body)).await,
+        Request::ListOffsets(body) => {
+            answer_by!(broker, context, h::offsets::list(broker, &context, body))
+        }
+        Request::OffsetForLeaderEpoch(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::offsets::for_leader_epoch(broker, &context, body)
+            )
+        }
+        Request::DeleteRecords(body) => {
+            answer_by!(broker, context, h::records::delete(broker, &context, body))
+        }
+        Request::Metadata(body) => {
+            answer_by!(broker, context, h::metadata::handle(broker, &context, body))
+        }
+        Request::DescribeTopicPartitions(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::metadata::describe_partitions(broker, &context, body)
+            )
+        }
+        Request::CreateTopics(body) => {
+            answer_by!(broker, context, h::topics::create(broker, &context, body))
+        }
+        Request::DeleteTopics(body) => {
+            answer_by!(broker, context, h::topics::delete(broker, &context, body))
+        }
+        Request::CreatePartitions(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::topics::create_partitions(broker, &context, body)
+            )
+        }
+        Request::DescribeConfigs(body) => answer_by!(
+            broker,
+            context,
+            h::configs::describe(broker, &context, body)
+        ),
+        Request::IncrementalAlterConfigs(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::configs::alter_incrementally(broker, &context, body)
+            )
+        }
+        Request::AlterConfigs(body) => {
+            answer_by!(broker, context, h::configs::alter(broker, &context, body))
+        }
+        Request::DescribeCluster(body) => answer_by!(
+            broker,
+            context,
+            h::cluster::describe(broker, &context, body)
+        ),
+        Request::DescribeLogDirs(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::cluster::describe_log_dirs(broker, &context, body)
+            )
+        }
+        Request::ListPartitionReassignments(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::replicas::list_reassignments(broker, &context, body)
+            )
+        }
+        Request::ElectLeaders(body) => {
+            answer_by!(broker, context, h::replicas::elect(broker, &context, body))
+        }
+        Request::AlterPartitionReassignments(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::replicas::reassign(broker, &context, body)
+            )
+        }
+        Request::DescribeQuorum(body) => {
+            answer_by!(broker, context, h::quorum::describe(broker, &context, body))
+        }
+        Request::AddRaftVoter(body) => answer_by!(
+            broker,
+            context,
+            h::quorum::add_voter(broker, &context, body)
+        ),
+        Request::RemoveRaftVoter(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::quorum::remove_voter(broker, &context, body)
+            )
+        }
+        Request::UnregisterBroker(body) => answer_by!(
+            broker,
+            context,
+            h::quorum::unregister(broker, &context, body)
+        ),
+        Request::ApiVersions(body) => {
+            answer_by!(broker, context, h::versions::handle(broker, &context, body))
+        }
+        Request::InitProducerId(body) => {
+            answer_by!(broker, context, h::producers::init(broker, &context, body))
+        }
+        Request::FindCoordinator(body) => {
+            answer_by!(broker, context, h::groups::find(broker, &context, body))
+        }
+        Request::JoinGroup(body) => answer_by!(
+            broker,
+            context,
+            h::groups::members::join(frontend, &context, body)
+        ),
+        Request::SyncGroup(body) => answer_by!(
+            broker,
+            context,
+            h::groups::members::sync(frontend, &context, body)
+        ),
+        Request::Heartbeat(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::groups::members::heartbeat(frontend, &context, body)
+            )
+        }
+        Request::LeaveGroup(body) => answer_by!(
+            broker,
+            context,
+            h::groups::members::leave(frontend, &context, body)
+        ),
+        Request::OffsetCommit(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::groups::offsets::commit(frontend, &context, body)
+            )
+        }
+        Request::OffsetFetch(body) => answer_by!(
+            broker,
+            context,
+            h::groups::fetch::fetch(frontend, &context, body)
+        ),
+        Request::OffsetDelete(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::groups::offsets::delete(frontend, &context, body)
+            )
+        }
+        Request::ListGroups(body) => answer_by!(
+            broker,
+            context,
+            h::groups::admin::list(frontend, &context, body)
+        ),
+        Request::DescribeGroups(body) => {
+            answer_by!(
+                broker,
+                context,
+                h::groups::admin::describe(frontend, &context, body)
+            )
+        }
+        Request::DeleteGroups(body) => answer_by!(
+            broker,
+            context,
+            h::groups::admin::delete(frontend, &context, body)
+        ),
+    }
+}
+
+/// Encodes `response`. One that cannot be encoded closes the connection.
+pub(crate) fn encoded<R: Runtime>(
+    broker: &Broker<R>,
+    header: &RequestHeader,
+    response: &impl highwater_protocol_kafka::message::Response,
+) -> Reply {
+    match encode_response(header.correlation_id, header.key, header.version, response) {
+        Ok(frame) => Reply::Now(vec![frame]),
+        Err(error) => {
+            crate::dispatch::log_bug(broker, &error);
+            Reply::Close
+        }
+    }
+}
+
+/// Logs that a handler built an answer that cannot be encoded.
+pub(crate) fn log_bug<R: Runtime>(broker: &Broker<R>, error: &MessageError) {
+    broker
+        .runtime()
+        .log(format_args!("bug, please report: {error}"));
+}

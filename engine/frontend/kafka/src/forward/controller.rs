@@ -1,0 +1,239 @@
+//! Forwards requests that only the controller can answer. Request and answer travel unchanged.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_broker::{AskError, Broker};
+use highwater_metadata::NewTopic;
+use highwater_protocol_kafka::message::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig,
+};
+use highwater_protocol_kafka::message::messages::{
+    CreateTopicsRequest, ProduceRequest, RequestHeader as WireHeader, TopicName,
+};
+use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply as PeerReply};
+use highwater_runtime::Runtime;
+use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
+
+use crate::KafkaFrontend;
+use crate::context::Context;
+use crate::dispatch::{Reply, dispatch};
+use crate::handlers::produce::{self, Progress};
+
+/// How long a forwarded request may take in all.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// The limit for requests that only look at the cluster. An operator may send them to find out why
+/// the controller does not answer.
+const LOOK_LIMIT: Duration = Duration::from_secs(1);
+
+/// The version of this broker's own CreateTopics requests.
+const CREATE_VERSION: i16 = 7;
+
+/// Whether only the controller can answer `request`.
+pub(crate) fn needs_controller(request: &Request) -> bool {
+    matches!(
+        request.key(),
+        ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::ElectLeaders
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::DescribeQuorum
+            | ApiKey::UnregisterBroker
+            | ApiKey::AddRaftVoter
+            | ApiKey::RemoveRaftVoter
+    )
+}
+
+impl<R: Runtime> KafkaFrontend<R> {
+    /// Whether `request` must be answered by another node.
+    pub(crate) fn forwards(&self, request: &Request) -> bool {
+        // Without a controller any node answers these with what it knows: an operator may be
+        // looking for the cause.
+        let looks = matches!(
+            request.key(),
+            ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments
+        );
+        let any_can = looks && self.broker.live_controller().is_none();
+        let needs = needs_controller(request) && !any_can;
+        !self.broker.is_alone() && needs && !self.broker.metadata().is_controller()
+    }
+
+    /// Has the controller answer `frame`, a request of this `key`. `None`: there is no controller,
+    /// and this node may say so itself. The client's connection is closed if nobody knows whether
+    /// the request was carried out.
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        client: SocketAddr,
+        key: ApiKey,
+        frame: Bytes,
+    ) -> Option<Reply> {
+        let call = Call::Forward {
+            client: client.to_string(),
+            frame: frame.clone(),
+        };
+        let looks = matches!(
+            key,
+            ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments
+        );
+        let limit = if looks { LOOK_LIMIT } else { LIMIT };
+        let reply = match self.broker.ask_controller(call, limit).await {
+            Ok(PeerReply::Answer(answer)) if !answer.is_empty() => Reply::Now(vec![answer]),
+            Ok(_) => Reply::Close,
+            // Tries again: by now there is another controller, or none, and then this node answers
+            // with what it knows. Boxed, because `dispatch` may call this function.
+            Err(_) if looks => Box::pin(dispatch(self, client, frame)).await,
+            Err(AskError::NoController) => return None,
+            Err(error) => {
+                self.broker.runtime().log(format_args!(
+                    "a request of {client} was not answered: {error}"
+                ));
+                Reply::Close
+            }
+        };
+        Some(reply)
+    }
+
+    /// Answers a request that another node passed on.
+    pub(crate) async fn answer_forwarded(
+        self: &Arc<Self>,
+        client: &str,
+        frame: Bytes,
+    ) -> PeerReply {
+        let Ok(client) = client.parse() else {
+            let why = format!("{client:?} is no address");
+            return PeerReply::Refused(PeerRefusal::Impossible(why));
+        };
+        let mut reply = match decode_request(&frame) {
+            Ok((_, request)) if self.forwards(&request) => {
+                return PeerReply::Refused(PeerRefusal::NotController(
+                    self.broker.metadata().controller(),
+                ));
+            }
+            // A Produce is never forwarded twice: the producer's next batch could overtake it.
+            Ok((header, Request::Produce(body))) => {
+                let context = Context {
+                    peer: client,
+                    header: &header,
+                };
+                match self.append_forwarded(&context, body).await {
+                    Reply::Close => {
+                        let why = "a batch was refused".to_owned();
+                        return PeerReply::Refused(PeerRefusal::Impossible(why));
+                    }
+                    reply => reply,
+                }
+            }
+            // Boxed: `dispatch` may ask other nodes in turn.
+            _ => Box::pin(dispatch(self, client, frame)).await,
+        };
+        loop {
+            match reply {
+                Reply::Now(parts) => return PeerReply::Answer(joined(&parts)),
+                Reply::Later(later) => reply = later.await,
+                Reply::Silent | Reply::Close => return PeerReply::Answer(Bytes::new()),
+            }
+        }
+    }
+
+    /// Appends what another node's client sent, after all that this node was passed before.
+    async fn append_forwarded(
+        self: &Arc<Self>,
+        context: &Context<'_>,
+        request: ProduceRequest,
+    ) -> Reply {
+        let queue = &self.forwarding.queue;
+        let mut place = None;
+        if queue.is_busy() {
+            let (mine, ahead) = queue.join();
+            place = Some(mine);
+            if let Some(ahead) = ahead {
+                let _ = ahead.await;
+            }
+        }
+        match produce::handle(self, context, request) {
+            Progress::Appended(reply) => reply,
+            appending => {
+                // Taken before the first wait, after which the node's next call starts.
+                let _place = place.unwrap_or_else(|| queue.join().0);
+                appending.appended().await
+            }
+        }
+    }
+}
+
+/// Has the controller create topics, and waits until they are served. Errors are only logged:
+/// the caller looks into the metadata for the result.
+pub(crate) async fn make_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
+    if broker.metadata().is_controller() || broker.is_alone() {
+        if let Err(error) = broker.metadata().create_topics(topics, false).await {
+            broker
+                .runtime()
+                .log(format_args!("cannot make {} topics: {error}", topics.len()));
+        }
+        return broker.act_everywhere().await;
+    }
+    let call = Call::Forward {
+        client: "127.0.0.1:0".to_owned(),
+        frame: create_frame(topics),
+    };
+    if let Err(error) = broker.ask_controller(call, LIMIT).await {
+        broker
+            .runtime()
+            .log(format_args!("cannot make {} topics: {error}", topics.len()));
+    }
+    broker.act_on_changes().await;
+}
+
+pub(super) fn joined(parts: &[Bytes]) -> Bytes {
+    match parts {
+        [one] => one.clone(),
+        parts => {
+            let mut all = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
+            parts.iter().for_each(|part| all.put_slice(part));
+            all.freeze()
+        }
+    }
+}
+
+/// Encodes a request of this broker itself, without the length in front.
+pub(super) fn frame_of(key: ApiKey, version: i16, request: &impl Encodable) -> Bytes {
+    let header = WireHeader::default()
+        .with_request_api_key(key as i16)
+        .with_request_api_version(version)
+        .with_client_id(Some(StrBytes::from_static_str("highwater")));
+    let mut frame = BytesMut::new();
+    encode_request_header_into_buffer(&mut frame, &header).expect("the header encodes");
+    request
+        .encode(&mut frame, version)
+        .expect("the request encodes");
+    frame.freeze()
+}
+
+/// A CreateTopics request for `topics`.
+fn create_frame(topics: &[NewTopic]) -> Bytes {
+    let text = |text: &str| StrBytes::from_string(text.to_owned());
+    let topics = topics.iter().map(|topic| {
+        let configs = topic.configs.iter().map(|(key, value)| {
+            CreatableTopicConfig::default()
+                .with_name(text(key))
+                .with_value(value.as_deref().map(text))
+        });
+        CreatableTopic::default()
+            .with_name(TopicName(text(&topic.name)))
+            .with_num_partitions(topic.partitions)
+            .with_replication_factor(topic.replication)
+            .with_configs(configs.collect())
+    });
+    let request = CreateTopicsRequest::default()
+        .with_topics(topics.collect())
+        .with_timeout_ms(i32::try_from(LIMIT.as_millis()).expect("it is short"));
+    frame_of(ApiKey::CreateTopics, CREATE_VERSION, &request)
+}

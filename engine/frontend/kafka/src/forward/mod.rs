@@ -1,0 +1,28 @@
+//! Forwarding of Kafka requests to other brokers.
+//!
+//! `controller` forwards the requests that only the controller can handle. `produce` forwards
+//! Produce requests to partition leaders when `forward_writes` is enabled; `order` and `queue` keep
+//! their batches in order on the sending and the receiving broker.
+
+mod controller;
+mod order;
+mod produce;
+mod queue;
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex};
+
+pub(crate) use controller::make_topics;
+use order::Lines;
+use queue::Queue;
+
+/// The state of forwarded Produce requests, in both directions.
+#[derive(Default)]
+pub(crate) struct Forwarding {
+    /// Bytes of forwarded Produce requests that have no answer yet.
+    forwarded: Arc<AtomicUsize>,
+    /// The order of forwarded batches.
+    lines: Arc<Mutex<Lines>>,
+    /// Produce requests of other nodes' clients that are being appended here.
+    queue: Queue,
+}

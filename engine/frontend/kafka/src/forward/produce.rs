@@ -1,0 +1,369 @@
+//! Forwards Produce requests to the partitions' leaders, if the setting `forward_writes` is on.
+//!
+//! A request is split by leader. The parts are sent in the order in which the requests came, so
+//! that an idempotent producer's batches stay in sequence.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use highwater_protocol_kafka::batch;
+use highwater_protocol_kafka::message::messages::produce_request::TopicProduceData;
+use highwater_protocol_kafka::message::messages::produce_response::{
+    PartitionProduceResponse, TopicProduceResponse,
+};
+use highwater_protocol_kafka::message::messages::{
+    ProduceRequest, ProduceResponse, ResponseHeader,
+};
+use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
+use highwater_protocol_peer::{Call, Reply as PeerReply};
+use highwater_record::Producer;
+use highwater_runtime::Runtime;
+use highwater_types::{BrokerId, TopicId};
+use kafka_protocol::protocol::Decodable;
+
+use super::controller::frame_of;
+use super::order::{LineKey, Lines};
+use crate::KafkaFrontend;
+use crate::context::Context;
+use crate::dispatch::{Reply, encoded};
+use crate::error_code::ResponseError;
+use crate::handlers::produce;
+
+/// How much longer than the producer's own timeout another leader may take to answer.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The most bytes of forwarded requests without an answer: heartbeats share their connections and
+/// wait behind them. A larger request is forwarded only while there is no other.
+const FORWARDED_BYTES_MAX: usize = 8 << 20;
+
+/// What each forwarded request counts for at least, which limits their number.
+const FORWARDED_BYTES_MIN: usize = 8 << 10;
+
+/// How often an acks=0 request checks whether there is room to forward more.
+const ROOM_PAUSE: Duration = Duration::from_millis(5);
+
+/// The number of the way to this broker itself, which has no link.
+const HERE: u64 = 0;
+
+/// The share of one forwarded request in [`FORWARDED_BYTES_MAX`], given back when this is dropped.
+struct Held(Arc<AtomicUsize>, usize);
+
+impl Held {
+    /// A share for `bytes`; `None` while too much is forwarded already.
+    fn take(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
+        let bytes = bytes.max(FORWARDED_BYTES_MIN);
+        let before = all.fetch_add(bytes, Ordering::Relaxed);
+        let held = Self(Arc::clone(all), bytes);
+        (before == 0 || before + bytes <= FORWARDED_BYTES_MAX).then_some(held)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// Batches on their way. The producer may disconnect before the answer comes, so their outcome is
+/// noted when this is dropped.
+struct Sent {
+    lines: Arc<Mutex<Lines>>,
+    /// Each with whether it is written.
+    places: Vec<((LineKey, Producer), bool)>,
+    /// The share of batches that are forwarded.
+    _held: Option<Held>,
+}
+
+impl Sent {
+    fn answered(&mut self, answer: &ProduceResponse) {
+        for ((key, _), is_written) in &mut self.places {
+            let (name, id, partition, _) = key;
+            let topics = answer.responses.iter();
+            let mut topics =
+                topics.filter(|topic| topic.name.as_str() == name && topic.topic_id == *id);
+            let is_good = |code| code == 0 || code == ResponseError::DuplicateSequenceNumber.code();
+            *is_written = topics.any(|topic| {
+                let mut partitions = topic.partition_responses.iter();
+                partitions.any(|one| one.index == *partition && is_good(one.error_code))
+            });
+        }
+    }
+}
+
+impl Drop for Sent {
+    fn drop(&mut self) {
+        let mut lines = self.lines.lock().expect("no panic holds this lock");
+        for (place, is_written) in &self.places {
+            lines.answered(place, *is_written);
+        }
+    }
+}
+
+type Part = Pin<Box<dyn Future<Output = Option<ProduceResponse>>>>;
+
+impl<R: Runtime> KafkaFrontend<R> {
+    /// Whether [`KafkaFrontend::write`] must handle `request`: `forward_writes` is on, and another broker
+    /// leads one of its partitions, or may do so when the producer's next batch comes.
+    pub(crate) fn may_write_elsewhere(&self, request: &ProduceRequest) -> bool {
+        let elsewhere = |topic: &TopicProduceData| {
+            let mut partitions = topic.partition_data.iter();
+            partitions.any(|data| {
+                let leader = self.leader(topic, data.index);
+                leader.is_some_and(|leader| leader != self.broker.metadata().broker())
+            })
+        };
+        !self.broker.is_alone()
+            && self.broker.settings().forward_writes
+            && (request.acks != 0 || request.topic_data.iter().any(elsewhere))
+    }
+
+    fn leader(&self, topic: &TopicProduceData, partition: i32) -> Option<BrokerId> {
+        let state = self.broker.metadata().state();
+        let known = match TopicId::from_uuid(topic.topic_id) {
+            TopicId::NONE => state.topic(&topic.name),
+            id => state.topic_by_id(id),
+        };
+        known?
+            .partitions
+            .get(usize::try_from(partition).ok()?)?
+            .leader
+    }
+
+    /// Appends to the partitions that this broker leads and forwards the rest. Returns when the one
+    /// is appended and the other is sent; the producer's next request must wait for that.
+    pub(crate) async fn write(
+        self: &Arc<Self>,
+        context: &Context<'_>,
+        request: ProduceRequest,
+    ) -> Reply {
+        if request.acks == 0 {
+            return self.write_unanswered(context, request).await;
+        }
+        let version = context.version();
+        let order = request.topic_data.iter().map(|topic| {
+            let partitions = topic.partition_data.iter().map(|data| data.index);
+            (topic.name.clone(), topic.topic_id, partitions.collect())
+        });
+        let order: Vec<(_, _, Vec<i32>)> = order.collect();
+        let mut parts: Vec<Part> = Vec::new();
+        for (leader, part) in self.split(request) {
+            parts.push(match leader {
+                // Queued before this function returns, so batches are appended in the order of the
+                // requests.
+                Some(leader) if leader != self.broker.metadata().broker() => {
+                    self.pass_part_on(leader, version, &part)
+                }
+                _ => self.write_part(context, part).await,
+            });
+        }
+        let (broker, header) = (Arc::clone(&self.broker), context.header.clone());
+        Reply::Later(Box::pin(async move {
+            let mut answers: BTreeMap<(String, uuid::Uuid, i32), PartitionProduceResponse> =
+                BTreeMap::new();
+            for part in parts {
+                let topics = part.await.into_iter().flat_map(|answer| answer.responses);
+                for topic in topics {
+                    for partition in topic.partition_responses {
+                        let key = (topic.name.to_string(), topic.topic_id, partition.index);
+                        answers.insert(key, partition);
+                    }
+                }
+            }
+            let topics = order.into_iter().map(|(name, id, partitions)| {
+                let of = |index: i32| {
+                    let answer = answers.remove(&(name.to_string(), id, index));
+                    // The leader gave no answer: the producer has to try again.
+                    answer.unwrap_or_else(|| {
+                        PartitionProduceResponse::default()
+                            .with_index(index)
+                            .with_error_code(ResponseError::NotLeaderOrFollower.code())
+                            .with_base_offset(-1)
+                    })
+                };
+                let partitions = partitions.into_iter().map(of).collect();
+                TopicProduceResponse::default()
+                    .with_name(name)
+                    .with_topic_id(id)
+                    .with_partition_responses(partitions)
+            });
+            let mut response = ProduceResponse::default().with_responses(topics.collect());
+            crate::hints::hint_producer(&broker, version, &mut response);
+            encoded(&broker, &header, &response)
+        }))
+    }
+
+    /// Appends a part of a request here. These batches keep the same order as forwarded ones: if the
+    /// leadership moves away, the next leader must not get the batches that follow before them.
+    async fn write_part(self: &Arc<Self>, context: &Context<'_>, part: ProduceRequest) -> Part {
+        let (places, lines) = (places_of(&part), Arc::clone(&self.forwarding.lines));
+        {
+            let mut order = lines.lock().expect("no panic holds this lock");
+            if !order.go(&places, (self.broker.metadata().broker(), HERE)) {
+                self.broker.runtime().mark("produce.not-forwarded");
+                order.refuse(&places);
+                return Box::pin(async { None });
+            }
+        }
+        let mut sent = Sent {
+            lines,
+            places: places.into_iter().map(|place| (place, false)).collect(),
+            _held: None,
+        };
+        let version = context.version();
+        let reply = produce::handle(self, context, part).appended().await;
+        Box::pin(async move {
+            let answer = decoded(version, settled(reply).await?)?;
+            sent.answered(&answer);
+            Some(answer)
+        })
+    }
+
+    /// Like [`KafkaFrontend::write`], for a producer that wants no answer (acks=0). Returns when
+    /// everything is appended or refused, and the connection reads its next request only then.
+    /// Otherwise nothing would slow such a producer down, and what it sent right before it
+    /// disconnected would be lost.
+    async fn write_unanswered(
+        self: &Arc<Self>,
+        context: &Context<'_>,
+        mut request: ProduceRequest,
+    ) -> Reply {
+        request.timeout_ms = 0;
+        let (mut parts, mut is_good) = (Vec::new(), true);
+        for (leader, part) in self.split(request) {
+            match leader.filter(|leader| *leader != self.broker.metadata().broker()) {
+                Some(leader) => {
+                    self.room_to_forward().await;
+                    parts.push(self.pass_part_on(leader, context.version(), &part));
+                }
+                None => {
+                    let reply = produce::handle(self, context, part).appended().await;
+                    is_good &= matches!(reply, Reply::Silent);
+                }
+            }
+        }
+        for part in parts {
+            is_good &= part.await.is_some();
+        }
+        match is_good {
+            true => Reply::Silent,
+            // With acks=0 a closed connection is the only sign of an error (kafka rule 48).
+            false => Reply::Close,
+        }
+    }
+
+    /// Waits until at least half of [`FORWARDED_BYTES_MAX`] is free, for at most [`GRACE`].
+    async fn room_to_forward(&self) {
+        let until = self.broker.runtime().mono() + GRACE;
+        let is_free =
+            || self.forwarding.forwarded.load(Ordering::Relaxed) <= FORWARDED_BYTES_MAX / 2;
+        while !is_free() && self.broker.runtime().mono() < until {
+            self.broker.runtime().sleep(ROOM_PAUSE).await;
+        }
+    }
+
+    fn pass_part_on(&self, leader: BrokerId, version: i16, part: &ProduceRequest) -> Part {
+        let peers = self.broker.peers().cloned().expect("a cluster has peers");
+        let limit = Duration::from_millis(u64::try_from(part.timeout_ms).unwrap_or(0)) + GRACE;
+        let frame = frame_of(ApiKey::Produce, version, part);
+        let (places, lines) = (places_of(part), Arc::clone(&self.forwarding.lines));
+        let is_answered = part.acks != 0;
+        self.broker.runtime().mark("produce.forwarded");
+        let way = (leader, peers.link_to(leader));
+        let mut order = lines.lock().expect("no panic holds this lock");
+        let held = Held::take(&self.forwarding.forwarded, frame.len());
+        let Some(held) = held.filter(|_| order.go(&places, way)) else {
+            // The producer gets an error and has to send the batch to the leader itself.
+            self.broker.runtime().mark("produce.not-forwarded");
+            order.refuse(&places);
+            return Box::pin(async { None });
+        };
+        let call = Call::Forward {
+            client: "127.0.0.1:0".to_owned(),
+            frame,
+        };
+        let answer = peers.call(leader, call, limit);
+        drop(order);
+        let mut sent = Sent {
+            lines,
+            places: places.into_iter().map(|place| (place, false)).collect(),
+            _held: Some(held),
+        };
+        Box::pin(async move {
+            let answer = match answer.await {
+                Ok(PeerReply::Answer(frame)) if is_answered => decoded(version, frame),
+                Ok(PeerReply::Answer(_)) => Some(ProduceResponse::default()),
+                _ => None,
+            };
+            if let Some(answer) = &answer {
+                sent.answered(answer);
+            }
+            answer
+        })
+    }
+
+    /// Splits the request by leader. The part without a leader is answered by this broker.
+    fn split(&self, request: ProduceRequest) -> BTreeMap<Option<BrokerId>, ProduceRequest> {
+        let mut parts: BTreeMap<Option<BrokerId>, ProduceRequest> = BTreeMap::new();
+        let mut empty = request;
+        for topic in std::mem::take(&mut empty.topic_data) {
+            for data in &topic.partition_data {
+                let leader = self.leader(&topic, data.index);
+                let part = parts.entry(leader).or_insert_with(|| empty.clone());
+                let same = |last: &&mut TopicProduceData| {
+                    last.name == topic.name && last.topic_id == topic.topic_id
+                };
+                match part.topic_data.last_mut().filter(same) {
+                    Some(last) => last.partition_data.push(data.clone()),
+                    None => part.topic_data.push(
+                        TopicProduceData::default()
+                            .with_name(topic.name.clone())
+                            .with_topic_id(topic.topic_id)
+                            .with_partition_data(vec![data.clone()]),
+                    ),
+                }
+            }
+        }
+        parts
+    }
+}
+
+/// The producer and sequence number of each idempotent batch in `part`.
+fn places_of(part: &ProduceRequest) -> Vec<(LineKey, Producer)> {
+    let mut places = Vec::new();
+    for topic in &part.topic_data {
+        for data in &topic.partition_data {
+            if let Some(place) = data.records.as_deref().and_then(batch::place) {
+                let key = (topic.name.to_string(), topic.topic_id, data.index, place.id);
+                places.push((key, place));
+            }
+        }
+    }
+    places
+}
+
+/// The bytes of a reply, once it is known.
+async fn settled(mut reply: Reply) -> Option<Bytes> {
+    loop {
+        match reply {
+            Reply::Now(parts) => return Some(super::controller::joined(&parts)),
+            Reply::Later(later) => reply = later.await,
+            Reply::Silent | Reply::Close => return None,
+        }
+    }
+}
+
+/// Decodes the answer to a Produce request from its frame.
+fn decoded(version: i16, mut frame: Bytes) -> Option<ProduceResponse> {
+    if frame.len() < FRAME_LEN_BYTES {
+        return None;
+    }
+    frame.advance(FRAME_LEN_BYTES);
+    let header = ApiKey::Produce.response_header_version(version);
+    ResponseHeader::decode(&mut frame, header).ok()?;
+    ProduceResponse::decode(&mut frame, version).ok()
+}

@@ -1,0 +1,110 @@
+//! The state that all Kafka connections of a broker share.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_broker::{Broker, ForwardedResponse, Frontend, Seldom};
+use highwater_protocol_kafka::message::MessageError;
+use highwater_runtime::{Listener, Runtime};
+use highwater_types::TopicId;
+
+use crate::buffers::Buffers;
+use crate::connection;
+use crate::forward::Forwarding;
+use crate::groups::Groups;
+use crate::postponed::Postponed;
+use crate::scratch::ScratchPool;
+use crate::session::SessionCache;
+
+/// The pause between two log lines about clients that do not speak Kafka's protocol: whoever reaches
+/// the port may connect again and again.
+const REJECTED_PAUSE: Duration = Duration::from_secs(10);
+
+/// Serves Kafka's protocol on top of a [`Broker`]. Shared by all cores.
+pub struct KafkaFrontend<R: Runtime> {
+    pub(crate) broker: Arc<Broker<R>>,
+    pub(crate) groups: Groups<R>,
+    pub(crate) scratch: ScratchPool,
+    pub(crate) buffers: Buffers,
+    /// Idempotent batches that were rejected with a retriable error.
+    pub(crate) postponed: Postponed,
+    pub(crate) forwarding: Forwarding,
+    sessions: Mutex<SessionCache>,
+    /// Limits the log events about connections that are closed because of an invalid request.
+    rejected: Seldom,
+}
+
+impl<R: Runtime> KafkaFrontend<R> {
+    /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
+    pub fn new(broker: Arc<Broker<R>>) -> Arc<Self> {
+        let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
+        Arc::new(Self {
+            broker,
+            groups: Groups::default(),
+            scratch: ScratchPool::default(),
+            buffers: Buffers::default(),
+            postponed: Postponed::default(),
+            forwarding: Forwarding::default(),
+            sessions: Mutex::new(SessionCache::new(slots)),
+            rejected: Seldom::default(),
+        })
+    }
+
+    /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
+    /// calling core.
+    pub async fn serve<L: Listener>(self: Arc<Self>, runtime: R, listener: L) {
+        let broker = Arc::clone(&self.broker);
+        let serve =
+            move |reader, writer, peer| connection::serve(Arc::clone(&self), reader, writer, peer);
+        broker.accept(runtime, listener, serve).await;
+    }
+
+    pub(crate) fn sessions(&self) -> MutexGuard<'_, SessionCache> {
+        self.sessions.lock().expect("no panic holds this lock")
+    }
+
+    /// Logs that a client's request is malformed or not supported. The caller closes the
+    /// connection.
+    pub(crate) fn log_rejected(&self, peer: SocketAddr, error: &MessageError) {
+        let now = self.broker.runtime().mono();
+        let others = match self.rejected.may_say(now, REJECTED_PAUSE) {
+            None => return,
+            Some(0) => String::new(),
+            Some(count) => format!("; so were {count} others since the last such line"),
+        };
+        self.broker.runtime().log(format_args!(
+            "connection from {peer} closed: {error}{others}"
+        ));
+    }
+}
+
+impl<R: Runtime> Frontend for KafkaFrontend<R> {
+    fn leadership_changed(&self) {
+        self.groups.follow_leaderships(&self.broker);
+    }
+
+    fn topic_deleted(&self, topic: TopicId) {
+        self.groups.topic_deleted(topic);
+    }
+
+    fn lease_changed(&self, is_expired: bool) {
+        self.groups.cut_off(is_expired);
+    }
+
+    fn release_idle(&self) {
+        self.buffers.release_idle();
+    }
+
+    fn close(&self) {
+        self.groups.close();
+    }
+
+    fn handle_forwarded(self: Arc<Self>, client: &str, frame: Bytes) -> Option<ForwardedResponse> {
+        let client = client.to_owned();
+        Some(Box::pin(async move {
+            self.answer_forwarded(&client, frame).await
+        }))
+    }
+}

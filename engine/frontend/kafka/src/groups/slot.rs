@@ -1,0 +1,384 @@
+//! Runs one group coordinator on its partition: hands it events under a lock and carries out its
+//! effects in order.
+
+mod journal;
+mod time;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_coordinator::{
+    Answer, AppendId, Config, Coordinator, Effect, Event, Now, Record, Replay, Token,
+};
+use highwater_metadata::settings::BrokerSettings;
+use highwater_partition::{Ack, AckError, Partition, ProduceError, Status};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::{oneshot, within};
+use highwater_types::{Offset, TopicId};
+
+use crate::error_code::ResponseError;
+
+/// How long to wait for followers when old records are deleted. A slower one deletes them later.
+const TRIM_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long a client waits for its change to become durable. Kafka's `offsets.commit.timeout.ms`.
+const WRITE_LIMIT: Duration = Duration::from_secs(5);
+
+/// The whole state is written again, and older records are deleted, once the log has grown by this
+/// much and by twice the size of the last such rewrite.
+const GROWTH_BYTES_MIN: usize = 8 << 20;
+
+/// One coordinator with its partition.
+pub(crate) struct Slot<R: Runtime> {
+    pub(super) runtime: R,
+    pub(super) partition: Arc<Partition<R>>,
+    state: Mutex<State>,
+}
+
+/// Whether groups are served.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one a partition of the groups' topic, nearly always ready"
+)]
+enum Phase {
+    /// The records are being read. No group is served before all are read.
+    Loading,
+    /// Groups are served.
+    Ready(Coordinator),
+    /// The records cannot be read; the operator was told.
+    Failed,
+    /// The partition is no longer served here.
+    Gone,
+}
+
+struct State {
+    phase: Phase,
+    config: Config,
+    tokens: u64,
+    waiting: BTreeMap<Token, oneshot::Sender<Answer>>,
+    /// Appends that wait for the disk, in the order of the log.
+    acks: VecDeque<(AppendId, oneshot::Receiver<Result<(), AckError>>)>,
+    /// A task waits for the first of `acks`.
+    acking: bool,
+    /// The first offset of each append that is not durable yet.
+    bases: BTreeMap<AppendId, Offset>,
+    /// Bytes that were appended since the last rewrite began, or read at the start, and that
+    /// rewrite's size.
+    grown_bytes: usize,
+    rewrite_bytes: usize,
+    /// A rewrite is not durable yet.
+    is_rewriting: bool,
+    /// No request reaches this coordinator: this broker may be deposed. No session ends meanwhile.
+    is_cut_off: bool,
+    /// When the timer task wakes, in monotonic milliseconds, and how to wake it before.
+    sleeps_until_ms: u64,
+    wake: Option<oneshot::Sender<()>>,
+    timing: bool,
+}
+
+impl<R: Runtime> Slot<R> {
+    /// Starts a coordinator for `partition`. It serves groups once it has read the partition's
+    /// records.
+    pub(super) fn open(broker: &Broker<R>, partition: &Arc<Partition<R>>) -> Arc<Self> {
+        let slot = Arc::new(Self {
+            runtime: broker.runtime().clone(),
+            partition: Arc::clone(partition),
+            state: Mutex::new(State {
+                phase: Phase::Loading,
+                config: config_of(&broker.settings()),
+                tokens: 0,
+                waiting: BTreeMap::new(),
+                acks: VecDeque::new(),
+                acking: false,
+                bases: BTreeMap::new(),
+                grown_bytes: 0,
+                rewrite_bytes: 0,
+                is_rewriting: false,
+                is_cut_off: false,
+                sleeps_until_ms: 0,
+                wake: None,
+                timing: false,
+            }),
+        });
+        let offsets = partition.offsets();
+        if offsets.start == offsets.end {
+            // Nothing to read: groups are served at once, and the first member of a new cluster
+            // need not retry.
+            slot.ready(|config, now| Replay::default().finish(config, now), 0);
+        } else {
+            let state = broker.metadata().state();
+            let known = state.topics().map(|topic| topic.id).collect();
+            // A lone broker's metadata may be an older copy that lacks topics.
+            slot.load((!broker.is_alone()).then_some(known));
+        }
+        slot
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic holds this lock")
+    }
+
+    /// Hands a request to the coordinator and waits for its answer.
+    ///
+    /// # Errors
+    /// The wire error: the client must ask again, or find another coordinator.
+    pub(crate) async fn ask(
+        self: &Arc<Self>,
+        broker: &Broker<R>,
+        request: impl FnOnce(Token) -> Event,
+    ) -> Result<Answer, ResponseError> {
+        let answer = {
+            let mut state = self.lock();
+            state
+                .coordinator()?
+                .configure(config_of(&broker.settings()));
+            state.tokens += 1;
+            let token = Token(state.tokens);
+            let (sender, answer) = oneshot::channel();
+            state.waiting.insert(token, sender);
+            self.run(&mut state, request(token));
+            answer
+        };
+        answer
+            .await
+            .map_err(|oneshot::Canceled| ResponseError::NotCoordinator)
+    }
+
+    /// As [`Slot::ask`], for a change that is answered once it is durable. While too few replicas
+    /// follow that may never happen, and a client that waits cannot send heartbeats: it waits for
+    /// [`WRITE_LIMIT`].
+    ///
+    /// # Errors
+    /// As [`Slot::ask`]; after [`ResponseError::CoordinatorNotAvailable`] the change may still
+    /// happen.
+    pub(crate) async fn change(
+        self: &Arc<Self>,
+        broker: &Broker<R>,
+        request: impl FnOnce(Token) -> Event,
+    ) -> Result<Answer, ResponseError> {
+        let answer = within(&self.runtime, WRITE_LIMIT, self.ask(broker, request)).await;
+        answer.unwrap_or(Err(ResponseError::CoordinatorNotAvailable))
+    }
+
+    /// Reads the coordinator's state.
+    ///
+    /// # Errors
+    /// As [`Slot::ask`].
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&Coordinator) -> T) -> Result<T, ResponseError> {
+        let mut state = self.lock();
+        Ok(look(state.coordinator()?))
+    }
+
+    /// Deletes the offsets that were committed for deleted topics.
+    pub(super) fn topics_deleted(self: &Arc<Self>, topics: Vec<TopicId>) {
+        // Ignored while the records are being read. What is left then belongs to a topic id that
+        // does not come again, and goes when the records are read next.
+        self.event(Event::TopicsDeleted(topics));
+    }
+
+    /// The partition is no longer served here.
+    pub(super) fn lost(self: &Arc<Self>) {
+        let mut state = self.lock();
+        // Under one lock: no request may reach a coordinator that has just forgotten its groups.
+        if matches!(state.phase, Phase::Ready(_)) {
+            self.run(&mut state, Event::Lost);
+        }
+        state.phase = Phase::Gone;
+        state.waiting.clear();
+        state.acks.clear();
+        state.wake = None;
+    }
+
+    /// The records were read: groups are served from now on.
+    ///
+    /// Answers false when the partition is no longer served here.
+    pub(super) fn ready(
+        self: &Arc<Self>,
+        make: impl FnOnce(Config, Now) -> Coordinator,
+        read_bytes: usize,
+    ) -> bool {
+        let mut state = self.lock();
+        if !matches!(state.phase, Phase::Loading) {
+            return false;
+        }
+        let coordinator = make(state.config.clone(), self.now());
+        state.phase = Phase::Ready(coordinator);
+        (state.grown_bytes, state.rewrite_bytes) = (read_bytes, 0);
+        state.is_rewriting = false;
+        if !state.timing {
+            state.timing = true;
+            let slot = Arc::clone(self);
+            self.runtime
+                .spawn("group-timers", async move { slot.keep_time().await });
+        }
+        state.wake_timers();
+        true
+    }
+
+    /// The records cannot be read, and reading them again would not help.
+    pub(super) fn failed(&self) {
+        let mut state = self.lock();
+        if matches!(state.phase, Phase::Loading) {
+            state.phase = Phase::Failed;
+        }
+    }
+
+    /// Whether the records are still being read.
+    pub(super) fn is_loading(&self) -> bool {
+        matches!(self.lock().phase, Phase::Loading)
+    }
+
+    /// Hands the coordinator an event that has no answer. Ignored unless groups are served.
+    pub(super) fn event(self: &Arc<Self>, event: Event) {
+        let mut state = self.lock();
+        if matches!(state.phase, Phase::Ready(_)) {
+            self.run(&mut state, event);
+        }
+    }
+
+    pub(super) fn now(&self) -> Now {
+        let mono_ms = u64::try_from(self.runtime.mono().as_millis()).unwrap_or(u64::MAX);
+        Now {
+            mono_ms,
+            wall_ms: self.runtime.wall_ms(),
+        }
+    }
+
+    /// Handles `event`, carries out its effects, and handles the events that follow from them.
+    fn run(self: &Arc<Self>, state: &mut State, event: Event) {
+        let mut events = VecDeque::from([event]);
+        while let Some(event) = events.pop_front() {
+            let Phase::Ready(coordinator) = &mut state.phase else {
+                return;
+            };
+            let mut effects = Vec::new();
+            let durable = if let Event::Durable(id) = event {
+                Some(id)
+            } else {
+                None
+            };
+            let rewrites = matches!(event, Event::Rewrite);
+            // Afterwards the coordinator has no groups. A rewrite would replace the log by nothing.
+            let is_over = matches!(event, Event::Lost);
+            coordinator.handle(self.now(), event, &mut effects);
+            for effect in effects {
+                self.carry_out(state, effect, &mut events);
+            }
+            if let Some(durable) = durable {
+                state.bases.retain(|id, _| *id > durable);
+            }
+            if rewrites && state.grown_bytes > 0 {
+                // Only the rewrite was appended since the check below.
+                state.rewrite_bytes = std::mem::take(&mut state.grown_bytes);
+            }
+            // No simulated log grows that far.
+            let is_grown = state.grown_bytes > state.growth_bytes_max()
+                || self.runtime.buggify("group.log-rewritten-early");
+            if events.is_empty() && is_grown && !state.is_rewriting && !is_over {
+                (state.grown_bytes, state.is_rewriting) = (0, true);
+                events.push_back(Event::Rewrite);
+            }
+        }
+        state.wake_timers();
+        if !state.acking && !state.acks.is_empty() {
+            state.acking = true;
+            let slot = Arc::clone(self);
+            self.runtime
+                .spawn("group-acks", async move { slot.await_acks().await });
+        }
+    }
+
+    fn carry_out(
+        self: &Arc<Self>,
+        state: &mut State,
+        effect: Effect,
+        events: &mut VecDeque<Event>,
+    ) {
+        match effect {
+            Effect::Answer(token, answer) => {
+                // The first generation is no rebalance.
+                if matches!(&answer, Answer::Join(joined) if joined.generation > 1) {
+                    self.runtime.mark("group.rebalanced");
+                }
+                if let Some(sender) = state.waiting.remove(&token) {
+                    // The client may have gone.
+                    let _ = sender.send(answer);
+                }
+            }
+            Effect::Append(id, records) => match self.append(&records) {
+                Ok((base, ack)) => {
+                    let bytes: usize = records.iter().map(Record::len_bytes).sum();
+                    state.grown_bytes += bytes;
+                    state.bases.insert(id, base);
+                    match ack {
+                        Ack::Wait(ack) => state.acks.push_back((id, ack)),
+                        Ack::Done => events.push_back(Event::Durable(id)),
+                    }
+                }
+                Err(error) => {
+                    // If it was a rewrite, the next one comes when the log has grown again. If not,
+                    // one that is under way goes on, and the coordinator begins no second one.
+                    state.is_rewriting = false;
+                    self.log(format_args!("a change of a group is not written: {error}"));
+                    events.push_front(Event::Refused(id));
+                    let was_offline = matches!(error, ProduceError::Offline(_));
+                    if !was_offline && self.partition.status() != Status::Online {
+                        // The log may have some of the records after its recovery: all are read
+                        // again.
+                        let slot = Arc::clone(self);
+                        self.runtime
+                            .spawn("group-reload", async move { slot.log_failed() });
+                    }
+                }
+            },
+            Effect::Trim(id) => {
+                self.runtime.mark("group.log-rewritten");
+                state.is_rewriting = false;
+                let Some(base) = state.bases.get(&id).copied() else {
+                    return;
+                };
+                let slot = Arc::clone(self);
+                self.runtime.spawn("group-trim", async move {
+                    if let Err(error) = slot.partition.trim(Some(base), TRIM_LIMIT).await {
+                        slot.log(format_args!("old records stay: {error}"));
+                    }
+                });
+            }
+        }
+    }
+
+    pub(super) fn log(&self, what: std::fmt::Arguments<'_>) {
+        self.runtime
+            .log(format_args!("{}: {what}", self.partition.name()));
+    }
+}
+
+impl State {
+    fn coordinator(&mut self) -> Result<&mut Coordinator, ResponseError> {
+        match &mut self.phase {
+            Phase::Ready(coordinator) => Ok(coordinator),
+            Phase::Loading => Err(ResponseError::CoordinatorLoadInProgress),
+            Phase::Failed => Err(ResponseError::CoordinatorNotAvailable),
+            Phase::Gone => Err(ResponseError::NotCoordinator),
+        }
+    }
+
+    fn growth_bytes_max(&self) -> usize {
+        GROWTH_BYTES_MIN.max(2 * self.rewrite_bytes)
+    }
+}
+
+fn config_of(settings: &BrokerSettings) -> Config {
+    let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+    Config {
+        initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
+        session_timeout_ms_min: settings.group_session_timeout_ms_min,
+        session_timeout_ms_max: settings.group_session_timeout_ms_max,
+        group_size_max: count(u64::from(settings.group_size_max)),
+        metadata_bytes_max: count(settings.offset_metadata_bytes_max),
+        offsets_retention_ms: settings.offsets_retention_ms,
+        ..Config::default()
+    }
+}

@@ -1,0 +1,150 @@
+//! DescribeCluster and DescribeLogDirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_broker::Broker;
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::describe_cluster_response::DescribeClusterBroker;
+use highwater_protocol_kafka::message::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use highwater_protocol_kafka::message::messages::{
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, TopicName,
+};
+use highwater_runtime::{Disk, Runtime};
+
+use crate::context::Context;
+use crate::error_code::ResponseError;
+use crate::handlers::authorized;
+use crate::handlers::metadata::{cluster_id, live_brokers};
+use crate::handlers::topics::text;
+
+/// Kafka's endpoint types. Source: KIP-919.
+const BROKERS: i8 = 1;
+const CONTROLLERS: i8 = 2;
+
+/// Tells the cluster's id and its brokers; fenced ones when asked. Source: KIP-700, KIP-1073.
+pub(crate) async fn describe<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let refused = |error: ResponseError, message: String| {
+        DescribeClusterResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(Some(StrBytes::from_string(message)))
+            .with_endpoint_type(BROKERS)
+    };
+    match request.endpoint_type {
+        BROKERS => {}
+        CONTROLLERS => {
+            let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER";
+            return refused(ResponseError::MismatchedEndpointType, message.to_owned());
+        }
+        other => {
+            let message = format!("Unsupported endpoint type {other}");
+            return refused(ResponseError::UnsupportedEndpointType, message);
+        }
+    }
+    let live = live_brokers(broker).into_iter().map(|node| {
+        DescribeClusterBroker::default()
+            .with_broker_id(node.id)
+            .with_host(StrBytes::from_string(node.host))
+            .with_port(node.port)
+            .with_rack(node.rack.map(StrBytes::from_string))
+    });
+    let mut nodes: Vec<DescribeClusterBroker> = live.collect();
+    if request.include_fenced_brokers {
+        let state = broker.metadata().state();
+        let fenced = state.brokers().filter(|one| one.fenced);
+        let fenced = fenced.map(|one| {
+            DescribeClusterBroker::default()
+                .with_broker_id(BrokerId(one.id.0.cast_signed()))
+                .with_host(StrBytes::from_string(one.host.clone()))
+                .with_port(i32::from(one.port))
+                .with_rack(one.rack.clone().map(StrBytes::from_string))
+                .with_is_fenced(true)
+        });
+        // This broker is listed as live even if it is fenced: it answers.
+        let fenced = fenced.filter(|one| nodes.iter().all(|live| live.broker_id != one.broker_id));
+        let fenced: Vec<DescribeClusterBroker> = fenced.collect();
+        nodes.extend(fenced);
+    }
+    let controller = broker.metadata().controller();
+    let operations = match request.include_cluster_authorized_operations {
+        true => authorized::CLUSTER,
+        false => authorized::NOT_ASKED,
+    };
+    DescribeClusterResponse::default()
+        .with_endpoint_type(BROKERS)
+        .with_cluster_id(cluster_id(&broker.metadata().state()))
+        .with_controller_id(BrokerId(controller.map_or(-1, |id| id.0.cast_signed())))
+        .with_brokers(nodes)
+        .with_cluster_authorized_operations(operations)
+}
+
+/// Tells the data folder's space and how many bytes each partition takes. Source: KIP-113.
+pub(crate) async fn describe_log_dirs<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    let wanted = request.topics.map(|topics| {
+        let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+        for topic in topics {
+            wanted
+                .entry(topic.topic.to_string())
+                .or_default()
+                .extend(topic.partitions);
+        }
+        wanted
+    });
+    let catalog = broker.catalog();
+    let mut used: u64 = 0;
+    let mut topics = Vec::new();
+    for topic in catalog.topics() {
+        let chosen = wanted
+            .as_ref()
+            .map(|wanted| wanted.get(topic.name.as_ref()));
+        let mut partitions = Vec::new();
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            let Some(partition) = partition.here() else {
+                continue;
+            };
+            let size = partition.with_log(|log| log.size());
+            used += size;
+            if chosen.is_none_or(|chosen| chosen.is_some_and(|chosen| chosen.contains(&index))) {
+                partitions.push(
+                    DescribeLogDirsPartition::default()
+                        .with_partition_index(index)
+                        .with_partition_size(wire_bytes(size)),
+                );
+            }
+        }
+        if !partitions.is_empty() {
+            topics.push(
+                DescribeLogDirsTopic::default()
+                    .with_name(TopicName(text(&topic.name)))
+                    .with_partitions(partitions),
+            );
+        }
+    }
+    let result = DescribeLogDirsResult::default()
+        .with_log_dir(StrBytes::from_string(broker.settings().data_dir.clone()))
+        .with_topics(topics);
+    let result = match broker.runtime().disk().free_bytes() {
+        // Older answers have no field for either.
+        Ok(free) if context.version() >= 4 => result
+            .with_total_bytes(wire_bytes(used + free))
+            .with_usable_bytes(wire_bytes(free)),
+        Ok(_) => result,
+        Err(_) => result.with_error_code(ResponseError::KafkaStorageError.code()),
+    };
+    DescribeLogDirsResponse::default().with_results(vec![result])
+}
+
+fn wire_bytes(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,307 @@
+//! Fetch: reads, long polls and incremental sessions (kafka rules 60 to 70).
+
+mod answer;
+mod read;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_partition::{Fetching, Isolation, OffsetError, Offsets, Partition, Readable};
+use highwater_protocol_kafka::message::fetch;
+use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
+use highwater_runtime::Runtime;
+use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId};
+
+use crate::KafkaFrontend;
+use crate::context::Context;
+use crate::dispatch::Reply;
+use crate::error_code::{ResponseError, WireCode};
+use crate::session::{Asked, Begin, Key, SessionError};
+
+/// Answers when enough can be read, something is wrong, or the client's wait is over.
+pub(crate) async fn handle<R: Runtime>(
+    frontend: &Arc<KafkaFrontend<R>>,
+    context: &Context<'_>,
+    request: FetchRequest,
+) -> Reply {
+    let broker = &frontend.broker;
+    let runtime = broker.runtime();
+    let version = context.version();
+    let asked = asked_of(&request, version);
+    let forgotten = forgotten_of(&request, version);
+    let at = (request.session_id, request.session_epoch);
+    let begin = {
+        let draw = runtime.draw("fetch-session");
+        frontend
+            .sessions()
+            .begin(at, &asked, &forgotten, runtime.mono(), draw)
+    };
+    let begin = match begin {
+        Ok(begin) => begin,
+        Err(error) => return refuse(broker, context, &request, error),
+    };
+    let mut plan = match plan(frontend, begin, asked) {
+        Ok(plan) => plan,
+        Err(error) => return refuse(broker, context, &request, error),
+    };
+    if matches!(begin, Begin::Continued { .. }) && runtime.buggify("bug.session-forgets-epoch") {
+        // Only the first fetch of a session is fenced (KAFKA-9338).
+        plan.iter_mut()
+            .for_each(|(_, asked)| asked.current_epoch = -1);
+    }
+    let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
+    let answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX);
+    let fetch = Fetch {
+        frontend,
+        broker,
+        peer: context.peer,
+        version,
+        plan: plan
+            .into_iter()
+            .map(|(key, asked)| Planned::resolve(broker, key, asked))
+            .collect(),
+        isolation: match request.isolation_level {
+            1 => Isolation::ReadCommitted,
+            _ => Isolation::ReadUncommitted,
+        },
+        // An answer never has more: the fetch would wait in vain.
+        bytes_min: usize::try_from(request.min_bytes)
+            .unwrap_or(0)
+            .min(answer_bytes_max),
+        bytes_max: usize::try_from(request.max_bytes)
+            .unwrap_or(0)
+            .min(answer_bytes_max),
+        near: brokers_near(broker, &request.rack_id),
+        is_follower: request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0,
+    };
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let found = fetch.read_or_wait(wait).await;
+    match fetch.answer(begin, found) {
+        Ok((response, records)) => {
+            let id = context.header.correlation_id;
+            match fetch::encode(id, version, &response, &records) {
+                Ok(parts) => Reply::Now(parts),
+                Err(error) => {
+                    crate::dispatch::log_bug(broker, &error);
+                    Reply::Close
+                }
+            }
+        }
+        Err(error) => refuse(broker, context, &request, error),
+    }
+}
+
+/// The live brokers in the consumer's `rack`; none when this broker is in it, or the consumer
+/// names none.
+fn brokers_near<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
+    if rack.is_empty() || broker.settings().rack.as_deref() == Some(rack) {
+        return Vec::new();
+    }
+    let state = broker.metadata().state();
+    let there = state
+        .brokers()
+        .filter(|broker| !broker.fenced && !broker.leaving && broker.rack.as_deref() == Some(rack));
+    there.map(|broker| broker.id).collect()
+}
+
+/// The answer to a request whose session cannot be used.
+fn refuse<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
+    request: &FetchRequest,
+    error: SessionError,
+) -> Reply {
+    let keeps_id = error == SessionError::WrongEpoch;
+    let response = FetchResponse::default()
+        .with_error_code(error.code())
+        .with_session_id(if keeps_id { request.session_id } else { 0 });
+    crate::dispatch::encoded(broker, context.header, &response)
+}
+
+/// The keys of one topic's partitions. They share its name: a request may have a long name once,
+/// and very many partitions.
+fn keys(version: i16, topic: &TopicName, id: uuid::Uuid) -> impl Fn(i32) -> Key {
+    let (id, name) = if version >= 13 {
+        (TopicId::from_uuid(id), Arc::from(""))
+    } else {
+        (TopicId::NONE, Arc::from(topic.as_str()))
+    };
+    move |partition| Key {
+        id,
+        name: Arc::clone(&name),
+        partition,
+    }
+}
+
+fn asked_of(request: &FetchRequest, version: i16) -> Vec<(Key, Asked)> {
+    let topics = request.topics.iter();
+    topics
+        .flat_map(|topic| {
+            let key = keys(version, &topic.topic, topic.topic_id);
+            topic.partitions.iter().map(move |partition| {
+                let asked = Asked {
+                    fetch_offset: partition.fetch_offset,
+                    max_bytes: partition.partition_max_bytes,
+                    current_epoch: partition.current_leader_epoch,
+                    last_fetched_epoch: partition.last_fetched_epoch,
+                };
+                (key(partition.partition), asked)
+            })
+        })
+        .collect()
+}
+
+fn forgotten_of(request: &FetchRequest, version: i16) -> Vec<Key> {
+    let topics = request.forgotten_topics_data.iter();
+    topics
+        .flat_map(|topic| {
+            let key = keys(version, &topic.topic, topic.topic_id);
+            topic
+                .partitions
+                .iter()
+                .map(move |partition| key(*partition))
+        })
+        .collect()
+}
+
+/// What is to be read: the whole session, or what the request lists.
+fn plan<R: Runtime>(
+    frontend: &Arc<KafkaFrontend<R>>,
+    begin: Begin,
+    asked: Vec<(Key, Asked)>,
+) -> Result<Vec<(Key, Asked)>, SessionError> {
+    match frontend.sessions().session(begin)? {
+        Some(session) => Ok(session
+            .partitions()
+            .map(|(key, asked)| (key.clone(), *asked))
+            .collect()),
+        None => Ok(each_once(asked)),
+    }
+}
+
+/// Drops repeated partitions, as a session does: each entry costs a read and a parked waiter.
+fn each_once(mut asked: Vec<(Key, Asked)>) -> Vec<(Key, Asked)> {
+    if asked.len() > 1 {
+        let mut seen = BTreeSet::new();
+        let news: Vec<bool> = asked.iter().map(|(key, _)| seen.insert(key)).collect();
+        let mut news = news.into_iter();
+        asked.retain(|_| news.next() == Some(true));
+    }
+    asked
+}
+
+/// One partition to read.
+struct Planned<R: Runtime> {
+    key: Key,
+    asked: Asked,
+    partition: Result<Arc<Partition<R>>, ResponseError>,
+}
+
+impl<R: Runtime> Planned<R> {
+    fn resolve(broker: &Arc<Broker<R>>, key: Key, asked: Asked) -> Self {
+        let partition = if key.name.is_empty() {
+            broker
+                .partition_by_id(key.id, key.partition)
+                .map_err(|error| error.wire())
+        } else {
+            broker
+                .partition_by_name(&key.name, key.partition)
+                .map_err(|error| error.wire())
+        };
+        Self {
+            key,
+            asked,
+            partition,
+        }
+    }
+
+    /// Whether the client has read records of a newer leader epoch than this broker knows.
+    fn knows_more(&self) -> bool {
+        let last = LeaderEpoch::from_wire(self.asked.last_fetched_epoch);
+        let here = self.partition.as_ref();
+        last.is_some_and(|last| here.is_ok_and(|partition| partition.epoch() < last))
+    }
+
+    /// Stored bytes could not be served: has their segment checked soon.
+    fn suspect(&self) {
+        let from = Offset::from_wire(self.asked.fetch_offset);
+        if let (Ok(partition), Some(from)) = (&self.partition, from) {
+            partition.suspect_at(from);
+        }
+    }
+
+    /// The error for damaged records. If there are other replicas, the records are copied from
+    /// them, and the client retries. If not, the client must report that they are lost, not retry
+    /// for ever.
+    fn damaged(&self) -> ResponseError {
+        match &self.partition {
+            Ok(partition) if partition.has_others() => ResponseError::KafkaStorageError,
+            _ => ResponseError::CorruptMessage,
+        }
+    }
+
+    /// For the broker's log.
+    fn place(&self) -> String {
+        format!("{} partition {}", self.key.name, self.key.partition)
+    }
+}
+
+/// What reading one partition came to.
+struct Found {
+    /// The watermarks that limited the read; `None` with an error.
+    offsets: Option<Offsets>,
+    /// The watermarks, when the error may pass: the client gets it only when its wait is over.
+    unproven: Option<Offsets>,
+    error: Option<ResponseError>,
+    diverging: Option<(LeaderEpoch, Offset)>,
+    /// A replica that the consumer should read from instead.
+    preferred: Option<BrokerId>,
+    readable: Option<Readable>,
+    /// Set when the bytes are not in memory: the fetch waits for them before it answers.
+    fetching: Option<Fetching>,
+    /// Bytes read, as they are stored.
+    len: usize,
+}
+
+impl Found {
+    fn failed(error: ResponseError) -> Self {
+        Self {
+            offsets: None,
+            unproven: None,
+            error: Some(error),
+            diverging: None,
+            preferred: None,
+            readable: None,
+            fetching: None,
+            len: 0,
+        }
+    }
+
+    fn refused(error: &OffsetError) -> Self {
+        let unproven = match error {
+            OffsetError::Unproven(offsets) | OffsetError::DeletedHere(offsets) => Some(*offsets),
+            _ => None,
+        };
+        Self {
+            unproven,
+            ..Self::failed(error.wire())
+        }
+    }
+}
+
+struct Fetch<'a, R: Runtime> {
+    frontend: &'a KafkaFrontend<R>,
+    broker: &'a Arc<Broker<R>>,
+    peer: SocketAddr,
+    version: i16,
+    plan: Vec<Planned<R>>,
+    isolation: Isolation,
+    bytes_min: usize,
+    bytes_max: usize,
+    /// The live brokers in the consumer's rack, when this broker is not in it.
+    near: Vec<BrokerId>,
+    is_follower: bool,
+}

@@ -1,0 +1,227 @@
+//! ListOffsets (kafka rules 98 and 99) and OffsetForLeaderEpoch (kafka rules 31 and 32).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_broker::Broker;
+use highwater_partition::{Isolation, OffsetError, Partition};
+use highwater_protocol_kafka::message::messages::list_offsets_request::ListOffsetsPartition;
+use highwater_protocol_kafka::message::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use highwater_protocol_kafka::message::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
+use highwater_protocol_kafka::message::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
+use highwater_protocol_kafka::message::messages::{
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+};
+use highwater_runtime::Runtime;
+use highwater_types::LeaderEpoch;
+
+use crate::context::Context;
+use crate::error_code::{ResponseError, WireCode};
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LAST_TIERED: i64 = -5;
+const PENDING_UPLOAD: i64 = -6;
+
+/// The lowest version that may ask for a special timestamp; `None` when there is no such one.
+fn special_since(timestamp: i64) -> Option<i16> {
+    match timestamp {
+        LATEST | EARLIEST => Some(1),
+        MAX_TIMESTAMP => Some(7),
+        EARLIEST_LOCAL => Some(8),
+        LAST_TIERED => Some(9),
+        PENDING_UPLOAD => Some(11),
+        _ => None,
+    }
+}
+
+/// Finds offsets by timestamp, and where logs start and end.
+pub(crate) async fn list<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let isolation = match request.isolation_level {
+        1 => Isolation::ReadCommitted,
+        _ => Isolation::ReadUncommitted,
+    };
+    let mut counts: BTreeMap<(&str, i32), usize> = BTreeMap::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            *counts
+                .entry((&topic.name, partition.partition_index))
+                .or_default() += 1;
+        }
+    }
+    let topics = request.topics.iter().map(|topic| {
+        let mut answered = BTreeSet::new();
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for asked in &topic.partitions {
+            let index = asked.partition_index;
+            let twice = counts
+                .get(&(&*topic.name, index))
+                .is_some_and(|count| *count > 1);
+            if twice {
+                // The request has the partition twice: one answer with an error (kafka item 23).
+                if answered.insert(index) {
+                    partitions.push(refused(index, ResponseError::InvalidRequest));
+                }
+                continue;
+            }
+            let found = match broker
+                .partition_by_name(&topic.name, index)
+                .map_err(|error| error.wire())
+            {
+                Ok(partition) => match find(&partition, asked, isolation, context.version()) {
+                    // Another broker may lead by now and have younger records: the client would
+                    // skip them.
+                    found if is_nothing(&found) && broker.may_be_deposed() => {
+                        refused(index, ResponseError::NotLeaderOrFollower)
+                    }
+                    found => found,
+                },
+                Err(error) => refused(index, error),
+            };
+            partitions.push(found);
+        }
+        ListOffsetsTopicResponse::default()
+            .with_name(topic.name.clone())
+            .with_partitions(partitions)
+    });
+    ListOffsetsResponse::default().with_topics(topics.collect())
+}
+
+/// Whether no record was found.
+fn is_nothing(found: &ListOffsetsPartitionResponse) -> bool {
+    found.error_code == 0 && found.offset < 0
+}
+
+fn refused(index: i32, error: ResponseError) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse::default()
+        .with_partition_index(index)
+        .with_error_code(error.code())
+        .with_timestamp(-1)
+        .with_offset(-1)
+}
+
+fn find<R: Runtime>(
+    partition: &Partition<R>,
+    asked: &ListOffsetsPartition,
+    isolation: Isolation,
+    version: i16,
+) -> ListOffsetsPartitionResponse {
+    let index = asked.partition_index;
+    let fence = LeaderEpoch::from_wire(asked.current_leader_epoch);
+    let answer = |timestamp: i64, offset: i64, epoch: Option<LeaderEpoch>| {
+        let response = ListOffsetsPartitionResponse::default()
+            .with_partition_index(index)
+            .with_timestamp(timestamp)
+            .with_offset(offset);
+        match epoch {
+            Some(epoch) if version >= 4 => response.with_leader_epoch(epoch.wire()),
+            Some(_) | None => response,
+        }
+    };
+    if asked.timestamp < 0 && special_since(asked.timestamp).is_none_or(|since| version < since) {
+        return refused(index, ResponseError::UnsupportedVersion);
+    }
+    let (offsets, epoch) = match partition.watermarks(fence) {
+        Ok(found) => found,
+        // The log start is known; only the high watermark is not yet (kafka rule 99).
+        Err(OffsetError::Unproven(offsets))
+            if matches!(asked.timestamp, EARLIEST | EARLIEST_LOCAL) =>
+        {
+            (offsets, partition.epoch())
+        }
+        // Older clients do not know OFFSET_NOT_AVAILABLE.
+        Err(OffsetError::Unproven(_)) if version < 5 => {
+            return refused(index, ResponseError::LeaderNotAvailable);
+        }
+        Err(error) => return refused(index, error.wire()),
+    };
+    let found = match asked.timestamp {
+        LATEST => return answer(-1, isolation.limit(&offsets).wire(), Some(epoch)),
+        EARLIEST | EARLIEST_LOCAL => {
+            return answer(-1, offsets.start.wire(), partition.epoch_at(offsets.start));
+        }
+        LAST_TIERED | PENDING_UPLOAD => return answer(-1, -1, None),
+        MAX_TIMESTAMP => partition.find_max_time(isolation, fence),
+        timestamp => partition.find_time(timestamp, isolation, fence),
+    };
+    match found {
+        Ok(Some(found)) => answer(found.timestamp, found.offset.wire(), Some(found.epoch)),
+        Ok(None) => answer(-1, -1, None),
+        Err(error) => refused(index, error.wire()),
+    }
+}
+
+/// Says where leader epochs end, so that a client finds out whether its position still exists.
+pub(crate) async fn for_leader_epoch<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    let asked = request.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|asked| (&*topic.topic.0, asked.partition, asked.leader_epoch))
+    });
+    let knows_more = |(topic, index, epoch): (&str, i32, i32)| {
+        let epoch = LeaderEpoch::from_wire(epoch);
+        let here = broker
+            .partition_by_name(topic, index)
+            .map_err(|error| error.wire());
+        epoch.is_some_and(|epoch| here.is_ok_and(|here| here.epoch() < epoch))
+    };
+    broker.catch_up(|| asked.clone().any(knows_more)).await;
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            match broker
+                .partition_by_name(&topic.topic, asked.partition)
+                .map_err(|error| error.wire())
+            {
+                Ok(partition) => epoch_end(broker, &partition, asked),
+                Err(error) => EpochEndOffset::default()
+                    .with_partition(asked.partition)
+                    .with_error_code(error.code()),
+            }
+        });
+        OffsetForLeaderTopicResult::default()
+            .with_topic(topic.topic.clone())
+            .with_partitions(partitions.collect())
+    });
+    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+}
+
+fn epoch_end<R: Runtime>(
+    broker: &Broker<R>,
+    partition: &Partition<R>,
+    asked: &OffsetForLeaderPartition,
+) -> EpochEndOffset {
+    let answer = EpochEndOffset::default().with_partition(asked.partition);
+    let fence = LeaderEpoch::from_wire(asked.current_leader_epoch);
+    if let Err(error) = partition.check_epoch(fence) {
+        return answer.with_error_code(error.code());
+    }
+    let Some(epoch) = LeaderEpoch::from_wire(asked.leader_epoch) else {
+        return answer;
+    };
+    match partition.epoch_end(epoch, fence) {
+        Ok(Some(end)) => answer
+            .with_leader_epoch(end.epoch.wire())
+            .with_end_offset(end.end_offset.wire()),
+        // Perhaps it is an epoch of a new leader: "unknown" would make the client reset its
+        // position.
+        Ok(None) if broker.may_be_deposed() => {
+            answer.with_error_code(OffsetError::NotLeader.code())
+        }
+        Ok(None) => answer,
+        Err(error) => answer.with_error_code(error.code()),
+    }
+}

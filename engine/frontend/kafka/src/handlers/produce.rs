@@ -1,0 +1,279 @@
+//! Produce: batches are appended in the order in which they came; their syncs are shared.
+
+mod batch;
+mod settle;
+mod twice;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_broker::TopicEntry;
+use highwater_partition::{Ack, Acks, Appended};
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::produce_request::{
+    PartitionProduceData, TopicProduceData,
+};
+use highwater_protocol_kafka::message::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
+use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::let_others_run;
+use highwater_types::TopicId;
+
+use crate::KafkaFrontend;
+use crate::context::Context;
+use crate::dispatch::{Reply, encoded};
+use crate::error_code::{Refused, ResponseError};
+use batch::Shared;
+use settle::{Doubt, Open, Undecided, settle};
+pub(crate) use twice::{names_twice, refuse_twice};
+
+/// When the records of the batches that were appended in a row take so many bytes, the other tasks
+/// of the core have their turn. To unpack and check so many takes about ten milliseconds. A small
+/// request can hold many batches that unpack to tens of megabytes each.
+const TURN_BYTES: usize = 4 << 20;
+
+/// How far the batches of a request are.
+pub(crate) enum Progress<'a> {
+    /// All are appended or refused; only acknowledgements are left to wait for.
+    Appended(Reply),
+    /// Some may be left, and other tasks run first.
+    Appending(Pin<Box<dyn Future<Output = Reply> + 'a>>),
+}
+
+impl Progress<'_> {
+    /// Ends when every batch is appended or refused; only acknowledgements are left to wait for.
+    /// The producer's next request must not be handled before: its batches would overtake these.
+    pub(crate) async fn appended(self) -> Reply {
+        match self {
+            Self::Appended(reply) => reply,
+            Self::Appending(rest) => rest.await,
+        }
+    }
+}
+
+/// Appends every batch before this returns or, if there is much to unpack, before
+/// [`Progress::appended`] ends.
+pub(crate) fn handle<'a, R: Runtime>(
+    frontend: &'a Arc<KafkaFrontend<R>>,
+    context: &'a Context<'a>,
+    request: ProduceRequest,
+) -> Progress<'a> {
+    let mut produce = Produce::new(frontend, context, request);
+    if produce.go_on() {
+        return Progress::Appended(produce.answer());
+    }
+    Progress::Appending(Box::pin(async move {
+        loop {
+            let_others_run().await;
+            if produce.go_on() {
+                return produce.answer();
+            }
+        }
+    }))
+}
+
+/// A request whose batches are being appended, in their order.
+struct Produce<'a, R: Runtime> {
+    shared: Shared<'a, R>,
+    context: &'a Context<'a>,
+    request: ProduceRequest,
+    /// The topic whose batches are being appended, by its place in the request.
+    at: usize,
+    /// One for each topic. Each has the answers for the batches that are done.
+    answers: Vec<TopicProduceResponse>,
+    undecided: Undecided,
+}
+
+impl<'a, R: Runtime> Produce<'a, R> {
+    fn new(
+        frontend: &'a Arc<KafkaFrontend<R>>,
+        context: &'a Context<'a>,
+        request: ProduceRequest,
+    ) -> Self {
+        let broker = &frontend.broker;
+        let version = context.version();
+        let shared = Shared {
+            frontend,
+            broker,
+            catalog: broker.catalog(),
+            version,
+            acks: match request.acks {
+                0 => Ok(Acks::None),
+                1 => Ok(Acks::Leader),
+                -1 => Ok(Acks::All),
+                _ => Err(ResponseError::InvalidRequiredAcks),
+            },
+            transactional: request.transactional_id.is_some(),
+            bytes: request
+                .topic_data
+                .iter()
+                .flat_map(|topic| &topic.partition_data)
+                .map(|data| data.records.as_ref().map_or(0, Bytes::len))
+                .sum(),
+        };
+        let topics = request.topic_data.iter();
+        let answers = topics.map(|topic| {
+            let partitions = Vec::with_capacity(topic.partition_data.len());
+            answer_for(version, topic).with_partition_responses(partitions)
+        });
+        Self {
+            shared,
+            context,
+            answers: answers.collect(),
+            request,
+            at: 0,
+            undecided: Undecided::default(),
+        }
+    }
+
+    /// Appends batches until none is left, or until they took [`TURN_BYTES`]: then this returns
+    /// false and has to be called again.
+    fn go_on(&mut self) -> bool {
+        let mut work = 0;
+        while let Some(topic) = self.request.topic_data.get_mut(self.at) {
+            let entry = self.shared.topic(topic);
+            let answers = &mut self.answers[self.at].partition_responses;
+            for data in &mut topic.partition_data[answers.len()..] {
+                if work >= TURN_BYTES {
+                    return false;
+                }
+                let place = (self.at, answers.len());
+                let undecided = &mut self.undecided;
+                answers.push(self.shared.answer(place, entry, data, undecided, &mut work));
+            }
+            self.at += 1;
+        }
+        work < TURN_BYTES
+    }
+
+    /// The answer, as soon as its acknowledgements are there. Every batch is appended or refused.
+    fn answer(self) -> Reply {
+        let (broker, context) = (self.shared.broker, self.context);
+        if self.request.acks == 0 {
+            // There is no answer: closing the connection tells the client of an error (kafka rule
+            // 48).
+            let mut partitions = self
+                .answers
+                .iter()
+                .flat_map(|topic| &topic.partition_responses);
+            return match partitions.any(|partition| partition.error_code != 0) {
+                true => Reply::Close,
+                false => Reply::Silent,
+            };
+        }
+        let undecided = self.undecided;
+        let mut response = ProduceResponse::default().with_responses(self.answers);
+        if undecided.open.is_empty() && undecided.doubts.is_empty() {
+            crate::hints::hint_producer(broker, context.version(), &mut response);
+            return encoded(broker, context.header, &response);
+        }
+        let wait = Duration::from_millis(u64::try_from(self.request.timeout_ms).unwrap_or(0));
+        // Computed now: the future below starts only after the answers in front of it were sent.
+        let deadline = broker.runtime().mono() + wait;
+        let (broker, header) = (Arc::clone(broker), context.header.clone());
+        Reply::Later(Box::pin(async move {
+            settle(&broker, &header, response, undecided, deadline).await
+        }))
+    }
+}
+
+impl<R: Runtime> Shared<'_, R> {
+    fn topic(&self, topic: &TopicProduceData) -> Result<&Arc<TopicEntry<R>>, ResponseError> {
+        if self.version >= 13 {
+            let found = self.catalog.with_id(TopicId::from_uuid(topic.topic_id));
+            found.ok_or(ResponseError::UnknownTopicId)
+        } else {
+            let found = self.catalog.named(&topic.name);
+            found.ok_or(ResponseError::UnknownTopicOrPartition)
+        }
+    }
+
+    /// Appends the batch of `data` and answers for it; `place` is the answer's topic and partition
+    /// in the response. Adds to `work` how many bytes of records that took.
+    fn answer(
+        &self,
+        place: (usize, usize),
+        entry: Result<&Arc<TopicEntry<R>>, ResponseError>,
+        data: &mut PartitionProduceData,
+        undecided: &mut Undecided,
+        work: &mut usize,
+    ) -> PartitionProduceResponse {
+        let (topic, partition) = place;
+        let appended = match entry {
+            Ok(entry) => self.append(entry, data.index, data.records.take(), work),
+            Err(error) => Err(Refused::from(error)),
+        };
+        match appended {
+            Ok(appended) => {
+                let answer = accepted(self.version, data.index, &appended);
+                if let Ack::Wait(ack) = appended.ack {
+                    undecided.open.push(Open {
+                        topic,
+                        partition,
+                        ack,
+                    });
+                }
+                answer
+            }
+            Err(why) => {
+                if let (ResponseError::OutOfOrderSequenceNumber, Ok(entry)) = (why.error, entry)
+                    && !self.broker.is_alone()
+                {
+                    undecided.doubts.push(Doubt {
+                        topic,
+                        partition,
+                        key: (entry.id, data.index.cast_unsigned()),
+                    });
+                }
+                refused(self.version, data.index, why)
+            }
+        }
+    }
+}
+
+/// An answer for `topic`, which names the topic as the request does.
+fn answer_for(version: i16, topic: &TopicProduceData) -> TopicProduceResponse {
+    let answer = TopicProduceResponse::default();
+    if version >= 13 {
+        answer.with_topic_id(topic.topic_id)
+    } else {
+        answer.with_name(topic.name.clone())
+    }
+}
+
+fn accepted(version: i16, index: i32, appended: &Appended) -> PartitionProduceResponse {
+    let answer = PartitionProduceResponse::default()
+        .with_index(index)
+        .with_base_offset(appended.base_offset.wire())
+        .with_log_append_time_ms(appended.append_time.unwrap_or(-1));
+    if version >= 5 {
+        answer.with_log_start_offset(appended.log_start.wire())
+    } else {
+        answer
+    }
+}
+
+fn refused(version: i16, index: i32, why: Refused) -> PartitionProduceResponse {
+    let mut answer = PartitionProduceResponse::default()
+        .with_index(index)
+        .with_error_code(why.error.code())
+        .with_base_offset(-1)
+        .with_log_append_time_ms(-1);
+    if version >= 8 {
+        answer.error_message = why.message.map(StrBytes::from_string);
+        answer.record_errors = why
+            .records
+            .into_iter()
+            .map(|(at, message)| {
+                BatchIndexAndErrorMessage::default()
+                    .with_batch_index(at)
+                    .with_batch_index_error_message(Some(StrBytes::from_string(message)))
+            })
+            .collect();
+    }
+    answer
+}

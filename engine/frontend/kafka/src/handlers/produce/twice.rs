@@ -1,0 +1,61 @@
+//! Refuses a Produce request that names a partition twice.
+//!
+//! Kafka appends the last of such batches and drops the others without a word (kafka item 7). Here
+//! none is appended, so that a request does no more work than there are partitions.
+
+use std::sync::Arc;
+
+use highwater_broker::Broker;
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::produce_response::PartitionProduceResponse;
+use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
+use highwater_runtime::Runtime;
+
+use super::answer_for;
+use crate::context::Context;
+use crate::dispatch::{Reply, encoded};
+use crate::error_code::ResponseError;
+
+/// Whether `request` has two batches for one partition.
+pub(crate) fn names_twice(request: &ProduceRequest) -> bool {
+    let topics = &request.topic_data;
+    let count: usize = topics.iter().map(|topic| topic.partition_data.len()).sum();
+    if count < 2 {
+        return false;
+    }
+    let mut named = Vec::with_capacity(count);
+    for topic in topics {
+        let partitions = topic.partition_data.iter();
+        named.extend(partitions.map(|data| (data.index, topic.topic_id, topic.name.as_str())));
+    }
+    named.sort_unstable();
+    named.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+/// Refuses every batch of `request`, which [`names_twice`].
+pub(crate) fn refuse_twice<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
+    request: &ProduceRequest,
+) -> Reply {
+    if request.acks == 0 {
+        // A closed connection is the only sign of an error (kafka rule 48).
+        return Reply::Close;
+    }
+    let version = context.version();
+    let message = (version >= 8)
+        .then(|| StrBytes::from_static_str("the request has two batches for one partition"));
+    let topics = request.topic_data.iter().map(|topic| {
+        let partitions = topic.partition_data.iter().map(|data| {
+            PartitionProduceResponse::default()
+                .with_index(data.index)
+                .with_error_code(ResponseError::InvalidRequest.code())
+                .with_error_message(message.clone())
+                .with_base_offset(-1)
+                .with_log_append_time_ms(-1)
+        });
+        answer_for(version, topic).with_partition_responses(partitions.collect())
+    });
+    let response = ProduceResponse::default().with_responses(topics.collect());
+    encoded(broker, context.header, &response)
+}

@@ -1,0 +1,76 @@
+//! InitProducerId: numbers for idempotent producers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_protocol_kafka::message::messages::{
+    InitProducerIdRequest, InitProducerIdResponse, ProducerId,
+};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply};
+use highwater_runtime::Runtime;
+use highwater_types::ProducerId as Given;
+
+use crate::context::Context;
+use crate::error_code::ResponseError;
+use crate::handlers::groups::NO_TRANSACTIONS;
+
+/// How long the controller may take to give a block of ids.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// Kafka's "no producer id".
+const NO_ID: i64 = -1;
+/// Kafka's "no producer epoch".
+const NO_EPOCH: i16 = -1;
+
+/// Gives the producer an id that was never used before, with epoch 0 (kafka rule 71).
+///
+/// A transactional id is refused for good: there are no transactions here.
+pub(crate) async fn init<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let refused = |error: ResponseError| {
+        InitProducerIdResponse::default()
+            .with_error_code(error.code())
+            .with_producer_id(ProducerId(NO_ID))
+            .with_producer_epoch(NO_EPOCH)
+    };
+    // A request has both or neither (kafka rule 82). Without a transactional id the producer gets a
+    // new id in both cases.
+    if (request.producer_id.0 == NO_ID) != (request.producer_epoch == NO_EPOCH) {
+        return refused(ResponseError::InvalidRequest);
+    }
+    match &request.transactional_id {
+        Some(id) if id.0.is_empty() => return refused(ResponseError::InvalidRequest),
+        Some(_) => return refused(NO_TRANSACTIONS),
+        None => {}
+    }
+    let given = match broker.metadata().take_producer_id() {
+        Some(id) => Ok(id),
+        None => more_ids(broker).await,
+    };
+    match given {
+        Ok(id) => InitProducerIdResponse::default()
+            .with_producer_id(ProducerId(id.0))
+            .with_producer_epoch(0),
+        Err(error) => refused(error),
+    }
+}
+
+/// Gets a new block of ids from the controller and returns its first id.
+async fn more_ids<R: Runtime>(broker: &Arc<Broker<R>>) -> Result<Given, ResponseError> {
+    let block = match broker.ask_controller(Call::ProducerIds, LIMIT).await {
+        Ok(Reply::ProducerIds { first, end }) => (first, end),
+        // A lone broker's disk refused. In a cluster it is a majority that is missing: see below.
+        Ok(Reply::Refused(PeerRefusal::Unavailable(_))) if broker.is_alone() => {
+            return Err(ResponseError::KafkaStorageError);
+        }
+        // A retriable error. After 15 (COORDINATOR_NOT_AVAILABLE) Java's producers would look for a
+        // transaction coordinator, and there is none.
+        Ok(_) | Err(_) => return Err(ResponseError::CoordinatorLoadInProgress),
+    };
+    broker.metadata().give_producer_ids(block.0 + 1, block.1);
+    Ok(Given(block.0))
+}

@@ -1,0 +1,334 @@
+//! The metadata quorum: DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UnregisterBroker.
+//!
+//! Source: KIP-595, KIP-853. Other brokers forward these requests to the controller. Without one
+//! any broker answers DescribeQuorum.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_metadata::state::MetadataState;
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::describe_quorum_response::{
+    Listener, Node, PartitionData, ReplicaState, TopicData,
+};
+use highwater_protocol_kafka::message::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, BrokerId, DescribeQuorumRequest,
+    DescribeQuorumResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse, TopicName,
+    UnregisterBrokerRequest, UnregisterBrokerResponse,
+};
+use highwater_quorum::{Change, ChangeError, Member};
+use highwater_runtime::Runtime;
+use highwater_types::BrokerId as Id;
+
+use crate::context::Context;
+use crate::error_code::{ResponseError, WireCode};
+use crate::handlers::topics::Explained;
+
+/// Kafka's name for the log of the quorum.
+const TOPIC: &str = "__cluster_metadata";
+
+/// The name of the listener for other nodes, as Kafka's tools show it.
+const LISTENER: &str = "INTERNAL";
+
+/// How many topics a refusal names.
+const TOPICS_NAMED_MAX: usize = 5;
+
+/// How long a change of voters waits for signs of life, and how often it looks for them.
+const ROLL_CALL_LIMIT: Duration = Duration::from_secs(1);
+const ROLL_CALL_PAUSE: Duration = Duration::from_millis(10);
+
+/// Tells who leads the quorum, who votes, and how far each member's log reaches.
+pub(crate) async fn describe<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
+    _request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
+    let mut status = broker.metadata().quorum().status();
+    status.leader = broker.live_controller();
+    let (version, now) = (context.version(), broker.runtime().mono());
+    let wall_ms = broker.runtime().wall_ms();
+    let replica = |member: &Member| {
+        let end = match member.matched {
+            _ if Some(member.id) == status.leader => status.last,
+            matched => matched.unwrap_or(0),
+        };
+        let state = ReplicaState::default()
+            .with_replica_id(wire(member.id))
+            .with_log_end_offset(i64::try_from(end).unwrap_or(i64::MAX));
+        let ago = member
+            .heard
+            .map(|heard| now.saturating_sub(heard).as_millis());
+        let heard_ms = match ago {
+            Some(ago) => wall_ms - i64::try_from(ago).unwrap_or(i64::MAX),
+            None if Some(member.id) == status.leader => wall_ms,
+            None => -1,
+        };
+        if version >= 1 {
+            state
+                .with_last_fetch_timestamp(heard_ms)
+                .with_last_caught_up_timestamp(heard_ms)
+        } else {
+            state
+        }
+    };
+    let of = |voters: bool| {
+        let members = status.members.iter().filter(|one| one.is_voter == voters);
+        members.map(replica).collect()
+    };
+    let partition = PartitionData::default()
+        .with_error_message(None)
+        .with_leader_id(status.leader.map_or(BrokerId(-1), wire))
+        .with_leader_epoch(i32::try_from(status.term).unwrap_or(i32::MAX))
+        .with_high_watermark(i64::try_from(status.commit).unwrap_or(i64::MAX))
+        .with_current_voters(of(true))
+        .with_observers(of(false));
+    let topic = TopicData::default()
+        .with_topic_name(TopicName(StrBytes::from_static_str(TOPIC)))
+        .with_partitions(vec![partition]);
+    let response = DescribeQuorumResponse::default()
+        .with_error_message(None)
+        .with_topics(vec![topic]);
+    if version < 2 {
+        return response;
+    }
+    let state = broker.metadata().state();
+    let nodes = status.members.iter().map(|member| {
+        let address = state.broker(member.id).map(|broker| &broker.address);
+        let listener = address.and_then(|address| {
+            let (host, port) = address.rsplit_once(':')?;
+            Some(
+                Listener::default()
+                    .with_name(StrBytes::from_static_str(LISTENER))
+                    .with_host(StrBytes::from_string(host.to_owned()))
+                    .with_port(port.parse().ok()?),
+            )
+        });
+        Node::default()
+            .with_node_id(wire(member.id))
+            .with_listeners(listener.into_iter().collect())
+    });
+    response.with_nodes(nodes.collect())
+}
+
+/// Makes a learner a voter.
+pub(crate) async fn add_voter<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: AddRaftVoterRequest,
+) -> AddRaftVoterResponse {
+    let members = broker.metadata().quorum().status().members;
+    let id = node(request.voter_id);
+    let member = members.iter().find(|member| Some(member.id) == id);
+    let done = match (id, member) {
+        _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
+        (_, Some(member)) if member.is_voter => Err((
+            ResponseError::DuplicateVoter,
+            "the node votes already".to_owned(),
+        )),
+        (Some(id), Some(_)) => change(broker, Change::AddVoter(id)).await,
+        (Some(id), None) if broker.metadata().state().broker(id).is_some() => Err((
+            ResponseError::RequestTimedOut,
+            format!("node {id} does not follow the quorum yet: see that it runs, and ask again"),
+        )),
+        _ => Err((
+            ResponseError::InvalidRequest,
+            "no such node: start it with --cluster, and it joins by itself".to_owned(),
+        )),
+    };
+    match done {
+        Ok(()) => AddRaftVoterResponse::default().with_error_message(None),
+        Err((error, why)) => AddRaftVoterResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(Some(StrBytes::from_string(why))),
+    }
+}
+
+/// Takes a node out of the quorum.
+pub(crate) async fn remove_voter<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
+    let members = broker.metadata().quorum().status().members;
+    let votes = |id: &Id| members.iter().any(|one| one.id == *id && one.is_voter);
+    let done = match node(request.voter_id).filter(votes) {
+        _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
+        Some(id) => change(broker, Change::Remove(id)).await,
+        None => Err((
+            ResponseError::VoterNotFound,
+            "no such node votes".to_owned(),
+        )),
+    };
+    match done {
+        Ok(()) => RemoveRaftVoterResponse::default().with_error_message(None),
+        Err((error, why)) => RemoveRaftVoterResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(Some(StrBytes::from_string(why))),
+    }
+}
+
+/// Whether a request names a cluster, and not this one.
+fn is_other_cluster<R: Runtime>(broker: &Broker<R>, named: Option<&str>) -> bool {
+    let this = broker.metadata().state().cluster_id().to_string();
+    named.is_some_and(|named| !named.is_empty() && named != this)
+}
+
+fn other_cluster<R: Runtime>(broker: &Broker<R>) -> Explained {
+    let this = broker.metadata().state().cluster_id().to_owned();
+    let why = format!("this is the cluster {this}: see whether the address is the right one");
+    (ResponseError::InconsistentClusterId, why)
+}
+
+/// Waits until a majority of those who would vote after `change` has answered a new heartbeat. The
+/// old voters can commit a change that leaves no living majority, and nobody could take it back.
+async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
+    let (id, votes) = match change {
+        Change::AddVoter(id) => (id, true),
+        Change::Remove(id) => (id, false),
+        Change::AddLearner(_) => return Ok(()),
+    };
+    let (runtime, me) = (broker.runtime(), broker.metadata().broker());
+    let began = runtime.mono();
+    loop {
+        let status = broker.metadata().quorum().status();
+        let (here, silent): (Vec<Member>, Vec<Member>) = status
+            .members
+            .iter()
+            .filter(|one| if one.id == id { votes } else { one.is_voter })
+            .partition(|one| one.id == me || one.heard > Some(began));
+        // The quorum itself refuses on a node that does not lead, and keeps its last voter.
+        if here.len() > silent.len() || silent.is_empty() || status.leader != Some(me) {
+            return Ok(());
+        }
+        if runtime.mono() >= began + ROLL_CALL_LIMIT {
+            let why = format!(
+                "node {} does not answer, and too few voters would be left for a controller: start \
+                 it first, or remove it if it is gone for good",
+                silent[0].id
+            );
+            return Err((ResponseError::InvalidRequest, why));
+        }
+        runtime.sleep(ROLL_CALL_PAUSE).await;
+    }
+}
+
+async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
+    roll_call(broker, change).await?;
+    let quorum = broker.metadata().quorum();
+    let changed = quorum.change(change).await;
+    if changed == Err(ChangeError::Transfer) {
+        let status = quorum.status();
+        let others = status
+            .members
+            .iter()
+            .filter(|member| member.is_voter && Some(member.id) != status.leader);
+        if let Some(heir) = others.max_by_key(|member| member.matched) {
+            quorum.transfer(heir.id);
+        }
+    }
+    changed.map_err(|error| (error.wire(), error.to_string()))
+}
+
+/// Forgets a broker that is gone for good.
+pub(crate) async fn unregister<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: UnregisterBrokerRequest,
+) -> UnregisterBrokerResponse {
+    let refused = |error: ResponseError, why: String| {
+        UnregisterBrokerResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(Some(StrBytes::from_string(why)))
+    };
+    let id = node(request.broker_id.0);
+    let members = broker.metadata().quorum().status().members;
+    let is_member = |id: &Id| members.iter().any(|member| member.id == *id);
+    let state = broker.metadata().state();
+    let Some(id) = id.filter(|id| state.broker(*id).is_some() || is_member(id)) else {
+        let why = format!("no broker {} is registered", request.broker_id.0);
+        return refused(ResponseError::BrokerIdNotRegistered, why);
+    };
+    // A node that joined the quorum and never registered counts as gone, too.
+    let known = state.broker(id).map(|broker| broker.fenced);
+    let is_gone = known.unwrap_or(true) && !state.holds_replicas(id);
+    drop(state);
+    if is_gone && is_member(&id) {
+        // A voter that is gone still counts for the majority.
+        if let Err((error, why)) = change(broker, Change::Remove(id)).await {
+            return refused(error, why);
+        }
+    }
+    if is_gone && let Err((error, why)) = leave_one_vote(broker).await {
+        return refused(error, why);
+    }
+    if known.is_none() {
+        return UnregisterBrokerResponse::default().with_error_message(None);
+    }
+    match broker.metadata().remove_broker(id).await {
+        Ok(true) => UnregisterBrokerResponse::default().with_error_message(None),
+        Ok(false) => refused(
+            ResponseError::InvalidRequest,
+            in_the_way(&broker.metadata().state(), id),
+        ),
+        Err(error) => refused(error.wire(), error.to_string()),
+    }
+}
+
+/// Leaves one voter when two nodes are left: with two votes the quorum would need both nodes and
+/// both disks. The other node asks for its vote again when there is a third.
+async fn leave_one_vote<R: Runtime>(broker: &Broker<R>) -> Result<(), Explained> {
+    let members = broker.metadata().quorum().status().members;
+    let me = broker.metadata().broker();
+    if let [one, two] = members[..]
+        && one.is_voter
+        && two.is_voter
+    {
+        let other = if one.id == me { two.id } else { one.id };
+        change(broker, Change::Remove(other)).await?;
+        change(broker, Change::AddLearner(other)).await?;
+    }
+    Ok(())
+}
+
+/// Why the broker `id` cannot be forgotten yet.
+fn in_the_way(state: &MetadataState, id: Id) -> String {
+    let topics = state.topics().filter(|topic| {
+        let mut partitions = topic.partitions.iter();
+        partitions.any(|partition| partition.replicas.contains(&id))
+    });
+    let topics: Vec<&str> = topics.map(|topic| &*topic.name).collect();
+    let named = topics[..topics.len().min(TOPICS_NAMED_MAX)].join(", ");
+    match topics.len() {
+        0 => format!("broker {id} is running: stop it first"),
+        1..=TOPICS_NAMED_MAX => {
+            format!("broker {id} holds replicas of {named}: move them away first")
+        }
+        count => format!(
+            "broker {id} holds replicas of {count} topics ({named}, ...): move them away first"
+        ),
+    }
+}
+
+fn node(id: i32) -> Option<Id> {
+    u32::try_from(id).ok().filter(|id| *id > 0).map(Id)
+}
+
+fn wire(id: Id) -> BrokerId {
+    BrokerId(id.0.cast_signed())
+}
+
+impl WireCode for ChangeError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::NotLeader { .. } | Self::Undecided | Self::Stopped => {
+                ResponseError::NotController
+            }
+            // A leader cannot remove itself. It hands its role over, and the client asks the next
+            // leader.
+            Self::Transfer => ResponseError::NotController,
+            Self::Busy | Self::Behind { .. } => ResponseError::RequestTimedOut,
+            Self::LastVoter => ResponseError::InvalidRequest,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! DeleteRecords (kafka rule 92).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_partition::{OffsetError, Partition};
+use highwater_protocol_kafka::message::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use highwater_protocol_kafka::message::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use highwater_runtime::Runtime;
+use highwater_types::Offset;
+
+use crate::context::Context;
+use crate::error_code::{ResponseError, WireCode};
+
+/// The offset in a request that stands for the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+
+/// Deletes records before an offset and answers where the log starts then.
+pub(crate) async fn delete<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline = broker.runtime().mono() + limit;
+    // Everything is deleted here before the first wait for followers: these then follow in all
+    // partitions at the same time.
+    let mut begun = Vec::new();
+    for topic in &request.topics {
+        for asked in &topic.partitions {
+            let place = (asked.partition_index, asked.offset);
+            begun.push(delete_one(broker, &topic.name, place).await);
+        }
+    }
+    let mut begun = begun.into_iter();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for asked in &topic.partitions {
+            let deleted = match begun.next().expect("there is one for each") {
+                Ok(Begun::Done(low)) => Ok(low),
+                Ok(Begun::Unfollowed(partition, start)) => {
+                    let left = deadline.saturating_sub(broker.runtime().mono());
+                    let followed = partition.trim(Some(start), left).await;
+                    followed.map_err(|error| error.wire())
+                }
+                Err(error) => Err(error),
+            };
+            let (low_watermark, error) = match deleted {
+                Ok(low) => (low.wire(), 0),
+                Err(error) => (-1, error.code()),
+            };
+            partitions.push(
+                DeleteRecordsPartitionResult::default()
+                    .with_partition_index(asked.partition_index)
+                    .with_low_watermark(low_watermark)
+                    .with_error_code(error),
+            );
+        }
+        topics.push(
+            DeleteRecordsTopicResult::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions),
+        );
+    }
+    DeleteRecordsResponse::default().with_topics(topics)
+}
+
+/// How far a deletion came without a wait.
+enum Begun<R: Runtime> {
+    /// It is done, and this is the low watermark.
+    Done(Offset),
+    /// Followers still have records before this log start.
+    Unfollowed(Arc<Partition<R>>, Offset),
+}
+
+async fn delete_one<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    topic: &str,
+    (index, offset): (i32, i64),
+) -> Result<Begun<R>, ResponseError> {
+    let partition = broker
+        .partition_by_name(topic, index)
+        .map_err(|error| error.wire())?;
+    if broker.is_internal(topic) {
+        return Err(ResponseError::InvalidTopicException);
+    }
+    let to = match (offset, Offset::from_wire(offset)) {
+        (HIGH_WATERMARK, _) => None,
+        (_, Some(offset)) => Some(offset),
+        (_, None) => return Err(ResponseError::OffsetOutOfRange),
+    };
+    match partition.trim(to, Duration::ZERO).await {
+        Ok(low) => Ok(Begun::Done(low)),
+        Err(OffsetError::Unfollowed) => {
+            let start = to.unwrap_or(partition.offsets().start);
+            Ok(Begun::Unfollowed(partition, start))
+        }
+        Err(error) => Err(error.wire()),
+    }
+}

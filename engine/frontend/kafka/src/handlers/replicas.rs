@@ -1,0 +1,229 @@
+//! Moves leaders and replicas: ElectLeaders, AlterPartitionReassignments,
+//! ListPartitionReassignments.
+//!
+//! Sources: kafka rule 55; KIP-460, KIP-455.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_broker::Broker;
+use highwater_metadata::state::{ElectError, Election, PartitionState, ReassignError};
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use highwater_protocol_kafka::message::messages::elect_leaders_response::{
+    PartitionResult, ReplicaElectionResult,
+};
+use highwater_protocol_kafka::message::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use highwater_protocol_kafka::message::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
+    ElectLeadersRequest, ElectLeadersResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, TopicName,
+};
+use highwater_runtime::Runtime;
+use highwater_types::TopicId;
+
+use crate::context::Context;
+use crate::error_code::{ResponseError, WireCode};
+use crate::handlers::topics::{Explained, text};
+
+/// Kafka's numbers for the kinds of election (KIP-460).
+const PREFERRED: i8 = 0;
+const UNCLEAN: i8 = 1;
+
+/// Gives leaderships to the preferred replicas, or to any live one.
+pub(crate) async fn elect<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: ElectLeadersRequest,
+) -> ElectLeadersResponse {
+    let election = match request.election_type {
+        UNCLEAN => Election::Unclean,
+        PREFERRED => Election::Preferred,
+        _ => {
+            let code = ResponseError::InvalidRequest.code();
+            return ElectLeadersResponse::default().with_error_code(code);
+        }
+    };
+    let state = broker.metadata().state();
+    let all = request.topic_partitions.is_none();
+    let wanted: Vec<(StrBytes, i32)> = match request.topic_partitions {
+        None => state
+            .topics()
+            .flat_map(|topic| {
+                (0..)
+                    .zip(&topic.partitions)
+                    .map(|(at, _)| (text(&topic.name), at))
+            })
+            .collect(),
+        Some(topics) => topics
+            .into_iter()
+            .flat_map(|topic| {
+                let name = topic.topic.0;
+                let partitions = topic.partitions.into_iter();
+                partitions.map(move |partition| (name.clone(), partition))
+            })
+            .collect(),
+    };
+    // `TopicId::NONE` stands for a topic that does not exist.
+    let elections: Vec<(TopicId, u32, Election)> = wanted
+        .iter()
+        .map(|(name, partition)| {
+            let id = state.topic(name).map_or(TopicId::NONE, |topic| topic.id);
+            (id, u32::try_from(*partition).unwrap_or(u32::MAX), election)
+        })
+        .collect();
+    drop(state);
+    let answers = match broker.metadata().elect(&elections).await {
+        Ok(answers) => answers,
+        Err(error) => {
+            return ElectLeadersResponse::default().with_error_code(error.code());
+        }
+    };
+    broker.act_everywhere().await;
+    let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
+    for ((name, partition), answer) in wanted.into_iter().zip(answers) {
+        if all && answer == Err(ElectError::NotNeeded) {
+            // When asked for all partitions, Kafka answers only those that needed an election.
+            continue;
+        }
+        let result = PartitionResult::default().with_partition_id(partition);
+        topics.entry(name).or_default().push(match answer {
+            Ok(()) => result.with_error_message(None),
+            Err(error) => result
+                .with_error_code(error.code())
+                .with_error_message(Some(StrBytes::from_string(error.to_string()))),
+        });
+    }
+    let results = topics.into_iter().map(|(name, partitions)| {
+        ReplicaElectionResult::default()
+            .with_topic(TopicName(name))
+            .with_partition_result(partitions)
+    });
+    ElectLeadersResponse::default().with_replica_election_results(results.collect())
+}
+
+/// Moves replicas, or cancels moves. Answers when the moves have begun. Source: KIP-455, KIP-860.
+pub(crate) async fn reassign<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    let state = broker.metadata().state();
+    // `resized` has for each partition whether its move is refused because it changes the replica
+    // count.
+    let (mut moves, mut resized) = (Vec::new(), Vec::new());
+    for topic in &request.topics {
+        let found = state.topic(&topic.name);
+        for partition in &topic.partitions {
+            let id = found.map_or(TopicId::NONE, |topic| topic.id);
+            let number = u32::try_from(partition.partition_index).unwrap_or(u32::MAX);
+            let target = partition.replicas.as_ref();
+            let target: Option<Vec<i32>> =
+                target.map(|replicas| replicas.iter().map(|id| id.0).collect());
+            let known = found.and_then(|topic| topic.partitions.get(number as usize));
+            let has = known.map(|state| state.replicas.len() - state.removing.len());
+            let wants = target.as_ref().map(Vec::len).or(has);
+            let is_refused = !request.allow_replication_factor_change && wants != has;
+            resized.push(is_refused && has.is_some());
+            if resized.last() == Some(&false) {
+                moves.push((id, number, target));
+            }
+        }
+    }
+    drop(state);
+    let mut answers = match broker.metadata().reassign(&moves).await {
+        Ok(answers) => answers.into_iter(),
+        Err(error) => {
+            return AlterPartitionReassignmentsResponse::default()
+                .with_error_code(error.code())
+                .with_error_message(Some(StrBytes::from_string(error.to_string())));
+        }
+    };
+    broker.act_everywhere().await;
+    let mut resized = resized.into_iter();
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let answer = ReassignablePartitionResponse::default()
+                .with_partition_index(partition.partition_index);
+            if resized.next() == Some(true) {
+                let why = "the move would change how many replicas there are";
+                return answer
+                    .with_error_code(ResponseError::InvalidReplicationFactor.code())
+                    .with_error_message(Some(StrBytes::from_static_str(why)));
+            }
+            match answers.next().expect("one answer a move, in order") {
+                Ok(()) => answer.with_error_message(None),
+                Err(error) => {
+                    let (code, why) = explained(&error);
+                    answer
+                        .with_error_code(code.code())
+                        .with_error_message(Some(StrBytes::from_string(why)))
+                }
+            }
+        });
+        let partitions = partitions.collect();
+        ReassignableTopicResponse::default()
+            .with_name(topic.name)
+            .with_partitions(partitions)
+    });
+    AlterPartitionReassignmentsResponse::default()
+        .with_error_message(None)
+        .with_responses(topics.collect())
+}
+
+fn explained(error: &ReassignError) -> Explained {
+    (error.wire(), error.to_string())
+}
+
+/// Lists the partitions whose replicas are being moved.
+pub(crate) async fn list_reassignments<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    _context: &Context<'_>,
+    request: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    let wanted: Option<BTreeMap<String, Vec<i32>>> = request.topics.map(|topics| {
+        let topics = topics.into_iter();
+        topics
+            .map(|topic| (topic.name.to_string(), topic.partition_indexes))
+            .collect()
+    });
+    let state = broker.metadata().state();
+    let mut topics = Vec::new();
+    for topic in state.topics() {
+        let asked = wanted.as_ref().map(|wanted| wanted.get(&*topic.name));
+        if asked == Some(None) {
+            continue;
+        }
+        let asked = |index| asked.flatten().is_none_or(|asked| asked.contains(&index));
+        let moving = (0..).zip(&topic.partitions).filter(|(index, state)| {
+            asked(*index) && !(state.adding.is_empty() && state.removing.is_empty())
+        });
+        let moving: Vec<_> = moving.map(|(index, state)| ongoing(index, state)).collect();
+        if !moving.is_empty() {
+            topics.push(
+                OngoingTopicReassignment::default()
+                    .with_name(TopicName(text(&topic.name)))
+                    .with_partitions(moving),
+            );
+        }
+    }
+    ListPartitionReassignmentsResponse::default()
+        .with_error_message(None)
+        .with_topics(topics)
+}
+
+fn ongoing(index: i32, state: &PartitionState) -> OngoingPartitionReassignment {
+    let wire = |brokers: &[highwater_types::BrokerId]| -> Vec<BrokerId> {
+        let ids = brokers.iter();
+        ids.map(|id| BrokerId(id.0.cast_signed())).collect()
+    };
+    OngoingPartitionReassignment::default()
+        .with_partition_index(index)
+        .with_replicas(wire(&state.replicas))
+        .with_adding_replicas(wire(&state.adding))
+        .with_removing_replicas(wire(&state.removing))
+}

@@ -1,0 +1,134 @@
+//! Tells clients that asked the wrong broker who leads a partition, and where (KIP-951).
+
+use std::collections::BTreeSet;
+
+use highwater_broker::Broker;
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::fetch_response::NodeEndpoint as FetchEndpoint;
+use highwater_protocol_kafka::message::messages::produce_response::NodeEndpoint as ProduceEndpoint;
+use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProduceResponse};
+use highwater_runtime::Runtime;
+use highwater_types::TopicId;
+
+use crate::error_code::ResponseError;
+
+/// The first Produce version that names leaders, and the first Fetch version that also has their
+/// addresses.
+const PRODUCE_SINCE: i16 = 10;
+const FETCH_SINCE: i16 = 16;
+
+/// The first Fetch version that names leaders.
+const FETCH_LEADER_SINCE: i16 = 12;
+
+/// A partition's leader (-1 for none) and its epoch, as this broker's metadata has them. `None`
+/// if that leader is this broker, which has just refused the request with `error` because it
+/// does not lead: it is cut off, or will soon hear of the new leader.
+fn leader_of<R: Runtime>(
+    broker: &Broker<R>,
+    (id, name, partition): (TopicId, &str, i32),
+    error: i16,
+) -> Option<(BrokerId, i32)> {
+    let state = broker.metadata().state();
+    let topic = match id {
+        TopicId::NONE => state.topic(name),
+        id => state.topic_by_id(id),
+    };
+    let partitions = &topic?.partitions;
+    let partition = partitions.get(usize::try_from(partition).ok()?)?;
+    let denies = error == ResponseError::NotLeaderOrFollower.code();
+    if denies && partition.leader == Some(broker.metadata().broker()) {
+        return None;
+    }
+    let leader = partition.leader.map_or(-1, |leader| leader.0.cast_signed());
+    Some((BrokerId(leader), partition.leader_epoch.wire()))
+}
+
+/// The endpoints of `leaders`, for clients whose metadata may lack them.
+fn endpoints<R: Runtime>(
+    broker: &Broker<R>,
+    leaders: BTreeSet<i32>,
+) -> Vec<(BrokerId, StrBytes, i32)> {
+    let endpoint = |id: i32| {
+        let known = highwater_types::BrokerId(u32::try_from(id).ok()?);
+        let (host, port) = broker.endpoint(known)?;
+        Some((BrokerId(id), StrBytes::from_string(host), i32::from(port)))
+    };
+    leaders.into_iter().filter_map(endpoint).collect()
+}
+
+/// Adds the leaders of partitions that this broker refused because it does not lead them.
+pub(crate) fn hint_producer<R: Runtime>(
+    broker: &Broker<R>,
+    version: i16,
+    response: &mut ProduceResponse,
+) {
+    if version < PRODUCE_SINCE {
+        return;
+    }
+    let mut leaders = BTreeSet::new();
+    for topic in &mut response.responses {
+        let id = TopicId::from_uuid(topic.topic_id);
+        for partition in &mut topic.partition_responses {
+            if partition.error_code != ResponseError::NotLeaderOrFollower.code() {
+                continue;
+            }
+            let place: (_, &str, _) = (id, &topic.name, partition.index);
+            if let Some((leader, epoch)) = leader_of(broker, place, partition.error_code) {
+                partition.current_leader.leader_id = leader;
+                partition.current_leader.leader_epoch = epoch;
+                leaders.insert(leader.0);
+            }
+        }
+    }
+    let endpoints = endpoints(broker, leaders)
+        .into_iter()
+        .map(|(id, host, port)| {
+            ProduceEndpoint::default()
+                .with_node_id(id)
+                .with_host(host)
+                .with_port(port)
+        });
+    response.node_endpoints = endpoints.collect();
+}
+
+/// As [`hint_producer`], also for fetches with an old leader epoch (kafka item 27).
+pub(crate) fn hint_consumer<R: Runtime>(
+    broker: &Broker<R>,
+    version: i16,
+    response: &mut FetchResponse,
+) {
+    if version < FETCH_LEADER_SINCE {
+        return;
+    }
+    let moved = [
+        ResponseError::NotLeaderOrFollower.code(),
+        ResponseError::FencedLeaderEpoch.code(),
+    ];
+    let mut leaders = BTreeSet::new();
+    for topic in &mut response.responses {
+        let id = TopicId::from_uuid(topic.topic_id);
+        for partition in &mut topic.partitions {
+            if !moved.contains(&partition.error_code) {
+                continue;
+            }
+            let place: (_, &str, _) = (id, &topic.topic, partition.partition_index);
+            if let Some((leader, epoch)) = leader_of(broker, place, partition.error_code) {
+                partition.current_leader.leader_id = leader;
+                partition.current_leader.leader_epoch = epoch;
+                leaders.insert(leader.0);
+            }
+        }
+    }
+    if version < FETCH_SINCE {
+        return;
+    }
+    let endpoints = endpoints(broker, leaders)
+        .into_iter()
+        .map(|(id, host, port)| {
+            FetchEndpoint::default()
+                .with_node_id(id)
+                .with_host(host)
+                .with_port(port)
+        });
+    response.node_endpoints = endpoints.collect();
+}

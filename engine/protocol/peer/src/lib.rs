@@ -1,0 +1,23 @@
+//! The versioned protocol between the nodes of a cluster. It is our own, and frames have a limited
+//! size.
+
+mod codec;
+mod fields;
+mod frame;
+mod hello;
+mod message;
+#[cfg(test)]
+#[path = "../../testing.rs"]
+mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use frame::{
+    BadFrame, BadReason, Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, peer_frame_len,
+};
+pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
+pub use message::{
+    AlterRefusal, Call, Heartbeat, InSyncChange, News, Notice, PeerRefusal, Registration,
+    ReplicaFetch, ReplicaNews, ReplicaPosition, Reply, SealedReport, SealedSegment, SegmentFetch,
+    SegmentPlace,
+};

@@ -1,0 +1,292 @@
+//! Frames: their bytes, whole and damaged.
+//!
+//! `HIGHWATER_FUZZ_ROUNDS` sets how many damaged frames are tried and `HIGHWATER_FUZZ_SEED` where
+//! the numbers start; a failure prints the seed of its round.
+
+mod messages;
+
+use std::fmt::Write;
+
+use bytes::{Bytes, BytesMut};
+use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
+
+use self::messages::{any_frame, samples};
+use super::*;
+use crate::testing::{Draw, peak_bytes};
+
+/// One frame of every kind, in the current version. A change of any line needs a new version.
+const GOLDEN: &str = include_str!("tests/golden.txt");
+
+/// Rounds of an ordinary test run.
+const ROUNDS: u64 = 50_000;
+
+/// The frame without its length, which must be right.
+fn encoded(frame: &Frame) -> Bytes {
+    let mut bytes = BytesMut::new();
+    for part in frame.encode().expect("a small frame") {
+        bytes.extend_from_slice(&part);
+    }
+    let prefix = bytes.split_to(PEER_LEN_BYTES);
+    let len = peer_frame_len(prefix[..].try_into().expect("4 bytes"));
+    assert_eq!(len, Ok(bytes.len()));
+    bytes.freeze()
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a test that a person replays with a seed"
+)]
+fn number(name: &str, otherwise: u64) -> u64 {
+    std::env::var(name)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(otherwise)
+}
+
+#[test]
+fn every_message_has_the_bytes_of_its_version() {
+    let mut got = String::new();
+    for (name, frame) in samples() {
+        write!(got, "{name} ").expect("a string takes all");
+        for byte in encoded(&frame) {
+            write!(got, "{byte:02x}").expect("a string takes all");
+        }
+        got.push('\n');
+    }
+    assert!(got == GOLDEN, "the bytes have changed; they are now\n{got}");
+}
+
+#[test]
+fn every_message_comes_back_as_it_was_and_no_part_of_one_does() {
+    for (name, frame) in samples() {
+        let bytes = encoded(&frame);
+        assert_eq!(Frame::decode(bytes.clone()), Ok(frame), "{name}");
+        for cut in 0..bytes.len() {
+            let got = Frame::decode(bytes.slice(..cut));
+            let got = got.expect_err("a part of a frame").reason;
+            assert_eq!(got, BadReason::Short, "{name}, cut at byte {cut}");
+        }
+        let longer = [&bytes[..], &[0]].concat();
+        let got = Frame::decode(longer.into()).map_err(|bad| bad.reason);
+        assert_eq!(got, Err(BadReason::Left(1)), "{name}");
+    }
+}
+
+#[test]
+fn random_messages_come_back_as_they_were() {
+    for seed in 0..5_000 {
+        let frame = any_frame(&mut Draw::new(seed));
+        assert_eq!(Frame::decode(encoded(&frame)), Ok(frame), "seed {seed}");
+    }
+}
+
+/// Damages `frame` in a few places.
+fn damage(frame: &mut Vec<u8>, draw: &mut Draw) {
+    for _ in 0..=draw.below(4) {
+        let at = draw.below(frame.len().max(1) as u64) as usize;
+        if at >= frame.len() {
+            return;
+        }
+        match draw.below(6) {
+            0 => frame[at] ^= 1 << draw.below(8),
+            1 => frame[at] = [0, 1, 0x7f, 0x80, 0xff][draw.below(5) as usize],
+            2 => frame.truncate(at),
+            3 => frame.insert(at, draw.next() as u8),
+            4 => {
+                let end = (at + 1 + draw.below(8) as usize).min(frame.len());
+                frame[at..end].fill(0xff);
+            }
+            _ => {
+                let end = (at + draw.below(64) as usize).min(frame.len());
+                let copied = frame[at..end].to_vec();
+                frame.splice(at..at, copied);
+            }
+        }
+    }
+}
+
+#[test]
+fn damaged_frames_do_no_harm_and_take_little_memory() {
+    let seed = number("HIGHWATER_FUZZ_SEED", 0);
+    for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {
+        let mut draw = Draw::new(round);
+        let mut bytes = encoded(&any_frame(&mut draw)).to_vec();
+        damage(&mut bytes, &mut draw);
+        let len = bytes.len();
+        let bytes = Bytes::from(bytes);
+        let outcome = std::panic::catch_unwind(|| peak_bytes(|| Frame::decode(bytes)));
+        let replay = format!("HIGHWATER_FUZZ_SEED={round} HIGHWATER_FUZZ_ROUNDS=1");
+        let (got, peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
+        assert!(peak <= 6 * len + 256, "{replay}: {len} bytes take {peak}");
+        if let Ok(frame) = got {
+            // A frame that can be decoded can be encoded again.
+            assert_eq!(Frame::decode(encoded(&frame)), Ok(frame), "{replay}");
+        }
+    }
+}
+
+#[test]
+fn a_claimed_length_alone_takes_no_memory() {
+    let news = Frame::Reply {
+        id: 1,
+        reply: Reply::News(Vec::new()),
+    };
+    let mut bytes = encoded(&news).to_vec();
+    let count_at = bytes.len() - 4;
+    bytes[count_at..].fill(0xff);
+    let (got, peak) = peak_bytes(|| Frame::decode(bytes.into()));
+    assert_eq!(got.map_err(|bad| bad.reason), Err(BadReason::Short));
+    assert!(peak < 256, "{peak} bytes were taken");
+}
+
+#[test]
+fn the_smallest_things_of_a_list_take_a_small_multiple_of_their_bytes() {
+    let one = ReplicaNews {
+        topic: TopicId([1; 16]),
+        partition: 0,
+        leader_epoch: LeaderEpoch(0),
+        news: News::NotLeader,
+    };
+    let frame = Frame::Reply {
+        id: 1,
+        reply: Reply::News(vec![one; 10_000]),
+    };
+    let bytes = encoded(&frame);
+    let len = bytes.len();
+    let (got, peak) = peak_bytes(|| Frame::decode(bytes));
+    assert_eq!(got, Ok(frame));
+    assert!(peak <= 6 * len, "{len} bytes take {peak}");
+}
+
+#[test]
+fn records_are_copied_neither_on_the_way_out_nor_in() {
+    let records = Bytes::from(vec![7; 100_000]);
+    let news = ReplicaNews {
+        topic: TopicId([1; 16]),
+        partition: 0,
+        leader_epoch: LeaderEpoch(0),
+        news: News::Records {
+            from: Offset(0),
+            segment: SegmentPlace {
+                no: SegmentNo(0),
+                start: Offset(0),
+                created_ms: 0,
+            },
+            high_watermark: Offset(0),
+            log_start: Offset(0),
+            bytes: records.clone(),
+        },
+    };
+    let frame = Frame::Reply {
+        id: 1,
+        reply: Reply::News(vec![news.clone(), news]),
+    };
+    let parts = frame.encode().expect("it fits");
+    let sent = parts
+        .iter()
+        .filter(|part| part.as_ptr() == records.as_ptr());
+    assert_eq!((parts.len(), sent.count()), (4, 2));
+
+    let bytes = encoded(&frame);
+    let place = bytes.as_ptr_range();
+    let Ok(Frame::Reply {
+        reply: Reply::News(news),
+        ..
+    }) = Frame::decode(bytes.clone())
+    else {
+        panic!("the frame was news");
+    };
+    for one in news {
+        let News::Records { bytes, .. } = one.news else {
+            panic!("the news were records");
+        };
+        assert!(bytes == records && place.contains(&bytes.as_ptr()));
+    }
+}
+
+#[test]
+fn a_message_larger_than_a_frame_is_refused_before_it_is_sent() {
+    let notice = |len| Frame::Notice(Notice::Quorum(Bytes::from(vec![0; len])));
+    let largest = PEER_FRAME_BYTES_MAX - 13;
+    assert!(notice(largest).encode().is_ok());
+    let refused = Err(FrameTooLarge {
+        len: PEER_FRAME_BYTES_MAX + 1,
+    });
+    assert_eq!(notice(largest + 1).encode(), refused);
+}
+
+#[test]
+fn a_frame_has_at_least_a_kind_and_an_id_and_at_most_64_mib() {
+    for len in [9, 64 << 20] {
+        assert_eq!(peer_frame_len((len as u32).to_be_bytes()), Ok(len));
+    }
+    for len in [0, 8, (64 << 20) + 1, u32::MAX] {
+        let got = peer_frame_len(len.to_be_bytes()).map_err(|bad| bad.reason);
+        assert_eq!(got, Err(BadReason::Len(len)));
+    }
+}
+
+fn hello() -> Hello {
+    Hello {
+        version: 3,
+        oldest: 2,
+        node: BrokerId(0x0405),
+        incarnation: 0x0607,
+        has_secret: true,
+        random: [0xab; 24],
+        cluster: 0xcdcd_cdcd_cdcd_cdcd,
+    }
+}
+
+#[test]
+fn a_hello_has_the_same_bytes_in_every_version() {
+    let mut expected = b"HWPEERS\n\0\x03\0\x02\0\0\x04\x05\0\0\0\0\0\0\x06\x07\x01".to_vec();
+    expected.extend([0xab; 24]);
+    expected.extend([0xcd; 8]);
+    assert_eq!(hello().encode()[..], expected);
+    assert_eq!(Hello::decode(&hello().encode()), Some(hello()));
+    // The magic, a version below the oldest, no node, neither with nor without a secret.
+    for (at, byte) in [(0, b'G'), (9, 1), (24, 2)] {
+        let mut bytes = hello().encode();
+        bytes[at] = byte;
+        assert_eq!(Hello::decode(&bytes), None, "byte {at}");
+    }
+    let nobody = Hello {
+        node: BrokerId(0),
+        ..hello()
+    };
+    assert_eq!(Hello::decode(&nobody.encode()), None);
+    assert!(Hello::may_start_with(b"") && Hello::may_start_with(&hello().encode()));
+    assert!(!Hello::may_start_with(b"GET / HTTP/1.1"));
+}
+
+#[test]
+fn two_nodes_speak_the_newest_version_that_both_know() {
+    let speaks = |oldest, version| Hello {
+        oldest,
+        version,
+        ..hello()
+    };
+    let common = |a: Hello, b: Hello| {
+        assert_eq!(a.common_version(&b), b.common_version(&a));
+        a.common_version(&b)
+    };
+    assert_eq!(common(speaks(1, 1), speaks(1, 1)), Some(1));
+    assert_eq!(common(speaks(1, 4), speaks(2, 3)), Some(3));
+    assert_eq!(common(speaks(1, 2), speaks(3, 4)), None);
+}
+
+#[test]
+fn only_a_node_that_says_so_is_of_another_cluster() {
+    let is_other = |version, cluster, mine| {
+        let hello = Hello {
+            version,
+            cluster,
+            ..hello()
+        };
+        hello.is_of_other_cluster(mine)
+    };
+    assert!(is_other(2, 7, 8));
+    assert!(!is_other(2, 7, 7) && !is_other(2, 0, 7) && !is_other(2, 7, 0));
+    assert!(!is_other(1, 7, 8), "random bytes");
+}

@@ -1,0 +1,682 @@
+//! Three brokers in memory: a record that was acknowledged by all replicas survives its leader.
+
+#[path = "cluster/damaged_end.rs"]
+mod damaged_end;
+#[path = "cluster/deposed.rs"]
+mod deposed;
+#[path = "cluster/fenced.rs"]
+mod fenced;
+#[path = "cluster/forwarded.rs"]
+mod forwarded;
+#[path = "cluster/grown.rs"]
+mod grown;
+#[path = "cluster/majority.rs"]
+mod majority;
+#[path = "cluster/members.rs"]
+mod members;
+#[path = "cluster/misplaced.rs"]
+mod misplaced;
+#[path = "cluster/old_copy.rs"]
+mod old_copy;
+#[path = "cluster/postponed.rs"]
+mod postponed;
+#[path = "cluster/scrub.rs"]
+mod scrub;
+#[allow(dead_code, reason = "other tests use the rest")]
+mod support;
+#[path = "cluster/told.rs"]
+mod told;
+#[path = "cluster/unread.rs"]
+mod unread;
+#[path = "cluster/voters.rs"]
+mod voters;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::{BrokerConfig, ClusterConfig, StartError};
+use highwater_metadata::settings::{SettingsLimits, StaticSettings};
+use highwater_metadata::{Metadata, PartitionState};
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
+use highwater_protocol_kafka::message::messages::fetch_response::PartitionData;
+use highwater_protocol_kafka::message::messages::{
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
+};
+use highwater_runtime::task::{oneshot, within};
+use highwater_runtime::{Disk, File, Net, Runtime};
+use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_types::BrokerId;
+
+use support::{Client, TestBroker, batch_of, name, values};
+
+/// Virtual time within which a cluster must reach an expected state.
+const LIMIT: Duration = Duration::from_secs(30);
+
+struct Node {
+    runtime: TestRuntime,
+    broker: TestBroker,
+}
+
+fn config(node: u32, nodes: u32) -> BrokerConfig {
+    let (id, rack) = (node.to_string(), format!("rack{node}"));
+    // The nodes have different settings.
+    let min_in_sync = if node == 1 { "1" } else { "2" };
+    let pairs = [
+        ("node.id", id.as_str()),
+        ("broker.rack", &rack),
+        ("min.insync.replicas", min_in_sync),
+        ("offsets.topic.num.partitions", "2"),
+        ("group.initial.rebalance.delay.ms", "0"),
+        ("forward_writes", "true"),
+    ];
+    let settings = StaticSettings::parse(pairs, SettingsLimits::default());
+    let address = |node| (BrokerId(node), format!("10.0.0.{node}:9093"));
+    BrokerConfig {
+        settings: settings.expect("tests give good settings"),
+        advertised: (format!("10.0.0.{node}"), 9092),
+        cluster: Some(ClusterConfig {
+            nodes: (1..=nodes).map(address).collect(),
+            internal: "0.0.0.0:9093".to_owned(),
+            secret: b"a secret of tests".to_vec(),
+        }),
+        tail_bytes: 0,
+    }
+}
+
+/// Begins to start a broker; the receiver gets it when it serves.
+fn begin(runtime: &TestRuntime, node: u32, nodes: u32) -> oneshot::Receiver<TestBroker> {
+    begin_as(runtime, config(node, nodes))
+}
+
+fn begin_as(runtime: &TestRuntime, config: BrokerConfig) -> oneshot::Receiver<TestBroker> {
+    let (sender, started) = oneshot::channel();
+    let on = runtime.clone();
+    runtime.spawn("start", async move {
+        let (broker, _) = highwater_server::Server::start(on.clone(), config)
+            .await
+            .expect("it starts");
+        let listener = on.net().listen("0.0.0.0:9092").await.expect("a free port");
+        let server = broker.clone();
+        let serves = on.clone();
+        on.spawn("serve", async move { server.serve(serves, listener).await });
+        assert!(sender.send(TestBroker(broker)).is_ok(), "the test waits");
+    });
+    started
+}
+
+/// Three brokers that are not fenced, and a topic of one partition on all of them.
+async fn three_with_topic(world: &TestRuntime) -> Vec<Node> {
+    let nodes = start_all(world, 3).await;
+    until(world, "three brokers are let in", || {
+        let state = nodes[0].broker.metadata().state();
+        state.brokers().filter(|broker| !broker.fenced).count() == 3
+    })
+    .await;
+    make(world, 2, "t").await;
+    nodes
+}
+
+async fn start_all(world: &TestRuntime, nodes: u32) -> Vec<Node> {
+    let runtimes: Vec<TestRuntime> = (1..=nodes)
+        .map(|node| world.machine(u8::try_from(node).expect("few")))
+        .collect();
+    let starting: Vec<_> = runtimes
+        .iter()
+        .zip(1..)
+        .map(|(runtime, node)| begin(runtime, node, nodes))
+        .collect();
+    let mut all = Vec::new();
+    for (runtime, started) in runtimes.into_iter().zip(starting) {
+        let broker = started.await.expect("it starts");
+        all.push(Node { runtime, broker });
+    }
+    all
+}
+
+/// Waits until `is_so`, which must come true.
+async fn until(world: &TestRuntime, what: &str, mut is_so: impl FnMut() -> bool) {
+    let limit = world.mono() + LIMIT;
+    while !is_so() {
+        assert!(world.mono() < limit, "not within {LIMIT:?}: {what}");
+        world.sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Makes a topic of one partition and three replicas through `node`, whoever is the controller.
+async fn make(world: &TestRuntime, node: u32, topic: &str) {
+    let mut client = Client::connect(world, &format!("10.0.0.{node}:9092")).await;
+    let topic = CreatableTopic::default()
+        .with_name(name(topic))
+        .with_num_partitions(1)
+        .with_replication_factor(3)
+        .with_configs(vec![min_config("2")]);
+    create(&mut client, topic).await;
+}
+
+/// Makes a topic of one partition on `replicas`. Without `min_in_sync` the brokers' own settings
+/// count.
+async fn make_on(
+    world: &TestRuntime,
+    replicas: &[i32],
+    min_in_sync: Option<&'static str>,
+    topic: &str,
+) {
+    let mut client = Client::connect(world, "10.0.0.1:9092").await;
+    let replicas = replicas.iter().copied();
+    let assignment = CreatableReplicaAssignment::default()
+        .with_broker_ids(replicas.map(kafka_protocol::messages::BrokerId).collect());
+    let topic = CreatableTopic::default()
+        .with_name(name(topic))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_assignments(vec![assignment])
+        .with_configs(min_in_sync.map(min_config).into_iter().collect());
+    create(&mut client, topic).await;
+}
+
+fn min_config(value: &'static str) -> CreatableTopicConfig {
+    CreatableTopicConfig::default()
+        .with_name(StrBytes::from_static_str("min.insync.replicas"))
+        .with_value(Some(StrBytes::from_static_str(value)))
+}
+
+async fn create(client: &mut Client, topic: CreatableTopic) {
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(10_000);
+    client.send(ApiKey::CreateTopics, 7, &request).await;
+    let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 7).await;
+    let answer = &answer.topics[0];
+    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+}
+
+fn partition(node: &Node, topic: &str) -> PartitionState {
+    let state = node.broker.metadata().state();
+    state.topic(topic).expect("it is known").partitions[0].clone()
+}
+
+fn log_end(node: &Node, topic: &str) -> u64 {
+    let catalog = node.broker.catalog();
+    let entry = catalog.named(topic).expect("it is served");
+    let partition = entry.partitions[0].here().expect("it has a replica");
+    partition.with_log(|log| log.end().0)
+}
+
+async fn client_of_leader(world: &TestRuntime, nodes: &[Node], topic: &str) -> Client {
+    let leader = partition(&nodes[0], topic).leader.expect("somebody leads");
+    Client::connect(world, &format!("10.0.0.{leader}:9092")).await
+}
+
+#[test]
+fn a_record_acknowledged_by_all_survives_its_leader_and_the_leader_comes_back() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let before = partition(&nodes[0], "t");
+        assert_eq!(before.in_sync.len(), 3, "{before:?}");
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        let answer = client.produce("t", &batch_of(&["a", "b"])).await;
+        assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+        let leader = before.leader.expect("somebody leads");
+        let dead = nodes.remove(leader.0 as usize - 1);
+        drop(dead.broker);
+        let runtime = dead.runtime.power_loss(Tear::default());
+        until(&world, "another broker leads", || {
+            let now = partition(&nodes[0], "t");
+            now.leader.is_some_and(|now| now != leader) && now.leader_epoch > before.leader_epoch
+        })
+        .await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        let answer = client.produce("t", &batch_of(&["c"])).await;
+        assert_eq!((answer.error_code, answer.base_offset), (0, 2));
+        let read = client.read("t", 0).await;
+        let expected = [(0, "a"), (1, "b"), (2, "c")];
+        assert_eq!(read, expected.map(|(at, value)| (at, value.to_owned())));
+        let broker = begin(&runtime, leader.0, 3).await.expect("it starts");
+        let back = Node { runtime, broker };
+        until(&world, "the old leader has everything", || {
+            partition(&back, "t").in_sync.len() == 3 && log_end(&back, "t") == 3
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_lone_broker_with_peers_waits_for_none() {
+    let world = TestRuntime::new(2);
+    world.block_on(async {
+        let nodes = start_all(&world, 1).await;
+        let state = nodes[0].broker.metadata().state();
+        assert!(state.has_cluster_id());
+    });
+}
+
+#[test]
+fn with_too_few_replicas_in_sync_nothing_is_acknowledged_for_all() {
+    let world = TestRuntime::new(3);
+    world.block_on(async {
+        let mut nodes = start_all(&world, 3).await;
+        until(&world, "three brokers are let in", || {
+            let state = nodes[0].broker.metadata().state();
+            state.brokers().filter(|broker| !broker.fenced).count() == 3
+        })
+        .await;
+        make(&world, 1, "t").await;
+        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        // Two of three are still a majority: the third one's death is noticed and committed.
+        let at = nodes
+            .iter()
+            .position(|node| node.broker.metadata().broker() != leader)
+            .expect("there are three");
+        let dead = nodes.remove(at);
+        drop(dead.broker);
+        let _machine = dead.runtime.kill();
+        until(&world, "two are in sync", || {
+            partition(&nodes[0], "t").in_sync.len() == 2
+        })
+        .await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        let answer = client.produce("t", &batch_of(&["a"])).await;
+        assert_eq!(answer.error_code, 0);
+    });
+}
+
+/// Makes `node` the controller.
+async fn give_control(world: &TestRuntime, nodes: &[Node], node: u32) {
+    let heir = BrokerId(node);
+    until(world, "another controller", || {
+        let controls = |node: &&Node| node.broker.metadata().is_controller();
+        let Some(controller) = nodes.iter().find(controls) else {
+            return false;
+        };
+        let metadata = controller.broker.metadata();
+        let is_heir = metadata.broker() == heir;
+        if !is_heir {
+            metadata.quorum().transfer(heir);
+        }
+        is_heir
+    })
+    .await;
+}
+
+#[test]
+fn a_leader_commits_nothing_alone_when_the_controller_counts_on_another_replica() {
+    let world = TestRuntime::new(8);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        give_control(&world, &nodes, 3).await;
+        make_on(&world, &[1, 2], None, "u").await;
+        let second = nodes.remove(1);
+        drop(second.broker);
+        let _machine = second.runtime.kill();
+        until(&world, "one is in sync", || {
+            partition(&nodes[0], "u").in_sync == [BrokerId(1)]
+        })
+        .await;
+        let state = partition(&nodes[0], "u");
+        assert_eq!(
+            (state.leader, state.eligible),
+            (Some(BrokerId(1)), vec![BrokerId(2)])
+        );
+        // One in-sync replica is enough by the leader's settings, and not by the controller's.
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let answer = client.produce("u", &batch_of(&["a"])).await;
+        assert_eq!(answer.error_code, 19, "NOT_ENOUGH_REPLICAS");
+    });
+}
+
+#[test]
+fn a_clean_stop_gives_leaderships_away_first() {
+    let world = TestRuntime::new(4);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        let leaves = nodes.remove(leader.0 as usize - 1);
+        leaves.broker.stop().await.expect("it stops cleanly");
+        let now = partition(&nodes[0], "t");
+        assert!(now.leader.is_some_and(|now| now != leader), "{now:?}");
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
+    });
+}
+
+#[test]
+fn a_write_to_another_broker_is_passed_on_to_the_leader() {
+    let world = TestRuntime::new(5);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        for (at, node) in (0..).zip(1..=3) {
+            let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
+            let answer = client.produce("t", &batch_of(&["a"])).await;
+            assert_eq!((answer.error_code, answer.base_offset), (0, at), "{leader}");
+        }
+        // A producer that wants no answer may be gone before the leader has the batch.
+        for node in 1..=3 {
+            let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
+            client.send_batch("t", &batch_of(&["b"]), 0).await;
+            client.send_batch("t", &batch_of(&["c"]), 0).await;
+        }
+        until(&world, "all is written", || {
+            log_end(&nodes[leader.0 as usize - 1], "t") == 9
+        })
+        .await;
+    });
+}
+
+fn wipe(runtime: &TestRuntime) {
+    for entry in runtime.disk().list("").expect("a disk") {
+        if entry.is_dir {
+            runtime.disk().remove_dir(&entry.name).expect("it is there");
+        } else {
+            runtime.disk().remove(&entry.name).expect("it is there");
+        }
+    }
+}
+
+#[test]
+fn an_empty_disk_wipes_no_other_replica_when_its_broker_was_alone_in_sync() {
+    let world = TestRuntime::new(13);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        make_on(&world, &[1, 2], Some("1"), "u").await;
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
+        let second = nodes.remove(1);
+        drop(second.broker);
+        let second = second.runtime.kill();
+        until(&world, "one is in sync", || {
+            partition(&nodes[0], "u").in_sync == [BrokerId(1)]
+        })
+        .await;
+        assert_eq!(client.produce("u", &batch_of(&["b"])).await.error_code, 0);
+        let first = nodes.remove(0);
+        drop(first.broker);
+        let first = first.runtime.kill();
+        wipe(&first);
+        let starting = [begin(&first, 1, 3), begin(&second, 2, 3)];
+        for (started, runtime) in starting.into_iter().zip([first, second]) {
+            let broker = started.await.expect("it starts");
+            nodes.push(Node { runtime, broker });
+        }
+        until(&world, "both have what is left", || {
+            nodes[1..].iter().all(|node| log_end(node, "u") == 1)
+        })
+        .await;
+        assert_eq!(partition(&nodes[0], "u").leader, Some(BrokerId(2)));
+    });
+}
+
+#[test]
+fn no_second_cluster_begins_while_a_node_is_away_that_may_have_the_first() {
+    let world = TestRuntime::new(9);
+    world.block_on(async {
+        let mut machines = Vec::new();
+        for node in start_all(&world, 3).await {
+            drop(node.broker);
+            machines.push(node.runtime.kill());
+        }
+        wipe(&machines[0]);
+        wipe(&machines[1]);
+        let _starting = [begin(&machines[0], 1, 3), begin(&machines[1], 2, 3)];
+        world.sleep(LIMIT).await;
+        for machine in &machines[..2] {
+            assert_eq!(Metadata::exists(machine), Ok(false), "a second cluster");
+        }
+    });
+}
+
+#[test]
+fn a_cluster_that_was_begun_anew_in_the_place_of_a_member_stays_apart() {
+    let world = TestRuntime::new(12);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let id = |node: &Node| node.broker.metadata().state().cluster_id().to_string();
+        let lost = nodes.remove(0);
+        drop(lost.broker);
+        let runtime = lost.runtime.kill();
+        wipe(&runtime);
+        for member in [2, 3] {
+            world.net().cut(member, 1);
+        }
+        let broker = begin(&runtime, 1, 1).await.expect("nobody misses it");
+        for member in [2, 3] {
+            world.net().mend(member, 1);
+        }
+        let other = Node { runtime, broker };
+        let (first, second) = (id(&nodes[0]), id(&other));
+        assert_ne!(first, second);
+        let term = || other.broker.metadata().quorum().status().term;
+        let began = term();
+        world.sleep(LIMIT).await;
+        assert_eq!((id(&nodes[0]), id(&other)), (first, second));
+        assert_eq!(term(), began, "the others' leader disturbs it");
+    });
+}
+
+#[test]
+fn a_node_that_a_cluster_misses_begins_no_other_one() {
+    let world = TestRuntime::new(13);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let lost = nodes.remove(0);
+        drop(lost.broker);
+        let runtime = lost.runtime.kill();
+        wipe(&runtime);
+        let started = highwater_server::Server::start(runtime.clone(), config(1, 1)).await;
+        let refused = started.map(drop).expect_err("it is told of nobody");
+        assert!(matches!(refused, StartError::Missed), "{refused}");
+        let node = highwater_server::Server::start(runtime.kill(), config(1, 3)).await;
+        node.expect("it was told of them, and joins");
+    });
+}
+
+/// Nodes 1 and 2 know only each other, as when the cluster began. Nodes 3, 4 and 5 joined later and
+/// have all that is left.
+#[test]
+fn nodes_that_lost_their_disks_begin_no_second_cluster_in_whatever_order_they_start() {
+    for (seed, pauses) in [(14, [0, 0]), (15, [0, 3]), (16, [3, 0])] {
+        let world = TestRuntime::new(seed);
+        world.block_on(async {
+            let mut nodes = start_all(&world, 5).await;
+            let mut starting = Vec::new();
+            for (lost, pause) in nodes.drain(..2).zip(pauses) {
+                drop(lost.broker);
+                let runtime = lost.runtime.kill();
+                wipe(&runtime);
+                starting.push((runtime, Duration::from_secs(pause)));
+            }
+            let starts = starting
+                .into_iter()
+                .zip(1..)
+                .map(|((runtime, pause), node)| {
+                    let (sender, started) = oneshot::channel();
+                    let on = runtime.clone();
+                    runtime.spawn("start", async move {
+                        on.sleep(pause).await;
+                        let started =
+                            highwater_server::Server::start(on.clone(), config(node, 2)).await;
+                        let _ = sender.send(started.map(drop));
+                    });
+                    started
+                });
+            for started in starts.collect::<Vec<_>>() {
+                let refused = within(&world, LIMIT, started).await.expect("it gives up");
+                let refused = refused.expect("it answers").expect_err("a second cluster");
+                assert!(matches!(refused, StartError::Missed), "{refused}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_node_that_moved_finds_the_controller_which_looks_for_it_in_the_old_place() {
+    let world = TestRuntime::new(10);
+    world.block_on(async {
+        let mut nodes = start_all(&world, 3).await;
+        let moves = nodes.remove(2);
+        drop(moves.broker);
+        let runtime = moves.runtime.kill();
+        let mut config = config(3, 3);
+        let cluster = config.cluster.as_mut().expect("it has others");
+        cluster.internal = "0.0.0.0:9099".to_owned();
+        cluster.nodes[2].1 = "10.0.0.3:9099".to_owned();
+        let started = begin_as(&runtime, config);
+        let broker = within(&world, LIMIT, started).await;
+        broker.expect("it registers").expect("it starts");
+    });
+}
+
+#[test]
+fn a_node_joins_under_a_leader_that_its_list_does_not_name() {
+    let world = TestRuntime::new(11);
+    world.block_on(async {
+        let mut nodes = start_all(&world, 3).await;
+        let runtime = world.machine(4);
+        let broker = begin(&runtime, 4, 4).await.expect("it starts");
+        nodes.push(Node { runtime, broker });
+        give_control(&world, &nodes, 4).await;
+        let mut config = config(5, 5);
+        let cluster = config.cluster.as_mut().expect("it has others");
+        cluster.nodes.remove(3);
+        let started = begin_as(&world.machine(5), config);
+        let broker = within(&world, LIMIT, started).await;
+        broker.expect("it is taken in").expect("it starts");
+    });
+}
+
+#[test]
+fn a_broker_that_ran_alone_in_between_is_no_old_copy() {
+    let world = TestRuntime::new(17);
+    world.block_on(async {
+        let mut runtime = world.machine(1);
+        for is_alone in [false, true, false] {
+            let mut config = config(1, 1);
+            config.cluster.take_if(|_| is_alone);
+            let broker = begin_as(&runtime, config).await.expect("it starts");
+            broker.stop().await.expect("it stops cleanly");
+            drop(broker);
+            assert_eq!(runtime.marked("broker.old-copy"), 0);
+            runtime = runtime.kill();
+        }
+    });
+}
+
+#[test]
+fn a_broker_that_lost_its_disk_is_taken_in_anew_and_refilled() {
+    let world = TestRuntime::new(6);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        let answer = client.produce("t", &batch_of(&["a", "b"])).await;
+        assert_eq!(answer.error_code, 0);
+        let lost = nodes.remove(2);
+        drop(lost.broker);
+        let runtime = lost.runtime.kill();
+        wipe(&runtime);
+        let broker = begin(&runtime, 3, 3).await.expect("it starts");
+        let back = Node { runtime, broker };
+        until(&world, "the new disk has everything", || {
+            partition(&back, "t").in_sync.len() == 3 && log_end(&back, "t") == 2
+        })
+        .await;
+    });
+}
+
+/// Asks for partition 0 of topic "t" as a consumer in `rack` that has read up to `from` in epoch 0.
+async fn fetch_near(client: &mut Client, rack: &str, from: i64) -> PartitionData {
+    let mut answer = fetch_in(client, (0, -1), rack, from).await;
+    answer.responses.remove(0).partitions.remove(0)
+}
+
+/// As [`fetch_near`], at `session` with its epoch.
+async fn fetch_in(
+    client: &mut Client,
+    session: (i32, i32),
+    rack: &str,
+    from: i64,
+) -> FetchResponse {
+    let partition = FetchPartition::default()
+        .with_partition(0)
+        .with_fetch_offset(from)
+        .with_last_fetched_epoch(if from == 0 { -1 } else { 0 })
+        .with_partition_max_bytes(1 << 20);
+    let topic = FetchTopic::default()
+        .with_topic(name("t"))
+        .with_partitions(vec![partition]);
+    let request = FetchRequest::default()
+        .with_replica_id(kafka_protocol::messages::BrokerId(-1))
+        .with_max_wait_ms(5_000)
+        .with_min_bytes(1)
+        .with_max_bytes(1 << 20)
+        .with_session_id(session.0)
+        .with_session_epoch(session.1)
+        .with_rack_id(StrBytes::from_string(rack.to_owned()))
+        .with_topics(vec![topic]);
+    client.send(ApiKey::Fetch, 12, &request).await;
+    client.receive(ApiKey::Fetch, 12).await
+}
+
+#[test]
+fn a_consumer_is_referred_to_the_replica_in_its_rack_in_every_answer_of_a_session() {
+    let world = TestRuntime::new(8);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        let state = partition(&nodes[0], "t");
+        let mut leader = client_of_leader(&world, &nodes, "t").await;
+        let mut followers = state.replicas.iter().copied();
+        let follower = followers.find(|replica| Some(*replica) != state.leader);
+        let follower = follower.expect("there are three");
+        leader.produce("t", &batch_of(&["a", "b"])).await;
+        let id = fetch_in(&mut leader, (0, 0), "", 0).await.session_id;
+        assert!(id > 0, "a session was made");
+        // There is no other news for the client: no new watermark, and no records from this broker.
+        for (epoch, from) in [(1, 1), (2, 2)] {
+            let rack = format!("rack{follower}");
+            let answer = fetch_in(&mut leader, (id, epoch), &rack, from).await;
+            let told = answer.responses.first().map(|topic| &topic.partitions[0]);
+            let referred = told.map(|data| data.preferred_read_replica.0);
+            assert_eq!(referred, Some(follower.0.cast_signed()), "epoch {epoch}");
+        }
+    });
+}
+
+#[test]
+fn a_consumer_reads_from_the_replica_in_its_own_rack() {
+    let world = TestRuntime::new(7);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        let state = partition(&nodes[0], "t");
+        let mut leader = client_of_leader(&world, &nodes, "t").await;
+        let follower = state.replicas.iter().copied();
+        let mut follower = follower.filter(|replica| Some(*replica) != state.leader);
+        let follower = follower.next().expect("there are three");
+        let rack = format!("rack{follower}");
+        leader.produce("t", &batch_of(&["a"])).await;
+        let referred = fetch_near(&mut leader, &rack, 0).await;
+        let near = follower.0.cast_signed();
+        assert_eq!(referred.preferred_read_replica.0, near);
+        assert_eq!(values(&referred), []);
+        let mut client = Client::connect(&world, &format!("10.0.0.{follower}:9092")).await;
+        let read = fetch_near(&mut client, &rack, 0).await;
+        assert_eq!(
+            (read.error_code, values(&read)),
+            (0, vec![(0, "a".to_owned())])
+        );
+        // One that waits there is woken when the follower hears that more is committed.
+        let later = world.clone();
+        world.spawn("write", async move {
+            later.sleep(Duration::from_millis(500)).await;
+            leader.produce("t", &batch_of(&["b"])).await;
+        });
+        let begun = world.mono();
+        let read = fetch_near(&mut client, &rack, 1).await;
+        assert_eq!(values(&read), [(1, "b".to_owned())]);
+        let waited = world.mono() - begun;
+        assert!(waited < Duration::from_secs(2), "not woken for {waited:?}");
+    });
+}

@@ -1,0 +1,39 @@
+//! A producer's batches stay in order when another broker passes them on, also while the leader lets
+//! other tasks run between them.
+
+use highwater_protocol_kafka::message::messages::ProduceResponse;
+
+use super::*;
+
+#[test]
+fn a_forwarded_batch_does_not_overtake_one_that_takes_long_to_unpack() {
+    let world = TestRuntime::new(42);
+    world.block_on(async {
+        let _nodes = three_with_topic(&world).await;
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let assignments = (0..3).map(|partition| {
+            CreatableReplicaAssignment::default()
+                .with_partition_index(partition)
+                .with_broker_ids(vec![kafka_protocol::messages::BrokerId(2)])
+        });
+        let topic = CreatableTopic::default()
+            .with_name(name("u"))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(assignments.collect())
+            .with_configs(vec![min_config("1")]);
+        create(&mut client, topic).await;
+        let long = support::packed(&batch_of(&[&"x".repeat(5 << 20)]));
+        let short = support::packed(&batch_of(&["a"]));
+        for _ in 0..2 {
+            client.send_batches("u", &[&[0, 1, 2]], &long, -1).await;
+            client.send_batches("u", &[&[2]], &short, -1).await;
+        }
+        for offset in 0..4 {
+            let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+            let last = answer.responses[0].partition_responses.last();
+            let last = last.expect("each has a batch for partition 2");
+            assert_eq!((last.error_code, last.base_offset), (0, offset));
+        }
+    });
+}

@@ -1,0 +1,236 @@
+//! What clients are told when leaders and epochs change, and when too few replicas are there.
+
+use highwater_protocol_kafka::message::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
+use highwater_types::LeaderEpoch;
+
+use super::*;
+
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
+const FENCED_LEADER_EPOCH: i16 = 74;
+const UNKNOWN_LEADER_EPOCH: i16 = 75;
+
+/// Kills `nodes[at]`; returns its machine.
+fn kill(nodes: &mut Vec<Node>, at: usize) -> TestRuntime {
+    let node = nodes.remove(at);
+    drop(node.broker);
+    node.runtime.kill()
+}
+
+#[test]
+fn a_batch_whose_replicas_went_away_is_in_the_log_and_the_producer_is_told_why_it_waited() {
+    let world = TestRuntime::new(21);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        make_on(&world, &[1, 2], Some("2"), "u").await;
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let _machine = kill(&mut nodes, 1);
+        // The other replica is still in the in-sync set.
+        let answer = client.produce("u", &batch_of(&["a"])).await;
+        assert_eq!(answer.error_code, NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+        let why = answer.error_message.expect("it says why");
+        assert!(why.contains("min.insync.replicas is 2"), "{why}");
+        assert_eq!(log_end(&nodes[0], "u"), 1);
+    });
+}
+
+/// Fetches partition 0 of `topic` from `from` on, as a consumer that takes `current` for the leader
+/// epoch and has read up to epoch `last`.
+async fn fetch_knowing(
+    client: &mut Client,
+    (node, topic): (&Node, &str),
+    from: i64,
+    (current, last): (i32, i32),
+) -> FetchResponse {
+    let state = node.broker.metadata().state();
+    let id = state.topic(topic).expect("it is known").id;
+    let partition = FetchPartition::default()
+        .with_partition(0)
+        .with_fetch_offset(from)
+        .with_current_leader_epoch(current)
+        .with_last_fetched_epoch(last)
+        .with_partition_max_bytes(1 << 20);
+    let topic = FetchTopic::default()
+        .with_topic_id(id.uuid())
+        .with_partitions(vec![partition]);
+    let request = FetchRequest::default()
+        .with_max_wait_ms(100)
+        .with_min_bytes(1)
+        .with_max_bytes(1 << 20)
+        .with_session_epoch(-1)
+        .with_topics(vec![topic]);
+    client.send(ApiKey::Fetch, 16, &request).await;
+    client.receive(ApiKey::Fetch, 16).await
+}
+
+fn only(answer: &FetchResponse) -> &PartitionData {
+    &answer.responses[0].partitions[0]
+}
+
+#[test]
+fn a_consumer_with_another_epoch_is_fenced_and_one_on_another_branch_is_told_where_it_began() {
+    let world = TestRuntime::new(22);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        client.produce("t", &batch_of(&["a", "b"])).await;
+        let before = partition(&nodes[0], "t");
+        let leader = before.leader.expect("somebody leads");
+        let _machine = kill(&mut nodes, leader.0 as usize - 1);
+        until(&world, "another broker leads", || {
+            let now = partition(&nodes[0], "t");
+            now.leader.is_some_and(|now| now != leader)
+        })
+        .await;
+        let now = partition(&nodes[0], "t");
+        let (old, new) = (before.leader_epoch.wire(), now.leader_epoch.wire());
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        assert_eq!(client.produce("t", &batch_of(&["c"])).await.error_code, 0);
+
+        let topic = (&nodes[0], "t");
+        let fenced = fetch_knowing(&mut client, topic, 0, (old, -1)).await;
+        assert_eq!(only(&fenced).error_code, FENCED_LEADER_EPOCH);
+        assert_eq!(only(&fenced).current_leader.leader_epoch, new);
+        let early = fetch_knowing(&mut client, topic, 0, (new + 1, -1)).await;
+        assert_eq!(only(&early).error_code, UNKNOWN_LEADER_EPOCH);
+        // The consumer has read three records of the old leader; this log has two of them.
+        let parted = fetch_knowing(&mut client, topic, 3, (new, old)).await;
+        let branch = &only(&parted).diverging_epoch;
+        assert_eq!((branch.epoch, branch.end_offset), (old, 2));
+        assert_eq!(values(only(&parted)), []);
+    });
+}
+
+#[test]
+fn who_asks_a_broker_without_a_replica_is_told_who_leads_and_where() {
+    let world = TestRuntime::new(23);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        make_on(&world, &[1, 2], None, "u").await;
+        let mut client = Client::connect(&world, "10.0.0.3:9092").await;
+        let answer = fetch_knowing(&mut client, (&nodes[0], "u"), 0, (-1, -1)).await;
+        assert_eq!(only(&answer).error_code, NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(only(&answer).current_leader.leader_id.0, 1);
+        let [node] = &answer.node_endpoints[..] else {
+            panic!("one leader: {answer:?}");
+        };
+        assert_eq!(
+            (node.node_id.0, &*node.host, node.port),
+            (1, "10.0.0.1", 9092)
+        );
+    });
+}
+
+#[test]
+fn a_node_loses_its_vote_and_gets_it_back_while_everything_runs() {
+    let world = TestRuntime::new(24);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        give_control(&world, &nodes, 1).await;
+        let votes = || {
+            let members = nodes[0].broker.metadata().quorum().status().members;
+            let third = members.iter().find(|member| member.id == BrokerId(3));
+            third.map(|member| member.is_voter)
+        };
+        until(&world, "all vote", || votes() == Some(true)).await;
+        // Through a node that is not the controller.
+        let mut client = Client::connect(&world, "10.0.0.2:9092").await;
+        let remove = RemoveRaftVoterRequest::default().with_voter_id(3);
+        client.send(ApiKey::RemoveRaftVoter, 0, &remove).await;
+        let answer: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
+        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+        // The node stays a broker, and gets the metadata as a learner.
+        until(&world, "it learns", || votes() == Some(false)).await;
+        let add = AddRaftVoterRequest::default()
+            .with_voter_id(3)
+            .with_timeout_ms(10_000);
+        client.send(ApiKey::AddRaftVoter, 0, &add).await;
+        let answer: AddRaftVoterResponse = client.receive(ApiKey::AddRaftVoter, 0).await;
+        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+        assert_eq!(votes(), Some(true));
+    });
+}
+
+/// Broker 1 has one record more than broker 2 and is killed; broker 2 comes back. Returns the
+/// running nodes and broker 1's machine.
+async fn behind_alone(world: &TestRuntime, unclean: &'static str) -> (Vec<Node>, TestRuntime) {
+    let mut nodes = three_with_topic(world).await;
+    let mut client = Client::connect(world, "10.0.0.3:9092").await;
+    let replicas = [1, 2].map(kafka_protocol::messages::BrokerId);
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(replicas.to_vec());
+    let allowed = CreatableTopicConfig::default()
+        .with_name(StrBytes::from_static_str("unclean.leader.election.enable"))
+        .with_value(Some(StrBytes::from_static_str(unclean)));
+    let topic = CreatableTopic::default()
+        .with_name(name("u"))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_assignments(vec![assignment])
+        .with_configs(vec![min_config("1"), allowed]);
+    create(&mut client, topic).await;
+    let mut client = Client::connect(world, "10.0.0.1:9092").await;
+    assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
+    let second = kill(&mut nodes, 1);
+    until(world, "one is in sync", || {
+        partition(&nodes[0], "u").in_sync == [BrokerId(1)]
+    })
+    .await;
+    assert_eq!(client.produce("u", &batch_of(&["b"])).await.error_code, 0);
+    let first = kill(&mut nodes, 0);
+    let broker = begin(&second, 2, 3).await.expect("it starts");
+    nodes.push(Node {
+        runtime: second,
+        broker,
+    });
+    (nodes, first)
+}
+
+#[test]
+fn who_lacks_committed_records_leads_only_where_the_topic_allows_it_and_says_what_that_loses() {
+    let world = TestRuntime::new(25);
+    world.block_on(async {
+        let (nodes, first) = behind_alone(&world, "true").await;
+        until(&world, "who is left leads", || {
+            partition(&nodes[0], "u").leader == Some(BrokerId(2))
+        })
+        .await;
+        let state = partition(&nodes[0], "u");
+        assert_eq!(state.unclean, state.leader_epoch, "{state:?}");
+        assert_eq!(nodes[1].runtime.marked("partition.leads-uncleanly"), 1);
+        let mut client = Client::connect(&world, "10.0.0.2:9092").await;
+        assert_eq!(client.produce("u", &batch_of(&["c"])).await.error_code, 0);
+        let broker = begin(&first, 1, 3).await.expect("it starts");
+        let back = Node {
+            runtime: first,
+            broker,
+        };
+        until(&world, "all have the new history", || {
+            partition(&back, "u").in_sync.len() == 2
+        })
+        .await;
+        let read = client.read("u", 0).await;
+        assert_eq!(read, [(0, "a".to_owned()), (1, "c".to_owned())]);
+    });
+}
+
+#[test]
+fn who_lacks_committed_records_waits_for_who_has_them() {
+    let world = TestRuntime::new(26);
+    world.block_on(async {
+        let (nodes, first) = behind_alone(&world, "false").await;
+        world.sleep(LIMIT).await;
+        assert_eq!(partition(&nodes[0], "u").leader, None);
+        let _broker = begin(&first, 1, 3).await.expect("it starts");
+        until(&world, "it leads again", || {
+            partition(&nodes[0], "u").leader == Some(BrokerId(1))
+        })
+        .await;
+        let state = partition(&nodes[0], "u");
+        assert_eq!(state.unclean, LeaderEpoch(0), "{state:?}");
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let read = client.read("u", 0).await;
+        assert_eq!(read, [(0, "a".to_owned()), (1, "b".to_owned())]);
+    });
+}

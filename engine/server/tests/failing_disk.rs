@@ -1,0 +1,325 @@
+//! What clients see while the disk is full or fails, and once it works again.
+
+#[allow(dead_code, reason = "each test file uses its part")]
+mod support;
+
+use std::time::Duration;
+
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
+use highwater_protocol_kafka::message::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use highwater_protocol_kafka::message::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use highwater_protocol_kafka::message::messages::*;
+use highwater_runtime::Runtime;
+use highwater_sim_disk::{Tear, TestRuntime};
+use support::{Client, batch_of, name, start};
+
+const NONE: i16 = 0;
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const KAFKA_STORAGE_ERROR: i16 = 56;
+
+async fn create(client: &mut Client, topic: &str) -> i16 {
+    let topic = CreatableTopic::default()
+        .with_name(name(topic))
+        .with_num_partitions(2)
+        .with_replication_factor(1);
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(1000);
+    client.send(ApiKey::CreateTopics, 5, &request).await;
+    let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
+    answer.topics[0].error_code
+}
+
+async fn delete(client: &mut Client, topic: &str) -> i16 {
+    let request = DeleteTopicsRequest::default()
+        .with_topic_names(vec![name(topic)])
+        .with_timeout_ms(1000);
+    client.send(ApiKey::DeleteTopics, 5, &request).await;
+    let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 5).await;
+    answer.responses[0].error_code
+}
+
+/// Deletes records and answers the error code and the log start.
+async fn trim(client: &mut Client, topic: &str, to: i64) -> (i16, i64) {
+    let partition = DeleteRecordsPartition::default()
+        .with_partition_index(0)
+        .with_offset(to);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(name(topic))
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(1000);
+    client.send(ApiKey::DeleteRecords, 2, &request).await;
+    let answer: DeleteRecordsResponse = client.receive(ApiKey::DeleteRecords, 2).await;
+    let part = &answer.topics[0].partitions[0];
+    (part.error_code, part.low_watermark)
+}
+
+async fn exists(client: &mut Client, topic: &str) -> bool {
+    let request = MetadataRequest::default().with_topics(None);
+    client.send(ApiKey::Metadata, 9, &request).await;
+    let answer: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
+    let mut names = answer.topics.iter().flat_map(|topic| &topic.name);
+    names.any(|name| name.as_str() == topic)
+}
+
+async fn commit(client: &mut Client, offset: i64) -> i16 {
+    let partition = OffsetCommitRequestPartition::default()
+        .with_partition_index(0)
+        .with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(name("t"))
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(StrBytes::from_static_str("g")))
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(vec![topic]);
+    client.send(ApiKey::OffsetCommit, 5, &request).await;
+    let answer: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 5).await;
+    answer.topics[0].partitions[0].error_code
+}
+
+/// For many amounts of free space: whatever was made on the full disk serves once there is room.
+#[test]
+fn what_a_full_disk_left_half_made_serves_once_there_is_space() {
+    let mut half_made = 0;
+    for free in (0..1_500).step_by(25) {
+        let world = TestRuntime::new(free);
+        half_made += world.block_on(async {
+            let (_broker, _, address) = start(&world).await;
+            let mut client = Client::connect(&world, &address).await;
+            assert_eq!(create(&mut client, "t").await, NONE);
+            world.disk().set_free(free);
+            let made = create(&mut client, "u").await;
+            let committed = commit(&mut client, 1).await;
+            let exists = exists(&mut client, "u").await;
+            assert_eq!(made == NONE, exists, "{free} bytes free");
+            world.disk().set_free(1 << 30);
+            world.sleep(Duration::from_secs(6)).await;
+            if exists {
+                let produced = client.produce("u", &batch_of(&["a"])).await;
+                assert_eq!(produced.error_code, NONE, "{free} bytes free");
+            }
+            assert_eq!(commit(&mut client, 2).await, NONE, "{free} bytes free");
+            u64::from(exists && committed != NONE) + world.marked("partition.was-missing")
+        });
+    }
+    assert!(half_made > 10, "{half_made} times something was half made");
+}
+
+/// However many syncs fail: a client that was told that a topic is unknown never sees it again.
+#[test]
+fn a_topic_that_was_told_unknown_does_not_come_back() {
+    for failures in 1..=8 {
+        let world = TestRuntime::new(u64::from(failures));
+        let told = world.block_on(async {
+            let (_broker, _, address) = start(&world).await;
+            let mut client = Client::connect(&world, &address).await;
+            world.disk().fail_syncs(failures);
+            let made = create(&mut client, "t").await;
+            assert!([NONE, KAFKA_STORAGE_ERROR].contains(&made), "{made}");
+            delete(&mut client, "t").await
+        });
+        let world = world.power_loss(Tear {
+            unit: 1,
+            keep_percent: 100,
+        });
+        world.disk().fail_syncs(0);
+        world.block_on(async {
+            let (_broker, _, address) = start(&world).await;
+            let mut client = Client::connect(&world, &address).await;
+            let exists = exists(&mut client, "t").await;
+            match told {
+                NONE | UNKNOWN_TOPIC_OR_PARTITION => assert!(!exists, "{failures} failed syncs"),
+                undecided => assert_eq!(undecided, KAFKA_STORAGE_ERROR),
+            }
+        });
+    }
+}
+
+/// A change that is committed after its client got an error takes effect all the same.
+#[test]
+fn a_topic_whose_creation_is_decided_late_serves() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        world.disk().fail_syncs(2);
+        assert_eq!(create(&mut client, "t").await, KAFKA_STORAGE_ERROR);
+        world.sleep(Duration::from_secs(1)).await;
+        assert!(exists(&mut client, "t").await, "it was appended");
+        let produced = client.produce("t", &batch_of(&["a"])).await;
+        assert_eq!(produced.error_code, NONE);
+    });
+}
+
+/// On a disk without room for the new log start a deletion of records is not acknowledged, however
+/// often it is asked for; once it is, a power loss brings no deleted record back.
+#[test]
+fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        for value in ["a", "b", "c"] {
+            assert_eq!(
+                client.produce("t", &batch_of(&[value])).await.error_code,
+                NONE
+            );
+        }
+        world.disk().set_free(0);
+        for _ in 0..3 {
+            let (code, _) = trim(&mut client, "t", 2).await;
+            assert_eq!(code, KAFKA_STORAGE_ERROR);
+        }
+        world.disk().set_free(1 << 30);
+        assert_eq!(trim(&mut client, "t", 2).await, (NONE, 2));
+    });
+    let world = world.power_loss(Tear {
+        unit: 1,
+        keep_percent: 0,
+    });
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        assert_eq!(trim(&mut client, "t", 0).await, (NONE, 2));
+    });
+}
+
+/// A sync failed, and the next start finds a full disk. What it serves survives a power loss,
+/// because it is written again and synced first.
+#[test]
+fn what_a_start_on_a_full_disk_serves_stays() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let acked = client.produce("t", &batch_of(&["a"])).await;
+        assert_eq!(acked.error_code, NONE);
+        world.disk().fail_syncs(1);
+        let refused = client.produce("t", &batch_of(&["b"])).await;
+        assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR);
+    });
+    let world = world.kill();
+    world.disk().set_free(0);
+    let read = world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        world.sleep(Duration::from_secs(1)).await;
+        client.read("t", 0).await
+    });
+    assert_eq!(read[0], (0, "a".to_owned()));
+    let world = world.power_loss(Tear {
+        unit: 1,
+        keep_percent: 0,
+    });
+    world.disk().set_free(1 << 30);
+    let again = world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.read("t", 0).await
+    });
+    assert_eq!(again, read);
+}
+
+/// A bit flips on the platter: readers of that record get an error that clients report, and all
+/// other records are served.
+#[test]
+fn damaged_records_are_told_as_such_and_the_others_are_served() {
+    const CORRUPT_MESSAGE: i16 = 2;
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        for value in ["a", "damaged", "c"] {
+            let code = client.produce("t", &batch_of(&[value])).await.error_code;
+            assert_eq!(code, NONE);
+        }
+        broker.stop().await.expect("a healthy disk");
+    });
+    let world = world.kill();
+    let content = highwater_runtime::Disk::read(world.disk(), "t-0/0.msg").expect("the segment");
+    let at = content.windows(7).position(|bytes| bytes == b"damaged");
+    let at = at.expect("the value") as u64;
+    assert!(world.disk().corrupt("t-0/0.msg", at, 3));
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        for (offset, code) in [
+            (0, NONE),
+            (1, CORRUPT_MESSAGE),
+            (2, NONE),
+            (1, CORRUPT_MESSAGE),
+        ] {
+            client.send_fetch("t", offset, 0).await;
+            let data = client.fetched().await;
+            assert_eq!(data.error_code, code, "offset {offset}");
+            assert_eq!(support::values(&data).len(), usize::from(code == NONE));
+        }
+        let code = client.produce("t", &batch_of(&["d"])).await.error_code;
+        assert_eq!(code, NONE);
+    });
+}
+
+/// Somebody removed a partition's folder: no offset is given out twice, and the start reports it.
+#[test]
+fn a_lost_folder_goes_on_behind_what_was_acknowledged() {
+    for stops in [true, false] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let (broker, _, address) = start(&world).await;
+            let mut client = Client::connect(&world, &address).await;
+            client.make("t").await;
+            let code = client.produce("t", &batch_of(&["a", "b"])).await.error_code;
+            assert_eq!(code, NONE);
+            // A checkpoint is written every two seconds.
+            world.sleep(Duration::from_secs(3)).await;
+            if stops {
+                broker.stop().await.expect("a healthy disk");
+            }
+        });
+        let world = world.kill();
+        highwater_runtime::Disk::remove_dir(world.disk(), "t-0").expect("it is there");
+        world.block_on(async {
+            let (_broker, report, address) = start(&world).await;
+            assert_eq!(report.notable.len(), 1, "stopped: {stops}");
+            let mut client = Client::connect(&world, &address).await;
+            let produced = client.produce("t", &batch_of(&["c"])).await;
+            assert_eq!((produced.error_code, produced.base_offset), (NONE, 2));
+        });
+    }
+}
+
+#[test]
+fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
+    let world = TestRuntime::new(20);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let mut told = Vec::new();
+        for _ in 0..5 {
+            world.disk().fail_appends(1);
+            let refused = client.produce("t", &batch_of(&["a"])).await;
+            assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR);
+            world.sleep(Duration::from_secs(2)).await;
+            told.extend(world.take_log());
+        }
+        told.retain(|line| line.starts_with("partition t-0"));
+        assert!(
+            told.len() == 2
+                && told[0].contains("is offline until it recovers: cannot append")
+                && told[1].contains("recovered"),
+            "{told:#?}"
+        );
+    });
+}

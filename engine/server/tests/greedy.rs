@@ -1,0 +1,143 @@
+//! Clients that take more than their share of the broker's work, memory or time.
+
+#[allow(dead_code, reason = "each test file uses its part")]
+mod support;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
+use highwater_runtime::task::{let_others_run, within};
+use highwater_runtime::{Net, Runtime, Writer};
+use highwater_sim_disk::TestRuntime;
+use support::{Client, TestBroker, batch_of, start, start_with};
+
+const INVALID_REQUEST: i16 = 42;
+
+/// How many partitions of `t` have records.
+fn written(broker: &TestBroker) -> usize {
+    let catalog = broker.catalog();
+    let partitions = &catalog.named("t").expect("it is served").partitions;
+    let is_written = |place: &&_| {
+        let place: &highwater_broker::Place<TestRuntime> = place;
+        place
+            .here()
+            .expect("it is here")
+            .with_log(|log| log.end().0 > 0)
+    };
+    partitions.iter().filter(is_written).count()
+}
+
+#[test]
+fn a_request_with_two_batches_for_one_partition_is_refused_whole() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (broker, _, address) = start_with(&world, &[("num.partitions", "3")]).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let batch = support::packed(&batch_of(&["a"]));
+        let twice: [&[&[i32]]; 3] = [&[&[0, 0]], &[&[0], &[0]], &[&[1, 0], &[2, 1]]];
+        for topics in twice {
+            client.send_batches("t", topics, &batch, -1).await;
+            let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+            assert_eq!(answer.responses.len(), topics.len());
+            for (answer, topic) in answer.responses.iter().zip(topics) {
+                let partitions = answer.partition_responses.iter();
+                let told: Vec<_> = partitions.map(|one| (one.index, one.error_code)).collect();
+                let refused: Vec<_> = topic.iter().map(|at| (*at, INVALID_REQUEST)).collect();
+                assert_eq!(told, refused);
+            }
+        }
+        client.send_batches("t", &[&[0, 0]], &batch, 0).await;
+        assert_eq!(client.frame().await, None, "there is no other sign");
+        assert_eq!(written(&broker), 0);
+    });
+}
+
+#[test]
+fn others_run_between_batches_that_unpack_to_much() {
+    let world = TestRuntime::new(2);
+    world.block_on(async {
+        let (broker, _, address) = start_with(&world, &[("num.partitions", "4")]).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let batch = support::packed(&batch_of(&[&"x".repeat(5 << 20)]));
+        client
+            .send_batches("t", &[&[0, 1], &[2, 3]], &batch, -1)
+            .await;
+        let seen = Rc::new(RefCell::new(BTreeSet::new()));
+        let all = Rc::clone(&seen);
+        world.spawn("another task", async move {
+            while !all.borrow().contains(&4) {
+                all.borrow_mut().insert(written(&broker));
+                let_others_run().await;
+            }
+        });
+        let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+        let mut answers = answer.responses.iter();
+        assert!(answers.all(|topic| {
+            topic
+                .partition_responses
+                .iter()
+                .all(|one| one.error_code == 0)
+        }));
+        assert!(seen.borrow().is_superset(&(1..4).collect()), "{seen:?}");
+    });
+}
+
+#[test]
+fn unfinished_requests_fill_no_memory_and_hold_nobody_up_for_long() {
+    let world = TestRuntime::new(3);
+    world.block_on(async {
+        let settings = [("message.max.bytes", "33554432")];
+        let (_broker, _, address) = start_with(&world, &settings).await;
+        let mut honest = Client::connect(&world, &address).await;
+        honest.make("t").await;
+        // Each sends 60 of 100 MiB and then nothing.
+        let mut part = BytesMut::zeroed(60 << 20);
+        (&mut part[..4]).put_u32(100 << 20);
+        let part = part.freeze();
+        let sent = Rc::new(Cell::new(0));
+        for _ in 0..3 {
+            let connected = world.net().connect(&address, Duration::from_secs(1)).await;
+            let (reader, mut writer) = connected.expect("the broker listens");
+            let (part, sent) = (part.clone(), Rc::clone(&sent));
+            world.spawn("greedy client", async move {
+                if writer.write_all(&mut vec![part]).await.is_ok() {
+                    sent.set(sent.get() + 1);
+                }
+                std::future::pending::<()>().await;
+                drop((reader, writer));
+            });
+        }
+        world.sleep(Duration::from_secs(1)).await;
+        assert_eq!(sent.get(), 1, "the broker reads the first only");
+        for (len, limit) in [(1_000_000, 1), (16 << 20, 15)] {
+            let batch = batch_of(&[&"x".repeat(len)]);
+            let produced = honest.produce("t", &batch);
+            let answer = within(&world, Duration::from_secs(limit), produced).await;
+            let answer = answer.expect("it is served in time");
+            assert_eq!(answer.error_code, 0, "{len} bytes");
+        }
+    });
+}
+
+#[test]
+fn a_client_that_sends_a_byte_now_and_then_is_cut_off() {
+    let world = TestRuntime::new(4);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.write(Bytes::from_static(&[0, 0, 1, 0, 0])).await;
+        for _ in 0..10 {
+            if let Some(end) = within(&world, Duration::from_secs(50), client.frame()).await {
+                return assert_eq!(end, None);
+            }
+            client.write(Bytes::from_static(&[0])).await;
+        }
+        panic!("it is still connected");
+    });
+}
