@@ -2,6 +2,7 @@
 //!
 //! A checker draws no randomness and changes nothing. Each has its own file.
 
+mod availability;
 mod commits;
 mod consumed;
 mod durable;
@@ -10,7 +11,6 @@ mod groups;
 mod invented;
 mod offsets;
 mod producers;
-mod standstill;
 mod starts;
 mod topics;
 
@@ -36,7 +36,7 @@ pub fn all(evidence: &Evidence<'_>) -> Vec<Failure> {
         invented::check,
         producers::check,
         starts::check,
-        standstill::check,
+        availability::check,
         consumed::check,
         fenced::check,
         commits::check,

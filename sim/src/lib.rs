@@ -7,17 +7,17 @@ compile_error!(
      A RUSTFLAGS variable replaces that setting: unset RUSTFLAGS, or add `--cfg madsim` to it."
 );
 
-pub mod astray;
 mod check;
 pub mod cli;
 pub mod client;
 mod converge;
-mod damage;
+mod corruption;
 pub mod doctor;
 mod exec;
 pub mod history;
 pub mod hunt;
 mod latency;
+pub mod message_fault;
 pub mod mutant;
 mod nemesis;
 mod node;

@@ -11,7 +11,7 @@ use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::Disk;
 use highwater_sim_disk::Tear;
 
-use crate::damage::{self, Damage, Files};
+use crate::corruption::{self, Damage, Files};
 use crate::exec;
 use crate::history::{Failure, Place};
 use crate::node::{Node, Status};
@@ -271,7 +271,7 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
                 place.is_some_and(|place| workload.plan.topics[usize::from(place.topic)].trims)
             };
             let spoil = || {
-                let spoilt = damage::spoil(&node.disk().reboot(), *what, &trims);
+                let spoilt = corruption::spoil(&node.disk().reboot(), *what, &trims);
                 node.log(format!("cannot be read: {spoilt:?}"));
                 spoilt
             };

@@ -2,8 +2,8 @@
 
 mod cluster;
 mod fault;
-mod lone;
 mod rare;
+mod single_node;
 mod step;
 
 use std::time::Duration;

@@ -7,7 +7,7 @@ mod canon;
 mod commits;
 mod counted;
 mod epochs;
-mod in_sync;
+mod isr;
 mod leaders;
 mod log;
 mod offsets;
@@ -116,7 +116,7 @@ struct Memory {
     limits: resources::Limits,
     commits: commits::Commits,
     leaders: leaders::Leaders,
-    in_sync: in_sync::InSync,
+    in_sync: isr::InSync,
     epochs: epochs::Epochs,
     canon: canon::Canon,
     /// The metadata of each partition that was added to the trace last.
@@ -130,7 +130,7 @@ pub async fn run(workload: Rc<Workload>) {
         limits: resources::Limits::of(&workload.plan),
         commits: commits::Commits::default(),
         leaders: leaders::Leaders::default(),
-        in_sync: in_sync::InSync::default(),
+        in_sync: isr::InSync::default(),
         epochs: epochs::Epochs::default(),
         canon: canon::Canon::default(),
         said: BTreeMap::new(),

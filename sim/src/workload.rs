@@ -4,20 +4,20 @@ mod admin;
 mod codec;
 mod commits;
 mod consumer;
+mod delete_records;
 mod fence;
 mod finals;
 mod group;
 mod lookup;
-mod moves;
 mod probe;
 mod producer;
+mod reassignment;
 mod records;
 mod recreate;
 mod route;
 mod rules;
 mod session;
 mod single;
-mod trim;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -132,7 +132,7 @@ impl Workload {
             self.spawn(format!("memb{number}"), member.run());
         }
         if self.plan.topics.iter().any(|topic| topic.trims) {
-            self.spawn("trim".to_owned(), trim::run(self.clone()));
+            self.spawn("trim".to_owned(), delete_records::run(self.clone()));
         }
         self.spawn("lookup".to_owned(), lookup::run(self.clone()));
         if self.plan.recreate {
@@ -143,7 +143,7 @@ impl Workload {
             self.spawn("admin".to_owned(), admin::churn(self.clone()));
         }
         if self.plan.moves {
-            self.spawn("moves".to_owned(), moves::run(self.clone()));
+            self.spawn("moves".to_owned(), reassignment::run(self.clone()));
         }
         if self.plan.rules {
             self.spawn("rules".to_owned(), rules::run(self.clone()));

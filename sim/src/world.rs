@@ -10,9 +10,9 @@ use highwater_runtime::Disk as _;
 use highwater_sim_disk::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, SegmentNo, TopicId};
 
-use crate::astray::Strays;
-use crate::damage::{self, Atlas, Damage};
+use crate::corruption::{self, Atlas, Damage};
 use crate::history::Place;
+use crate::message_fault::Strays;
 use crate::node::{Node, SimBroker, Status};
 use crate::plan::{Durability, Message, Plan, Who};
 use crate::runtime::Marks;
@@ -407,7 +407,8 @@ impl World {
             let topic = truth.topic(&place.topic_name());
             let key = topic.map(|topic| (topic.id, place.partition as u32));
             let checkpoint = key.and_then(|key| checkpoints.get(&key));
-            let rotted = checkpoint.and_then(|at| damage::rot_end(&disk, &place.to_string(), at));
+            let rotted =
+                checkpoint.and_then(|at| corruption::rot_end(&disk, &place.to_string(), at));
             rotted.into_iter().for_each(|what| machine.log(what));
         }
     }
@@ -422,7 +423,7 @@ impl World {
         let machine = self.node(node);
         let disk = machine.disk().reboot();
         for folder in self.synced.iter().map(Place::to_string) {
-            if let [oldest, _, ..] = damage::segments(&disk, &folder)[..] {
+            if let [oldest, _, ..] = corruption::segments(&disk, &folder)[..] {
                 let path = format!("{folder}/{oldest}.msg");
                 disk.lose(&path);
                 machine.log(format!("{path} is gone"));

@@ -11,13 +11,13 @@ use highwater_partition::{Partition, TailBudget};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
-use crate::arriving::Arriving;
 use crate::catalog::{Catalog, PartitionLookupError, Place};
 use crate::cluster::Cluster;
 use crate::frontend::Frontends;
+use crate::limits::log_limiter::Seldom;
+use crate::limits::request_memory::Arriving;
+use crate::limits::response_memory::Unsent;
 use crate::peer::Peers;
-use crate::seldom::Seldom;
-use crate::unsent::Unsent;
 
 /// How many damage messages are remembered, so that each is logged once.
 const TOLD_MAX: usize = 1_000;

@@ -1,40 +1,49 @@
-//! The broker: connections in, requests dispatched to handlers, partitions and groups behind them.
+//! The protocol-neutral core of a broker: it knows partitions and the cluster, and no client
+//! protocol.
 //!
-//! [`Broker::start`] opens the data folder and recovers it; [`Broker::serve`] runs on every core
-//! with a listener of that core; [`Broker::stop`] makes everything durable and marks the folder
-//! clean. One file of `handlers/` answers one family of requests; only this crate knows both a
-//! protocol and a partition. `error_code` maps the engine's errors to wire codes.
+//! [`Broker::open`] and [`Startup::run`] recover the data directory and join the cluster. Front
+//! ends serve clients on top of the core, which calls them through [`Frontend`]. [`Broker::stop`]
+//! makes everything durable and writes the clean-shutdown marker.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `lifecycle` | startup, opening logs, shutdown |
+//! | `publisher` | applies committed metadata to local partitions |
+//! | `membership` | bootstrap, registration, heartbeats, the leadership lease |
+//! | `replication` | replica fetcher, follower fetch, ISR changes |
+//! | `recovery` | data loss reports, unclean recovery |
+//! | `repair` | scrubbing and repair of sealed segments |
+//! | `controller` | broker sessions, fencing, voters, leader balance |
+//! | `peer` | connections and calls between brokers |
+//! | `limits` | connections, request and response memory, log rate |
+//! | `scheduler` | periodic work: retention, flush, checkpoints |
 
-mod arriving;
 mod broker;
 mod catalog;
-mod changes;
 mod cluster;
 mod config;
-mod connections;
-mod folders;
+mod controller;
 mod frontend;
-mod missing;
-mod news;
-mod open;
+mod lifecycle;
+mod limits;
+mod membership;
 mod peer;
-mod seldom;
-mod start;
-mod stop;
-mod sweeper;
-mod topics;
-mod unsent;
+mod publisher;
+mod recovery;
+mod repair;
+mod replication;
+mod scheduler;
 mod usage;
 
-pub use arriving::{Arrival, Arriving, Next};
 pub use broker::Broker;
 pub use catalog::{Catalog, PartitionLookupError, Place, TopicEntry};
-pub use cluster::AskError;
 pub use cluster::ClusterConfig;
 pub use config::BrokerConfig;
 pub use frontend::{ForwardedResponse, Frontend};
+pub use lifecycle::start::{StartError, StartReport, Startup};
+pub use limits::log_limiter::Seldom;
+pub use limits::request_memory::{Arrival, Arriving, Next};
+pub use limits::response_memory::Unsent;
+pub use membership::registration::AskError;
 pub use peer::{PeerError, Peers};
-pub use seldom::Seldom;
-pub use start::{StartError, StartReport, Startup};
-pub use unsent::Unsent;
 pub use usage::Usage;

@@ -15,10 +15,10 @@
 //! Specified in `docs/format/log.md`.
 
 mod checkpoint_file;
-mod doubts;
 mod identity;
+mod incarnations;
 mod page_cache;
-mod starts;
+mod possible_loss;
 #[cfg(test)]
 mod tests;
 
@@ -31,8 +31,8 @@ use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::LogCheckpoint;
 
-use doubts::Doubts;
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
+use possible_loss::Doubts;
 
 const META: &str = "highwater.meta";
 const CHECKPOINT: &str = "checkpoint";
@@ -151,10 +151,10 @@ impl<R: Runtime> DataDir<R> {
             page_cache_trusted,
             same_boot,
             created,
-            starts: starts::load(&disk),
+            starts: incarnations::load(&disk),
             checkpoint_damaged,
             checkpoints: Arc::new(Mutex::new(checkpoints)),
-            doubts: Arc::new(Mutex::new(doubts::load(&disk))),
+            doubts: Arc::new(Mutex::new(possible_loss::load(&disk))),
             published: Arc::default(),
             disk,
         })

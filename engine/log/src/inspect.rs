@@ -13,7 +13,7 @@ use highwater_types::Offset;
 
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
-use crate::producers;
+use crate::producer_state;
 use crate::scan::{Hops, ScanError, is_zero_tail, verify_batch};
 use crate::segment::{FIRST_AT, name, read_header};
 
@@ -260,7 +260,7 @@ fn tail_line<F: File>(
 }
 
 fn snapshot_line(file: &str, content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
-    let Some(snapshot) = producers::decode(content) else {
+    let Some(snapshot) = producer_state::decode(content) else {
         line(out, format_args!("{file}: damaged"));
         findings.push(Finding::Cache {
             file: file.to_owned(),

@@ -21,7 +21,7 @@ mod index;
 mod inspect;
 mod log;
 mod meta;
-mod producers;
+mod producer_state;
 mod report;
 mod scan;
 mod segment;
@@ -42,5 +42,5 @@ pub use log::{
     ReplicaSlice, Retained, SegmentInfo, SegmentReading, SyncDone, SyncJob,
 };
 pub use meta::stored_start;
-pub use producers::{BatchEntry, ProducerEntry, ProducerRefusal, Refused};
+pub use producer_state::{BatchEntry, ProducerEntry, ProducerRefusal, Refused};
 pub use report::RecoveryReport;

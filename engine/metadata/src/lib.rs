@@ -6,18 +6,18 @@
 
 mod changes;
 mod codec;
-mod ledger;
 mod metadata;
 mod old;
 pub mod settings;
 pub mod state;
+mod state_machine;
 
 pub use changes::{Changes, Commit};
 pub use highwater_quorum::OpenError as ReadStateError;
-pub use ledger::{Ledger, read_state};
 pub use metadata::{
     Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,
 };
 pub use old::RecoverError;
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};
+pub use state_machine::{Ledger, read_state};

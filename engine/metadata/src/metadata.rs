@@ -12,9 +12,9 @@ use highwater_types::BrokerId;
 use thiserror::Error;
 
 use crate::changes::{ChangeQueue, Changes};
-use crate::ledger::{Draft, Fate, Ledger, Ran, Turn};
 use crate::settings::{BrokerSettings, StaticSettings, TopicSettings};
 use crate::state::{Limits, MetadataRecord, MetadataState, Topic};
+use crate::state_machine::{Draft, Fate, Ledger, Ran, Turn};
 
 mod cluster;
 mod open;

@@ -8,34 +8,34 @@
 //! The partition's lock is held for steps on the page cache only, never across an await.
 
 mod append;
-mod bell;
+mod append_sizes;
+mod delayed_fetch;
+mod delete_records;
 mod error;
-mod hole;
-mod marks;
-mod near;
+mod follower;
+mod leader;
+mod lost_range;
 mod offsets;
 mod partition;
 mod read;
-mod replica;
+mod read_replica;
+mod ready_set;
+mod retention;
 mod role;
 mod scrub;
-mod supply;
-mod sweep;
 mod sync;
 mod tail;
 #[cfg(test)]
 mod tests;
-mod trim;
-mod waiter;
 
 pub use append::{Ack, Acks, Appended};
-pub use bell::{Bell, PartitionKey, Rung};
+pub use delayed_fetch::{Waiter, Woken};
 pub use error::{AckError, OffsetError, ProduceError};
+pub use follower::ReplicaNews;
 pub use offsets::Offsets;
 pub use partition::{Partition, PartitionConfig, Status};
 pub use read::{EpochFence, Fetching, FoundTime, Isolation, Lookup, Parked, ReadBudget, Readable};
-pub use replica::ReplicaNews;
+pub use ready_set::{Bell, PartitionKey, Rung};
 pub use role::{InSyncWish, WishAnswer};
 pub use scrub::Unrecorded;
 pub use tail::{TailBatch, TailBudget};
-pub use waiter::{Waiter, Woken};

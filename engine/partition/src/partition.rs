@@ -11,12 +11,12 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::oneshot;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPartition};
 
-use crate::bell::{Bell, Bells};
-use crate::marks::Marks;
-use crate::near::Referral;
+use crate::append_sizes::Marks;
+use crate::delayed_fetch::Waiters;
+use crate::read_replica::Referral;
+use crate::ready_set::{Bell, Bells};
 use crate::role::Role;
 use crate::tail::{TailBudget, TailCache};
-use crate::waiter::Waiters;
 use crate::{AckError, Offsets};
 
 /// The settings of a partition; changed at run time by [`Partition::reconfigure`].

@@ -10,8 +10,8 @@
 //! entries. While the disk refuses writes, the node sends and reads no messages: a node that can
 //! write takes over.
 
+mod abstain;
 mod follow;
-mod give_up;
 mod write;
 mod writes;
 
@@ -23,8 +23,8 @@ use highwater_runtime::task::{Either, first, oneshot};
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::BrokerId;
 
+use self::abstain::OTHER_VERSION;
 use self::follow::Follow;
-use self::give_up::OTHER_VERSION;
 use self::writes::{Changed, Lacking, Promise, Writes};
 use crate::consensus::{Command, Consensus, Work};
 use crate::entry::Place;

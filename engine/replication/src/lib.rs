@@ -4,8 +4,8 @@
 //! far the high watermark may go. [`cut_after`] is the follower's one decision: where its log ends
 //! when the leader says that the two differ.
 
-mod cut;
-mod leadership;
+mod leader_state;
+mod truncation;
 
-pub use cut::{EpochEnd, cut_after};
-pub use leadership::{Leadership, Reached, Shape};
+pub use leader_state::{Leadership, Reached, Shape};
+pub use truncation::{EpochEnd, cut_after};

@@ -1,9 +1,11 @@
 //! Three brokers in memory: a record that was acknowledged by all replicas survives its leader.
 
-#[path = "cluster/damaged_end.rs"]
-mod damaged_end;
+#[path = "cluster/corrupt_tail.rs"]
+mod corrupt_tail;
 #[path = "cluster/deposed.rs"]
 mod deposed;
+#[path = "cluster/error_responses.rs"]
+mod error_responses;
 #[path = "cluster/fenced.rs"]
 mod fenced;
 #[path = "cluster/forwarded.rs"]
@@ -16,18 +18,16 @@ mod majority;
 mod members;
 #[path = "cluster/misplaced.rs"]
 mod misplaced;
-#[path = "cluster/old_copy.rs"]
-mod old_copy;
-#[path = "cluster/postponed.rs"]
-mod postponed;
+#[path = "cluster/restored_directory.rs"]
+mod restored_directory;
 #[path = "cluster/scrub.rs"]
 mod scrub;
+#[path = "cluster/sequence_gaps.rs"]
+mod sequence_gaps;
 #[allow(dead_code, reason = "other tests use the rest")]
 mod support;
-#[path = "cluster/told.rs"]
-mod told;
-#[path = "cluster/unread.rs"]
-mod unread;
+#[path = "cluster/unreadable.rs"]
+mod unreadable;
 #[path = "cluster/voters.rs"]
 mod voters;
 

@@ -8,7 +8,7 @@ use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Durability, Layers};
 
-use super::folder::Folder;
+use super::data_dir::Folder;
 use super::members::{self, Members};
 use super::node::Node;
 use crate::text;

@@ -4,18 +4,18 @@
 //! this crate, and a change to the command line does not compile it again.
 
 mod banner;
-mod desk;
+mod data_dir;
 mod error;
-mod folder;
 mod keys;
 mod limits;
+mod local_cluster;
 mod members;
 mod node;
 mod ports;
 mod ready;
-mod refusal;
 mod serve;
 mod signals;
+mod start_error;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -26,8 +26,8 @@ use highwater_runtime::Runtime;
 
 use crate::disk::RealDisk;
 use crate::runtime::{self, RealRuntime};
+use data_dir::Folder;
 pub use error::{EXIT_CORRUPT, ProcessError, ProcessErrorKind};
-use folder::Folder;
 use members::Members;
 use node::{Node, Plan};
 use ready::ReadyFile;
@@ -68,7 +68,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     signals::explain_failing_maps();
     signals::survive_large_files();
     if let Some(count) = options.nodes {
-        return desk::run(count, settings, options.ephemeral, ready, began);
+        return local_cluster::run(count, settings, options.ephemeral, ready, began);
     }
     let members = Members::of(&settings)?;
     let count = members.as_ref().map_or(1, Members::count);
@@ -113,12 +113,12 @@ pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessEr
 }
 
 fn world(folder: &Folder) -> Result<RealRuntime, ProcessError> {
-    let disk = RealDisk::open(folder.path()).map_err(|error| refusal::no_folder(&error))?;
-    RealRuntime::new(disk).map_err(|error| refusal::no_random(&error))
+    let disk = RealDisk::open(folder.path()).map_err(|error| start_error::no_folder(&error))?;
+    RealRuntime::new(disk).map_err(|error| start_error::no_random(&error))
 }
 
 fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), ProcessError> {
-    runtime::on_core(main).map_err(|error| refusal::no_event_loop(&error))?
+    runtime::on_core(main).map_err(|error| start_error::no_event_loop(&error))?
 }
 
 /// Everything that a start needs, once the data folder is locked.

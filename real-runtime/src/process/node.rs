@@ -11,7 +11,7 @@ use highwater_metadata::settings::{BrokerSettings, Layers};
 use highwater_runtime::{Listener, Net, Runtime};
 use highwater_server::Server;
 
-use super::{ProcessError, limits, refusal, serve};
+use super::{ProcessError, limits, serve, start_error};
 use crate::net::RealListener;
 use crate::runtime::RealRuntime;
 
@@ -65,7 +65,7 @@ impl Node {
         let mut listeners = Vec::new();
         for address in &settings.listeners {
             let listening = runtime.net().listen(&address.addr()).await;
-            listeners.push(listening.map_err(|error| refusal::no_port(address, &error))?);
+            listeners.push(listening.map_err(|error| start_error::no_port(address, &error))?);
         }
         let advertised = advertised(&settings, &listeners);
         let config = BrokerConfig {
@@ -81,7 +81,7 @@ impl Node {
             None => starting.await,
             Some(_) => turning_away(&mut listeners, starting).await,
         };
-        let (server, report) = started.map_err(|error| refusal::no_start(&error, folder))?;
+        let (server, report) = started.map_err(|error| start_error::no_start(&error, folder))?;
         let bound = listeners.iter().map(Listener::local_addr).collect();
         let cores = serve::Cores::start(
             &server,

@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 use highwater_server::Server;
 use tokio::sync::watch;
 
-use super::{ProcessError, refusal};
+use super::{ProcessError, start_error};
 use crate::net::RealListener;
 use crate::runtime::{EventLoop, RealRuntime};
 
@@ -43,7 +43,7 @@ impl Cores {
     ) -> Result<Self, ProcessError> {
         let threads = if is_alone { count - 1 } else { count };
         let loops: io::Result<Vec<EventLoop>> = (0..threads).map(|_| EventLoop::new()).collect();
-        let loops = loops.map_err(|error| refusal::no_event_loop(&error))?;
+        let loops = loops.map_err(|error| start_error::no_event_loop(&error))?;
         let (phase, seen) = watch::channel(Phase::Serving);
         let mut shares: Vec<Vec<RealListener>> = (0..count).map(|_| Vec::new()).collect();
         for listener in listeners {
@@ -72,7 +72,7 @@ impl Cores {
             };
             let name = format!("highwater-core-{}", index + 1);
             let started = thread::Builder::new().name(name).spawn(core);
-            let started = started.map_err(|error| refusal::no_thread(&error))?;
+            let started = started.map_err(|error| start_error::no_thread(&error))?;
             cores.threads.push(started);
         }
         Ok(cores)

@@ -6,7 +6,7 @@ use highwater_sim_disk::{Tear, Trap, chance};
 use rand_chacha::ChaCha8Rng;
 
 use super::{pick, pick_ms};
-use crate::damage::{Damage, Files};
+use crate::corruption::{Damage, Files};
 
 /// One fault.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use super::cluster::draw_who;
 use super::{
     Act, Astray, Fault, Message, Plan, Post, REQUESTS, Side, Step, Strike, Way, Who, pick, pick_ms,
 };
-use crate::damage::{Damage, Files};
+use crate::corruption::{Damage, Files};
 
 /// A kind of fault.
 struct Rare {

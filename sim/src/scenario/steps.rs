@@ -6,7 +6,7 @@ use highwater_sim_disk::{Tear, Trap};
 
 use super::fields::{Fields, unknown};
 use super::{TEAR, place};
-use crate::damage::{Damage, Files};
+use crate::corruption::{Damage, Files};
 use crate::plan::{Act, Astray, Fault, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who, kind};
 
 /// Everything that `do` can be.

@@ -11,11 +11,11 @@ use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
+use super::delete_records::{acknowledged_end, log_start};
 use super::fence;
 use super::records::decode;
 use super::route::{Leader, Route};
 use super::session::FetchSession;
-use super::trim::{acknowledged_end, log_start};
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;

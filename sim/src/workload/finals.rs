@@ -8,9 +8,9 @@ use kafka_protocol::messages::{MetadataRequest, TopicName};
 
 use super::commits::committed;
 use super::consumer::{Asked, fetch_request};
+use super::delete_records::log_start;
 use super::records::decode;
 use super::route::Route;
-use super::trim::log_start;
 use super::{Workload, commits, group};
 use crate::client::ClientError;
 use crate::exec;

@@ -10,14 +10,15 @@
 //! were sent; replies come in any order.
 
 mod dial;
+pub(crate) mod dispatch;
 mod error;
 mod handshake;
 mod home;
 mod identity;
 mod input;
+mod keepalive;
 mod link;
 mod peers;
-mod pulse;
 mod run;
 mod serve;
 #[cfg(test)]

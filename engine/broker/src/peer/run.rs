@@ -12,7 +12,7 @@ use highwater_runtime::{NetError, Reader, Runtime, Writer};
 
 use super::Ended;
 use super::input::Input;
-use super::pulse::TICK;
+use super::keepalive::TICK;
 use super::wire::Wire;
 
 /// Bytes of one write. A peer that takes less than this in 6 to 8 s (some 40 KB a second) counts as

@@ -11,7 +11,7 @@ use highwater_protocol_peer::{Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, Reply}
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, within};
 
-use super::pulse::{Beat, Pulse};
+use super::keepalive::{Beat, Pulse};
 use super::{Ended, PeerError};
 
 /// The most bytes that may wait to be sent after a notice was added; further notices are lost.

@@ -1,7 +1,7 @@
 //! Scripts that drive a coordinator and a log that keeps its records.
 
 mod joins;
-mod kept;
 mod limits;
+mod persistence;
 mod random;
 mod world;

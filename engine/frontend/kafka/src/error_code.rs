@@ -12,7 +12,7 @@ pub(crate) use kafka_protocol::ResponseError;
 
 pub(crate) use admin::{broker_config, topic_config};
 
-use crate::session::SessionError;
+use crate::fetch_session::SessionError;
 
 /// A wire code for an engine's error.
 pub(crate) trait WireCode {

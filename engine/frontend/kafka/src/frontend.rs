@@ -12,11 +12,11 @@ use highwater_types::TopicId;
 
 use crate::buffers::Buffers;
 use crate::connection;
+use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::Groups;
-use crate::postponed::Postponed;
 use crate::scratch::ScratchPool;
-use crate::session::SessionCache;
+use crate::sequence_gaps::Postponed;
 
 /// The pause between two log lines about clients that do not speak Kafka's protocol: whoever reaches
 /// the port may connect again and again.

@@ -8,13 +8,13 @@ mod connection;
 mod context;
 mod dispatch;
 mod error_code;
+mod fetch_session;
 mod forward;
 mod frontend;
 mod groups;
 mod handlers;
-mod hints;
-mod postponed;
+mod leader_hints;
 mod scratch;
-mod session;
+mod sequence_gaps;
 
 pub use frontend::KafkaFrontend;

@@ -7,7 +7,7 @@ use highwater_types::{LeaderEpoch, Offset};
 use super::Log;
 use crate::error::AppendError;
 use crate::index::{IndexEntry, KV_BYTES, delta};
-use crate::producers::{self, Verdict};
+use crate::producer_state::{self, Verdict};
 use crate::scan::fingerprint;
 
 /// Where a batch stands in the log.
@@ -56,7 +56,7 @@ impl<R: Runtime> Log<R> {
                 asked: epoch,
             });
         }
-        if let Some(batch) = producers::incoming(batch.facts()) {
+        if let Some(batch) = producer_state::incoming(batch.facts()) {
             match self.producers.check(&batch)? {
                 Verdict::New => {}
                 Verdict::Duplicate(old) => {

@@ -9,7 +9,7 @@ use crate::config::LogConfig;
 use crate::epochs::Epochs;
 use crate::error::LogError;
 use crate::index::{KvIndex, PositionIndex};
-use crate::producers::Producers;
+use crate::producer_state::Producers;
 use crate::segment::{FIRST_AT, Segment, path};
 use crate::verified::Verified;
 

@@ -6,7 +6,7 @@ use highwater_types::{Offset, ProducerId, SegmentNo, TopicId, TopicPartition};
 use super::Log;
 use crate::config::LogConfig;
 use crate::error::ReadError;
-use crate::producers::ProducerEntry;
+use crate::producer_state::ProducerEntry;
 
 /// One segment of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]

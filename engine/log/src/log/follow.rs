@@ -6,7 +6,7 @@ use highwater_types::{Offset, SegmentNo};
 use super::{Left, Leftover, Log};
 use crate::epochs::Epochs;
 use crate::error::LogError;
-use crate::producers::Producers;
+use crate::producer_state::Producers;
 
 impl<R: Runtime> Log<R> {
     /// Starts over, empty, at `start`, because the leader's log starts past this log's end

@@ -8,7 +8,7 @@ use super::Log;
 use super::open::Files;
 use super::recover::Recovery;
 use crate::error::LogError;
-use crate::producers::{self, Producers};
+use crate::producer_state::{self, Producers};
 use crate::scan::{Hops, ScanError, fingerprint};
 
 /// What a walk over the log finds.
@@ -62,7 +62,7 @@ impl<R: Runtime> Log<R> {
         // The log does not start at 0, and no snapshot tells who wrote before: it may have been
         // anybody.
         if !loaded && from > Offset::ZERO && !is_empty_at_from {
-            self.producers.forget_up_to(producers::ANYBODY);
+            self.producers.forget_up_to(producer_state::ANYBODY);
         }
         recovery.producers_from = Some(from);
         Ok(())
@@ -72,13 +72,13 @@ impl<R: Runtime> Log<R> {
     /// log: it fits even if damage hides the batch before it.
     fn load_snapshot(&self, offset: Offset, known: bool) -> Option<Producers> {
         let content = self.disk.read(&self.snapshot_path(offset)).ok()?;
-        let snapshot = producers::decode(&content)?;
+        let snapshot = producer_state::decode(&content)?;
         let fits = snapshot.offset == offset && self.fits(&snapshot, known);
         fits.then_some(snapshot.producers)
     }
 
     /// Whether the batch that ends at the snapshot's offset is the one it was taken after.
-    fn fits(&self, snapshot: &producers::Snapshot, known: bool) -> bool {
+    fn fits(&self, snapshot: &producer_state::Snapshot, known: bool) -> bool {
         let Some(last) = snapshot.offset.0.checked_sub(1).map(Offset) else {
             return true;
         };

@@ -7,7 +7,7 @@ use highwater_runtime::{Disk, DiskErrorKind, File, Runtime};
 use highwater_types::Offset;
 
 use super::{FileOf, Log};
-use crate::producers;
+use crate::producer_state;
 
 pub(crate) const SUFFIX: &str = ".producers";
 /// A sync takes a snapshot after this many appended bytes: the bound of a later replay.
@@ -56,7 +56,7 @@ impl<R: Runtime> Log<R> {
         {
             return;
         }
-        let content = producers::encode(&self.producers, offset, self.active.last_print);
+        let content = producer_state::encode(&self.producers, offset, self.active.last_print);
         let path = self.snapshot_path(offset);
         let made = match self.disk.create(&path) {
             Err(error) if error.kind == DiskErrorKind::Exists => {
@@ -92,7 +92,7 @@ impl<R: Runtime> Log<R> {
             .disk
             .open(&path)
             .and_then(|file| file.rewrite(0, &content).map(|()| file));
-        let is_whole = producers::decode(&content).is_some();
+        let is_whole = producer_state::decode(&content).is_some();
         if let (Ok(file), true) = (written, is_whole) {
             self.snapshots.pending.push((offset, file));
         }

@@ -1,16 +1,16 @@
 //! Tests of the log on a simulated disk, and the functions that they share.
 
 mod basics;
-mod blind_cuts;
+mod corrupt_truncation;
+mod corruption;
 mod crash;
-mod damage;
 mod diffs;
 mod dumps;
 mod faults;
 mod lookups;
 mod model;
-mod random_cuts;
 mod random_ops;
+mod random_truncation;
 mod recovery;
 mod repair;
 mod replica;

@@ -15,7 +15,7 @@ use highwater_types::Offset;
 
 use super::{Active, FileOf, Left, Leftover, Log, SyncPoint};
 use crate::error::LogError;
-use crate::producers::Producers;
+use crate::producer_state::Producers;
 use crate::scan::Hops;
 use crate::segment::{FIRST_AT, Segment};
 

@@ -7,12 +7,12 @@ use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 
 use super::{CommitError, Metadata};
-use crate::ledger::Draft;
 use crate::settings::Durability;
 use crate::state::{
     AlterRefused, ElectError, Election, ElectionContext, InSyncChange, Loss, MetadataRecord,
     MetadataState, ReassignError, Registration, SealedReport, Standing, Topic,
 };
+use crate::state_machine::Draft;
 
 /// One result for each command, in order.
 pub type PerItem<E> = Vec<Result<(), E>>;

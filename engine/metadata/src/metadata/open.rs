@@ -11,10 +11,10 @@ use thiserror::Error;
 use super::{Metadata, Shared};
 use crate::changes::ChangeQueue;
 use crate::codec;
-use crate::ledger::Ledger;
 use crate::old;
 use crate::settings::{Layers, SettingError, StaticSettings, broker_key, topic_key};
 use crate::state::{Limits, MetadataRecord, MetadataState};
+use crate::state_machine::Ledger;
 
 /// How metadata is kept; [`Default`] is right for production.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,8 @@ use highwater_runtime::Runtime;
 use highwater_types::ProducerId;
 
 use super::{CommitError, Metadata};
-use crate::ledger::Draft;
 use crate::state::MetadataRecord;
+use crate::state_machine::Draft;
 
 /// How far producer ids in the logs may be ahead of metadata.
 const SKIPPED_MAX: i64 = 1 << 40;

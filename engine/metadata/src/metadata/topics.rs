@@ -7,12 +7,12 @@ use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 
 use super::{Applied, CommitError, Metadata};
-use crate::ledger::Draft;
 use crate::settings::BrokerSettings;
 use crate::state::{
     AlterConfigError, ConfigOp, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     MetadataRecord, NewTopic, PlacementRules, Standing, Topic,
 };
+use crate::state_machine::Draft;
 
 /// How settings are to change.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
 //! Metadata as a pure state machine: records go in, in order; commands are answered with records.
 
-mod alter;
+mod alter_isr;
 mod apply;
 mod brokers;
 mod configs;
@@ -24,7 +24,7 @@ use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
 
-pub use alter::{AlterRefused, InSyncChange};
+pub use alter_isr::{AlterRefused, InSyncChange};
 pub use apply::Inconsistent;
 pub use brokers::{Heard, Loss, Registration};
 pub(crate) use brokers::{NO_START, lacks_start};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, TopicId};
 
 use super::MetadataState;
-use super::alter::AlterRefused;
+use super::alter_isr::AlterRefused;
 use super::record::MetadataRecord;
 
 /// What a partition's leader reports about its sealed segments.

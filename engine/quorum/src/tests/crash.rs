@@ -9,7 +9,7 @@ use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
 use super::ledger::{Ledger, Witness};
-use super::lone::Node;
+use super::single_node::Node;
 use super::world::Silence;
 use crate::journal::{frame, journal_path};
 use crate::{Begin, FOLDER, OpenError, Options, Quorum};

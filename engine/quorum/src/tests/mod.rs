@@ -5,6 +5,6 @@ mod cluster;
 mod consensus;
 mod crash;
 mod ledger;
-mod lone;
 mod members;
+mod single_node;
 mod world;

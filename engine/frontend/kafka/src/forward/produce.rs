@@ -192,7 +192,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                     .with_partition_responses(partitions)
             });
             let mut response = ProduceResponse::default().with_responses(topics.collect());
-            crate::hints::hint_producer(&broker, version, &mut response);
+            crate::leader_hints::hint_producer(&broker, version, &mut response);
             encoded(&broker, &header, &response)
         }))
     }

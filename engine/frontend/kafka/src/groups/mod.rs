@@ -5,7 +5,7 @@
 //! answers.
 
 mod load;
-mod slot;
+mod shard;
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use highwater_metadata::state::{NewTopic, OFFSETS_TOPIC};
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
-pub(crate) use slot::Slot;
+pub(crate) use shard::Slot;
 
 use crate::error_code::ResponseError;
 

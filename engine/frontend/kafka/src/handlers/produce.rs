@@ -1,8 +1,8 @@
 //! Produce: batches are appended in the order in which they came; their syncs are shared.
 
+mod await_acks;
 mod batch;
-mod settle;
-mod twice;
+mod repeated_partition;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,9 +27,9 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::{Refused, ResponseError};
+use await_acks::{Doubt, Open, Undecided, settle};
 use batch::Shared;
-use settle::{Doubt, Open, Undecided, settle};
-pub(crate) use twice::{names_twice, refuse_twice};
+pub(crate) use repeated_partition::{names_twice, refuse_twice};
 
 /// When the records of the batches that were appended in a row take so many bytes, the other tasks
 /// of the core have their turn. To unpack and check so many takes about ten milliseconds. A small
@@ -168,7 +168,7 @@ impl<'a, R: Runtime> Produce<'a, R> {
         let undecided = self.undecided;
         let mut response = ProduceResponse::default().with_responses(self.answers);
         if undecided.open.is_empty() && undecided.doubts.is_empty() {
-            crate::hints::hint_producer(broker, context.version(), &mut response);
+            crate::leader_hints::hint_producer(broker, context.version(), &mut response);
             return encoded(broker, context.header, &response);
         }
         let wait = Duration::from_millis(u64::try_from(self.request.timeout_ms).unwrap_or(0));

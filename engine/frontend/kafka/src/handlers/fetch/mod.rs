@@ -1,7 +1,7 @@
 //! Fetch: reads, long polls and incremental sessions (kafka rules 60 to 70).
 
-mod answer;
 mod read;
+mod response;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
-use crate::session::{Asked, Begin, Key, SessionError};
+use crate::fetch_session::{Asked, Begin, Key, SessionError};
 
 /// Answers when enough can be read, something is wrong, or the client's wait is over.
 pub(crate) async fn handle<R: Runtime>(

@@ -11,7 +11,7 @@ use highwater_types::{LeaderEpoch, Offset};
 
 use super::{Fetch, Found, Planned};
 use crate::error_code::ResponseError;
-use crate::session::Asked;
+use crate::fetch_session::Asked;
 
 /// The first Fetch version that followers answer, too (kafka rule 60).
 const ANY_REPLICA_SINCE: i16 = 11;

@@ -1,0 +1,105 @@
+//! Regular work of the controller: it gives leaderships back to preferred replicas, and adds
+//! replicas to internal topics that were created while there were fewer brokers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::state::{Election, Standing};
+use highwater_runtime::Runtime;
+use highwater_types::{BrokerId, TopicId};
+
+use crate::Broker;
+
+/// How often internal topics are checked.
+const INTERNAL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The most reassignments, or elections, that are started at once.
+const MOVES_MAX: usize = 1_000;
+
+impl<R: Runtime> Broker<R> {
+    /// Runs until the broker stops; does nothing while this node is not the controller.
+    pub(crate) async fn groom(self: Arc<Self>) {
+        let mut balanced = self.runtime.mono();
+        while !self.is_stopping() {
+            self.runtime.sleep(INTERNAL_INTERVAL).await;
+            if !self.metadata.is_controller() {
+                balanced = self.runtime.mono();
+                continue;
+            }
+            self.raise_internal_topics().await;
+            let settings = self.settings();
+            let interval = Duration::from_secs(settings.leader_check_interval_s);
+            if settings.leader_rebalance && self.runtime.mono() >= balanced + interval {
+                balanced = self.runtime.mono();
+                self.send_leaders_home().await;
+            }
+        }
+    }
+
+    /// Gives internal topics as many replicas as the setting says and live brokers allow.
+    async fn raise_internal_topics(&self) {
+        let state = self.metadata.state();
+        let live: Vec<BrokerId> = state
+            .brokers()
+            .filter(|broker| self.metadata.standing(broker.id) == Standing::Live)
+            .map(|broker| broker.id)
+            .collect();
+        if live.is_empty() {
+            return;
+        }
+        let wanted = usize::try_from(self.settings().offsets_topic_replication).unwrap_or(1);
+        let wanted = wanted.min(live.len());
+        let mut moves: Vec<(TopicId, u32, Option<Vec<i32>>)> = Vec::new();
+        for topic in state.topics().filter(|topic| topic.internal) {
+            for (partition, number) in topic.partitions.iter().zip(0u32..) {
+                // A replica that is being added may never catch up if its broker is gone: another
+                // one is chosen.
+                let is_gone = |id: &BrokerId| self.metadata.standing(*id) == Standing::Gone;
+                let waits = partition.removing.is_empty() && partition.adding.iter().any(is_gone);
+                let moving = !(partition.adding.is_empty() && partition.removing.is_empty());
+                let enough = partition.replicas.len() >= wanted;
+                if (moving || enough) && !waits {
+                    continue;
+                }
+                // Added replicas that are in sync already stay: they may soon be the only complete
+                // ones.
+                let is_old = |id: &&BrokerId| {
+                    !waits || !partition.adding.contains(id) || partition.in_sync.contains(id)
+                };
+                let old = partition.replicas.iter().filter(is_old);
+                let old: Vec<BrokerId> = old.copied().collect();
+                let all = state.spread(old, wanted, number as usize, &live);
+                let all = all.iter().map(|id| id.0.cast_signed()).collect();
+                moves.push((topic.id, number, Some(all)));
+            }
+        }
+        moves.truncate(MOVES_MAX);
+        if !moves.is_empty() {
+            self.runtime.mark("internal-topic.raised");
+            // What is refused now is tried again.
+            let _ = self.metadata.reassign(&moves).await;
+        }
+    }
+
+    /// Gives leaderships back to the preferred replicas that can take them.
+    async fn send_leaders_home(&self) {
+        let state = self.metadata.state();
+        let mut elections = Vec::new();
+        for topic in state.topics() {
+            for (partition, number) in topic.partitions.iter().zip(0u32..) {
+                let home = partition.replicas[0];
+                let can = partition.leader != Some(home)
+                    && partition.in_sync.contains(&home)
+                    && self.metadata.standing(home) == Standing::Live;
+                if can {
+                    elections.push((topic.id, number, Election::Preferred));
+                }
+            }
+        }
+        elections.truncate(MOVES_MAX);
+        if !elections.is_empty() {
+            self.runtime.mark("leader.sent-home");
+            let _ = self.metadata.elect(&elections).await;
+        }
+    }
+}

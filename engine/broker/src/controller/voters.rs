@@ -1,0 +1,166 @@
+//! The controller's part in the quorum's membership: it adds nodes, gives them votes, and refuses a
+//! second node with the same number.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol_peer::{PeerRefusal, Reply};
+use highwater_quorum::{Change, ChangeError, Member};
+use highwater_runtime::Runtime;
+use highwater_types::BrokerId;
+
+use crate::Broker;
+use crate::controller::{PROBE_LIMIT, TEXT_MAX, refused};
+use crate::peer::{Caller, Probe};
+
+/// A member that was heard within this time counts as alive.
+const COMPANY: Duration = Duration::from_secs(5);
+
+impl<R: Runtime> Broker<R> {
+    /// The refusal for `from` if another process with its node number answers at the known address:
+    /// `from` was started with a copy of that node's settings and must not replace it. The copy may
+    /// even contain that node's own address, so comparing addresses is not enough.
+    pub(crate) async fn namesake(&self, from: &Caller) -> Option<Reply> {
+        let peers = self.cluster.peers.as_ref()?;
+        let known = peers.address(from.node)?;
+        if from.node == self.metadata.broker() {
+            return None;
+        }
+        let Probe::Alive { incarnation } = peers.probe(from.node, PROBE_LIMIT).await else {
+            return None;
+        };
+        (incarnation != from.incarnation).then(|| {
+            let why = format!(
+                "node {} runs at {known} already: start this one with a number of its own",
+                from.node
+            );
+            Reply::Refused(PeerRefusal::Impossible(why))
+        })
+    }
+
+    /// Adds `node` to the quorum as a learner if it is no member. Without that it gets no metadata
+    /// and cannot notice it. It may be missing because a change of members was not finished, or
+    /// because an operator removed it.
+    ///
+    /// # Errors
+    /// Another change of members is under way, or this node is no longer the controller. `node` is
+    /// still no member then.
+    pub(crate) async fn keep_member(&self, node: BrokerId) -> Result<(), ChangeError> {
+        let quorum = self.metadata.quorum();
+        let members = quorum.status().members;
+        if self.metadata.is_controller() && members.iter().all(|member| member.id != node) {
+            quorum.change(Change::AddLearner(node)).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a node with an empty data folder to the quorum as a learner, or gives a learner its
+    /// vote (`voter`).
+    ///
+    /// A member that asks with an empty folder, or with an old copy of one, has lost its disk. It
+    /// is removed first, because it may have lost votes and entries that a majority counts on.
+    pub(crate) async fn take_in(
+        self: &Arc<Self>,
+        from: &Caller,
+        node: BrokerId,
+        address: &str,
+        voter: bool,
+    ) -> Reply {
+        if !self.metadata.is_controller() {
+            return Reply::Refused(PeerRefusal::NotController(self.metadata.controller()));
+        }
+        let Some(peers) = &self.cluster.peers else {
+            let why = "this broker was started alone: start it with --internal to let others join";
+            return Reply::Refused(PeerRefusal::Impossible(why.to_owned()));
+        };
+        if node != from.node || address.len() > TEXT_MAX {
+            let why =
+                format!("a node joins itself only, from an address of at most {TEXT_MAX} bytes");
+            return Reply::Refused(PeerRefusal::Impossible(why));
+        }
+        if let Some(other) = self.namesake(from).await {
+            return other;
+        }
+        peers.know(node, address);
+        if !voter && self.metadata.state().broker(node).is_some() {
+            // This must be committed before the node can register. Otherwise its replicas might
+            // still count as complete.
+            if let Err(error) = self.metadata.lost_disk(node, address).await {
+                return refused(error);
+            }
+        }
+        let quorum = self.metadata.quorum();
+        let members = quorum.status().members;
+        let member = members.iter().find(|member| member.id == node);
+        let changes: &[Change] = match member {
+            None => &[Change::AddLearner(node)],
+            Some(member)
+                if voter && !member.is_voter && may_vote(node, &members, self.runtime.mono()) =>
+            {
+                &[Change::AddVoter(node)]
+            }
+            Some(_) if voter => &[],
+            // It was added before and has received nothing yet.
+            Some(member) if !member.is_voter && member.matched.unwrap_or(0) == 0 => &[],
+            Some(_) => {
+                self.runtime
+                    .log(format_args!("node {node} came back without what it had"));
+                &[Change::Remove(node), Change::AddLearner(node)]
+            }
+        };
+        for change in changes {
+            if let Err(error) = quorum.change(*change).await {
+                return unchanged(&error);
+            }
+        }
+        match changes.last() {
+            Some(Change::AddVoter(_)) => self.runtime.log(format_args!("node {node} votes")),
+            Some(_) => self
+                .runtime
+                .log(format_args!("node {node} joins the cluster")),
+            None => {}
+        }
+        Reply::Joined
+    }
+}
+
+/// Whether `node` may become a voter. Two voters can commit only while both are up, so a lone voter
+/// accepts a second one only if a third node is alive, which will soon ask for a vote, too.
+fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
+    let mut others = members.iter().filter(|one| one.id != node);
+    let is_there = |one: &Member| one.heard.is_some_and(|heard| now <= heard + COMPANY);
+    others.clone().filter(|one| one.is_voter).count() > 1 || others.any(is_there)
+}
+
+/// The refusal that tells a node why the quorum's members were not changed.
+pub(crate) fn unchanged(error: &ChangeError) -> Reply {
+    Reply::Refused(match error {
+        ChangeError::NotLeader { leader } => PeerRefusal::NotController(*leader),
+        other => PeerRefusal::Unavailable(other.to_string()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_voter_is_taken_when_a_third_one_can_follow() {
+        let member = |id, is_voter, heard: Option<u64>| Member {
+            id: BrokerId(id),
+            is_voter,
+            matched: Some(1),
+            heard: heard.map(Duration::from_secs),
+        };
+        let (me, new) = (member(1, true, None), member(2, false, Some(99)));
+        let may = |other: &[Member]| {
+            let members = [&[me, new], other].concat();
+            may_vote(new.id, &members, Duration::from_secs(100))
+        };
+        assert!(!may(&[]));
+        assert!(!may(&[member(3, false, Some(50))]), "it is gone");
+        assert!(!may(&[member(3, false, None)]), "it never came");
+        assert!(may(&[member(3, false, Some(98))]));
+        assert!(may(&[member(3, true, None)]), "two vote already");
+    }
+}

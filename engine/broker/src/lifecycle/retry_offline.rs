@@ -1,0 +1,82 @@
+//! Partitions that could not be made or opened because the disk was full or failed a read: the
+//! broker tries again until it has them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use highwater_metadata::state::Topic;
+use highwater_runtime::Runtime;
+
+use crate::Broker;
+use crate::catalog::{Place, TopicEntry};
+use crate::lifecycle::start::StartReport;
+use crate::publisher::topics::partition_name;
+
+impl<R: Runtime> Broker<R> {
+    /// Tries to open every partition of which this broker should have a replica and has none.
+    pub(crate) async fn open_missing(self: &Arc<Self>) {
+        let lacks = |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(Place::is_missing);
+        if self.disk_full.load(Ordering::Relaxed) || !self.catalog().topics().any(lacks) {
+            return;
+        }
+        // Nobody makes or deletes topics meanwhile.
+        let _turn = self.metadata.changes().await;
+        if self.stopping.load(Ordering::Acquire) {
+            return;
+        }
+        let (state, catalog) = (self.metadata.state(), self.catalog());
+        for entry in catalog.topics().filter(|entry| lacks(entry)) {
+            let Some(topic) = state.topic_by_id(entry.id) else {
+                continue;
+            };
+            let mut filled = TopicEntry::clone(entry);
+            for index in 0..filled.partitions.len() {
+                if !filled.partitions[index].is_missing() {
+                    continue;
+                }
+                // One report for each partition: a read error of one must not count for another one
+                // that only lacks space.
+                let mut report = StartReport::default();
+                let mut opened = self.open_partition(topic, entry, index, &mut report).await;
+                if !report.unread.is_empty() && self.may_copy_anew(topic, index) {
+                    let name = partition_name(&topic.name, index);
+                    self.runtime.log(format_args!(
+                        "partition {name} cannot be read: it is copied anew from another broker"
+                    ));
+                    self.runtime.mark("replica.unread-replaced");
+                    // Moves the old files out of the way. They stay on disk until deleted
+                    // partitions are removed.
+                    let folder = (name, topic.id);
+                    self.data_dir.delete_partitions(&[folder]).await;
+                    // Otherwise a start after a kill would miss the old log's records in the new one.
+                    self.write_checkpoint().await;
+                    opened = self.open_partition(topic, entry, index, &mut report).await;
+                }
+                if let Some(partition) = opened {
+                    partition.sync_now().await;
+                    self.runtime
+                        .log(format_args!("partition {} is there now", partition.name()));
+                    self.runtime.mark("partition.was-missing");
+                    filled.partitions[index] = Place::Here(partition);
+                }
+            }
+            self.change_catalog(|catalog| catalog.put(filled));
+        }
+        self.copy_from_leaders();
+        // Followers may have reported their positions before the partition was open.
+        self.count_again(|_| true);
+        self.frontends
+            .notify(|frontend| frontend.leadership_changed());
+    }
+
+    /// Whether the unreadable replica here may be dropped and copied again. Another broker must
+    /// lead, and this replica must be neither in sync nor eligible: the controller took it out when
+    /// it heard of the read error. At least one other partition must be open here, which shows that
+    /// the device works.
+    fn may_copy_anew(&self, topic: &Topic, index: usize) -> bool {
+        let (state, me) = (&topic.partitions[index], self.metadata.broker());
+        let mut counted = state.in_sync.iter().chain(&state.eligible);
+        let is_led = state.leader.is_some_and(|leader| leader != me);
+        is_led && counted.all(|one| *one != me) && self.catalog().partitions().next().is_some()
+    }
+}

@@ -1,0 +1,355 @@
+//! From a data folder to a broker that serves: identity, metadata, logs, in that order.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use highwater_log::{DataDir, DataDirError, DataDirOptions, RecoveryReport};
+use highwater_metadata::settings::Layers;
+use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
+use highwater_partition::TailBudget;
+use highwater_quorum::Post;
+use highwater_runtime::{DiskError, KvError, Net, NetError, Runtime};
+use highwater_types::{BrokerId, TopicId, TopicPartition};
+
+use crate::catalog::Catalog;
+use crate::cluster::{Cluster, ClusterConfig, QuorumPost};
+use crate::frontend::{Frontend, Frontends};
+use crate::lifecycle::log_dirs::any_partition_folder;
+use crate::limits::log_limiter::Seldom;
+use crate::limits::request_memory::Arriving;
+use crate::limits::response_memory::Unsent;
+use crate::membership::bootstrap::{Beginning, Gate, begin};
+use crate::peer::{Identity, Peers, Secret, serve};
+use crate::{Broker, BrokerConfig};
+
+/// The folder of the key store in the data folder.
+const KV_FOLDER: &str = "index";
+
+/// The lock file of the data folder. The production world creates it before the engine opens the
+/// folder.
+const LOCK_FILE: &str = "LOCK";
+
+/// Why a broker did not start. The data folder has lost nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data folder cannot be used: the text names the file and the way out.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The metadata cannot be read: the text names the file.
+    #[error(transparent)]
+    Metadata(#[from] OpenError),
+    /// The data folder has partitions but not the metadata that names them.
+    #[error(
+        "the data folder holds partitions, such as {folder:?}, and its folder \"quorum\" is missing or empty: move the partitions away, and this broker gets them back from its cluster; one that was always alone needs a backup of \"quorum\""
+    )]
+    MetadataMissing {
+        /// One of the partitions' folders.
+        folder: String,
+    },
+    /// The disk refuses.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// The data folder is empty, but other nodes count this node as a member of their cluster: it
+    /// would start a second cluster.
+    #[error("it is empty, and other nodes take this one for a member of their cluster")]
+    Missed,
+    /// This node cannot listen for other nodes.
+    #[error("cannot listen for other nodes on {address}: {reason}")]
+    Internal {
+        /// The address.
+        address: String,
+        /// Why not.
+        reason: NetError,
+    },
+}
+
+/// What a start found, for the operator.
+#[derive(Debug, Default)]
+pub struct StartReport {
+    /// The data folder was made by this start.
+    pub is_new: bool,
+    /// The last run stopped cleanly: nothing was scanned.
+    pub was_clean: bool,
+    /// Topics and partitions that are served.
+    pub topics: usize,
+    /// Partitions that are served.
+    pub partitions: usize,
+    /// Bytes that were scanned.
+    pub scanned_bytes: u64,
+    /// Torn bytes that were cut; none of them was acknowledged at `durability=fsync`.
+    pub cut_bytes: u64,
+    /// Partitions that could not be opened for another reason than a full disk.
+    pub unread: Vec<(TopicId, u32)>,
+    /// Partitions whose recovery the operator should know about.
+    pub notable: Vec<(TopicPartition, RecoveryReport)>,
+    /// Partitions that could not be opened, and why.
+    pub offline: Vec<(TopicPartition, String)>,
+    /// The key store was damaged or refused; indexes are rebuilt from the log as they are needed.
+    pub index_rebuilt: Option<String>,
+}
+
+/// A broker whose metadata is open and whose front ends can now be built.
+pub struct Startup<R: Runtime> {
+    broker: Arc<Broker<R>>,
+    gate: Arc<Gate<R>>,
+    cluster: Option<ClusterConfig>,
+    report: StartReport,
+}
+
+impl<R: Runtime> Startup<R> {
+    /// The broker. It has no open partitions until [`Startup::run`] returns.
+    pub fn broker(&self) -> &Arc<Broker<R>> {
+        &self.broker
+    }
+
+    /// Joins the cluster, recovers the logs and starts the background tasks. `frontends` are
+    /// attached first, because other brokers forward requests during startup.
+    pub async fn run(mut self, frontends: &[Arc<dyn Frontend>]) -> StartReport {
+        self.broker.frontends.attach(frontends);
+        let cluster = self.cluster.as_ref();
+        self.broker
+            .come_up(&self.gate, cluster, &mut self.report)
+            .await;
+        self.report
+    }
+}
+
+impl<R: Runtime> Broker<R> {
+    /// Opens the data directory of `runtime` and its metadata. [`Startup::run`] then joins the
+    /// cluster and recovers the logs.
+    ///
+    /// # Errors
+    /// [`StartError`]; the operator must act.
+    pub async fn open(runtime: R, config: BrokerConfig) -> Result<Startup<R>, StartError> {
+        let mut report = StartReport::default();
+        let node_id = Layers::of_statics(&config.settings)
+            .broker_settings()
+            .node_id;
+        let me = BrokerId(node_id);
+        let options = DataDirOptions {
+            node_id: me,
+            cluster_id: None,
+            ignored: vec![LOCK_FILE.to_owned()],
+        };
+        let data_dir = DataDir::open(&runtime, options).await?;
+        report.is_new = data_dir.is_new();
+        report.was_clean = data_dir.was_clean();
+        if data_dir.checkpoint_was_damaged() {
+            runtime.log(format_args!(
+                "the file \"checkpoint\" is damaged or gone: this start cannot tell whether logs have lost their ends"
+            ));
+        }
+        let kv = open_kv(&runtime, &mut report);
+        let opened = open_metadata(&runtime, me, &config, &mut report).await?;
+        let (gate, peers, metadata) = opened;
+        let settings = metadata.broker_settings();
+        let address = config.cluster.as_ref().map_or_else(String::new, |cluster| {
+            let own = cluster.nodes.iter().find(|(node, _)| *node == me);
+            own.map_or(&cluster.internal, |(_, address)| address)
+                .clone()
+        });
+        let broker = Arc::new(Self {
+            frontends: Frontends::default(),
+            cluster: Cluster::new(peers, address),
+            kv,
+            data_dir,
+            metadata,
+            settings: Mutex::new(Arc::new(settings)),
+            catalog: Mutex::new(Arc::new(Catalog::default())),
+            advertised: config.advertised.clone(),
+            tails: TailBudget::new(config.tail_bytes),
+            unsent: Unsent::default(),
+            arriving: Arriving::default(),
+            connections: AtomicUsize::new(0),
+            full: Seldom::default(),
+            disk_full: AtomicBool::new(false),
+            no_room: Arc::default(),
+            page_cache: Arc::default(),
+            deleted: Mutex::default(),
+            told: Mutex::default(),
+            stopping: AtomicBool::new(false),
+            sweeping: AtomicBool::new(false),
+            runtime,
+        });
+        broker.know_members();
+        broker.look_at_disk();
+        Ok(Startup {
+            broker,
+            gate,
+            cluster: config.cluster,
+            report,
+        })
+    }
+
+    /// Enters the cluster, opens the partitions, and starts the tasks in the background.
+    async fn come_up(
+        self: &Arc<Self>,
+        gate: &Gate<R>,
+        cluster: Option<&ClusterConfig>,
+        report: &mut StartReport,
+    ) {
+        // Requests that other brokers forward may apply metadata changes. They wait for this turn,
+        // until the existing topics are open.
+        let mut turn = self.metadata.changes().await;
+        self.metadata.starts_after(self.data_dir.starts());
+        gate.open(self);
+        self.enter_cluster(cluster).await;
+        // `open_topics` opens the current state, which already contains these commits.
+        while turn.next_commit().is_some() {}
+        // They may also have changed the broker's settings.
+        self.broker_configured();
+        self.know_members();
+        self.log_overridden_settings();
+        self.open_topics(report).await;
+        if self.cluster.is_alone() {
+            self.outgrow_logs().await;
+        }
+        self.name_strays();
+        self.frontends
+            .notify(|frontend| frontend.leadership_changed());
+        drop(turn);
+        self.tell_lost(report).await;
+        self.compare_ends().await;
+        self.take_part();
+        if let Err(error) = self.data_dir.remove_deleted() {
+            self.runtime
+                .log(format_args!("files of deleted topics stay: {error}"));
+        }
+        let sweeper = Arc::clone(self);
+        self.runtime
+            .spawn("sweeper", async move { sweeper.sweep().await });
+    }
+
+    /// Whether nothing was lost since the last run, also of what was acknowledged from memory. If
+    /// only the process was killed, the page cache still has what was not synced.
+    pub(crate) fn kept_everything(&self) -> bool {
+        self.data_dir.kept_everything() || self.data_dir.same_boot()
+    }
+
+    /// Registers this start with the cluster's controller; a lone broker, without `cluster`, is its
+    /// own.
+    async fn enter_cluster(self: &Arc<Self>, cluster: Option<&ClusterConfig>) {
+        let kept_everything = self.kept_everything();
+        match cluster {
+            Some(cluster) => {
+                self.join(cluster).await;
+                self.register(kept_everything).await;
+                // Opening logs may take long. If this node is the controller, it must fence silent
+                // brokers meanwhile, so that others lead.
+                let controller = Arc::clone(self).control();
+                self.runtime.spawn("controller", controller);
+            }
+            None => self.register_alone(kept_everything).await,
+        }
+    }
+}
+
+/// Opens the metadata. If there is none yet, the other nodes say whether this one founds a cluster
+/// or joins theirs; the gate answers them until the broker does.
+async fn open_metadata<R: Runtime>(
+    runtime: &R,
+    me: BrokerId,
+    config: &BrokerConfig,
+    report: &mut StartReport,
+) -> Result<(Arc<Gate<R>>, Option<Arc<Peers<R>>>, Metadata<R>), StartError> {
+    let mut options = MetadataOptions::default();
+    let partition_folder = any_partition_folder(runtime)?;
+    let has_metadata = Metadata::exists(runtime)?;
+    if let (Some(folder), false) = (partition_folder, has_metadata) {
+        return Err(StartError::MetadataMissing { folder });
+    }
+    let gate = Gate::new(me, !has_metadata);
+    let peers = match &config.cluster {
+        Some(cluster) => Some(meet(runtime, me, cluster, &gate).await?),
+        None => None,
+    };
+    if let (Some(cluster), Some(peers), false) = (&config.cluster, &peers, has_metadata) {
+        options.joins = match begin(runtime, me, cluster, peers).await {
+            Beginning::Found => false,
+            Beginning::Join => true,
+            Beginning::Missed => return Err(StartError::Missed),
+        };
+    }
+    if let Some(peers) = &peers {
+        // The peers must know the cluster's id before the quorum sends its first message. An error
+        // here is ignored: opening the metadata below reports it.
+        if let Ok(Some(state)) = read_state(runtime.disk())
+            && state.has_cluster_id()
+        {
+            peers.belong_to(state.cluster_id());
+        }
+    }
+    let post: Arc<dyn Post> = match &peers {
+        Some(peers) => Arc::new(QuorumPost(Arc::clone(peers))),
+        None => Arc::new(NoPost),
+    };
+    let (statics, on) = (config.settings.clone(), runtime.clone());
+    let (metadata, recovery) = Metadata::open_among(on, statics, options, post).await?;
+    if let Some(cut) = recovery.cut {
+        let (path, at, bytes) = (cut.path, cut.at, cut.bytes);
+        runtime.log(format_args!(
+            "{path}: {bytes} torn bytes cut at byte {at}; no change that was acknowledged is lost"
+        ));
+        report.cut_bytes += bytes;
+    }
+    Ok((gate, peers, metadata))
+}
+
+/// The quorum's transport for a lone broker, which has nobody to send to.
+struct NoPost;
+
+impl Post for NoPost {
+    fn send(&self, _to: BrokerId, _message: Bytes) {}
+}
+
+/// Listens for the other nodes of the cluster, and learns their addresses.
+async fn meet<R: Runtime>(
+    runtime: &R,
+    me: BrokerId,
+    config: &ClusterConfig,
+    gate: &Arc<Gate<R>>,
+) -> Result<Arc<Peers<R>>, StartError> {
+    let identity = Identity {
+        node: me,
+        incarnation: runtime.incarnation(),
+        secret: Secret::new(&config.secret),
+        cluster: Arc::default(),
+        is_missed: Arc::clone(&gate.is_missed),
+    };
+    let address = &config.internal;
+    let listening = runtime.net().listen(address).await;
+    let listener = listening.map_err(|reason| StartError::Internal {
+        address: address.clone(),
+        reason,
+    })?;
+    let peers = Peers::new(runtime.clone(), identity.clone());
+    for (node, address) in config.nodes.iter().filter(|(node, _)| *node != me) {
+        peers.know(*node, address);
+    }
+    let answers = serve(runtime.clone(), identity, listener, Arc::clone(gate));
+    runtime.spawn("peers", answers);
+    Ok(peers)
+}
+
+/// Opens the key store; a damaged one is deleted and made anew. Without a key store every index is
+/// rebuilt by scans.
+fn open_kv<R: Runtime>(runtime: &R, report: &mut StartReport) -> Option<R::Kv> {
+    let opened = match runtime.open_kv(KV_FOLDER) {
+        Err(error @ KvError::Corrupt { .. }) => {
+            report.index_rebuilt = Some(error.to_string());
+            runtime.mark("index.rebuilt");
+            runtime
+                .destroy_kv(KV_FOLDER)
+                .and_then(|()| runtime.open_kv(KV_FOLDER))
+        }
+        other => other,
+    };
+    match opened {
+        Ok(kv) => Some(kv),
+        Err(error) => {
+            report.index_rebuilt = Some(error.to_string());
+            None
+        }
+    }
+}

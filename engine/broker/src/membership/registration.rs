@@ -1,0 +1,517 @@
+//! This broker as a member of its cluster: it registers, sends heartbeats, and applies metadata.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_metadata::BrokerState;
+use highwater_metadata::state::Registration as Registered;
+use highwater_protocol_peer::{Call, Heartbeat, PeerRefusal, Registration, Reply};
+use highwater_runtime::task::{Either, first, within};
+use highwater_runtime::{DiskError, Runtime};
+use highwater_types::BrokerId;
+
+use crate::Broker;
+use crate::peer::{Caller, PeerError, Probe};
+
+/// The pause before a controller is looked for again.
+pub(crate) const SEARCH_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long [`Broker::ask_controller`] relies on the controller that the quorum names before it
+/// asks other nodes. An election takes less.
+const LOOK_AFTER: Duration = Duration::from_secs(1);
+
+/// How long each of those nodes may take to answer.
+const LOOK_LIMIT: Duration = Duration::from_millis(500);
+
+/// After this time without any known controller a call is given up, so that its caller learns of it
+/// in time.
+const NOBODY_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long one question to a controller may take.
+pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long a stop waits for others to take over what this broker leads.
+const LEAVE_LIMIT: Duration = Duration::from_secs(20);
+
+/// How long a stopping controller waits for another node to take over.
+const HEIR_LIMIT: Duration = Duration::from_secs(2);
+
+/// Why the controller gave no answer.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    /// No controller was found in time: nobody has done what was asked.
+    #[error("no controller is known: a majority of the cluster's nodes must be up")]
+    NoController,
+    /// This node is the controller, and no majority answers it: what was asked may be done later.
+    #[error("this controller hears no majority of the cluster's nodes")]
+    NoMajority,
+    /// The connection to it ended, or time ran out: it may have done what was asked.
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+}
+
+/// A registered node that gets no metadata for this long logs that.
+const UNREACHED: Duration = Duration::from_secs(10);
+
+/// Whether it does no harm when two controllers carry out `call`, one after the other.
+fn may_be_asked_twice(call: &Call) -> bool {
+    matches!(
+        call,
+        Call::Register(_)
+            | Call::Heartbeat(_)
+            | Call::Alter(_)
+            | Call::Sealed(_)
+            | Call::Lost(_)
+            | Call::Unread(_)
+            | Call::Behind { .. }
+    )
+}
+
+/// A controller's refusal, in words.
+pub(crate) fn why(reply: &Reply) -> String {
+    match reply {
+        Reply::Refused(PeerRefusal::Unavailable(why) | PeerRefusal::Impossible(why)) => why.clone(),
+        other => format!("{other:?}"),
+    }
+}
+
+impl<R: Runtime> Broker<R> {
+    /// The caller, when this node asks itself.
+    pub(crate) fn myself(&self) -> Caller {
+        Caller {
+            node: self.metadata.broker(),
+            incarnation: self.runtime.incarnation(),
+            connection: 0,
+        }
+    }
+
+    /// Sends `call` to the controller, which may be this node, and looks for it for at most
+    /// `limit`. If `call` may be carried out twice, it goes to a new controller as soon as there is
+    /// one.
+    ///
+    /// # Errors
+    /// [`AskError`]; after [`AskError::Peer`] it may have done what was asked.
+    pub async fn ask_controller(
+        self: &Arc<Self>,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Reply, AskError> {
+        let deadline = self.runtime.mono() + limit;
+        let me = self.metadata.broker();
+        let (mut look_at, mut found) = (self.runtime.mono() + LOOK_AFTER, None);
+        let (mut led_at, mut believed_then) = (self.runtime.mono(), self.metadata.controller());
+        loop {
+            let now = self.runtime.mono();
+            let left = deadline.saturating_sub(now);
+            if left.is_zero() || now >= led_at + NOBODY_LIMIT {
+                return Err(AskError::NoController);
+            }
+            if now >= look_at {
+                found = self.look_for_controller().await;
+                look_at = self.runtime.mono() + LOOK_AFTER;
+            }
+            // A controller that other nodes named counts more than the one that this node believes
+            // in, which may be gone. That holds until the quorum names another one here.
+            let believed = self.metadata.controller();
+            if believed != believed_then && believed.is_some() {
+                (found, believed_then) = (None, believed);
+            }
+            let known = found.or(believed);
+            if known.is_some() {
+                led_at = now;
+            }
+            let reply = match (known, &self.cluster.peers) {
+                (Some(controller), _) if controller == me => {
+                    // A controller that has lost its majority may wait long for a commit.
+                    let caller = self.myself();
+                    let answer = self.answer(&caller, call.clone());
+                    let answer = within(&self.runtime, left, answer).await;
+                    Some(answer.ok_or(AskError::NoMajority)?)
+                }
+                (Some(controller), Some(peers)) => {
+                    let answer = peers.call(controller, call.clone(), left);
+                    let answered = match may_be_asked_twice(&call) {
+                        true => first(answer, self.other_controller(believed)).await,
+                        false => Either::First(answer.await),
+                    };
+                    match answered {
+                        Either::First(Ok(reply)) => Some(reply),
+                        Either::First(Err(error)) if error.may_have_acted() => {
+                            return Err(error.into());
+                        }
+                        Either::First(Err(_)) => None,
+                        Either::Second(()) => {
+                            found = None;
+                            continue;
+                        }
+                    }
+                }
+                _ => None,
+            };
+            found = match reply {
+                None => None,
+                Some(Reply::Refused(PeerRefusal::NotController(next))) => {
+                    next.filter(|next| *next != me && self.reaches(*next))
+                }
+                Some(reply) => return Ok(reply),
+            };
+            // A new controller ends this wait at once. The wait is short, because one may have been
+            // elected just before it.
+            within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+        }
+    }
+
+    /// Whether the address of `node` is known.
+    fn reaches(&self, node: BrokerId) -> bool {
+        let peers = self.cluster.peers.as_ref();
+        peers.is_some_and(|peers| peers.address(node).is_some())
+    }
+
+    /// Waits until the quorum has another leader than `believed`.
+    async fn other_controller(&self, believed: Option<BrokerId>) {
+        while self
+            .metadata
+            .controller()
+            .is_none_or(|now| Some(now) == believed)
+        {
+            within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+        }
+    }
+
+    /// Asks the other nodes who leads the quorum, and at which address. Normally the leader's own
+    /// messages say so. They do not arrive if the leader or this node has moved or joined, and the
+    /// other one does not know its address yet.
+    async fn look_for_controller(&self) -> Option<BrokerId> {
+        let peers = self.cluster.peers.as_ref()?;
+        for node in peers.known() {
+            let seen = peers.call(node, Call::Look, LOOK_LIMIT).await;
+            let Ok(Reply::Seen { leader, .. }) = seen else {
+                continue;
+            };
+            match leader {
+                Some((leader, address)) if leader != self.metadata.broker() => {
+                    peers.know(leader, &address);
+                    return Some(leader);
+                }
+                Some(_) => {}
+                None => {
+                    // That node may have to vote for this one without knowing its address: see
+                    // `Broker::meet`.
+                    let call = Call::Join {
+                        node: self.metadata.broker(),
+                        address: self.cluster.address.clone(),
+                        voter: true,
+                    };
+                    let _ = peers.call(node, call, LOOK_LIMIT).await;
+                }
+            }
+        }
+        None
+    }
+
+    /// Registers a lone broker with itself. If the disk refuses that, the broker keeps its leader
+    /// epochs. This is safe: such a disk takes no records either, and nobody else can have led
+    /// meanwhile.
+    pub(crate) async fn register_alone(&self, clean: bool) {
+        let registration = Registered {
+            broker: self.registered_as(false),
+            clean,
+            // Its metadata is in the same folder, so an old copy of one is an old copy of both.
+            after: Vec::new(),
+        };
+        let start = registration.broker.incarnation;
+        // In a cluster, the next start must name this one.
+        let was_in_cluster = !self.data_dir.starts().is_empty();
+        if was_in_cluster {
+            self.insist(|| self.data_dir.begin_start(start)).await;
+        }
+        match self.metadata.register(&registration).await {
+            Ok(_) if was_in_cluster => self.data_dir.end_start(start).await,
+            Ok(_) => {}
+            Err(error) => self.runtime.log(format_args!(
+                "this start is not noted in the metadata: {error}"
+            )),
+        }
+    }
+
+    fn registered_as(&self, fenced: bool) -> BrokerState {
+        let (host, port) = self.advertised();
+        BrokerState {
+            id: self.metadata.broker(),
+            incarnation: self.runtime.incarnation(),
+            host,
+            port,
+            address: self.cluster.address.clone(),
+            rack: self.settings().rack.clone(),
+            fenced,
+            leaving: false,
+        }
+    }
+
+    /// Registers with the controller and waits until this node has applied that commit. By then its
+    /// metadata has caught up, and no client gets an answer from an old state (kafka rule 130).
+    pub(crate) async fn register(self: &Arc<Self>, clean: bool) {
+        let state = self.registered_as(true);
+        let registration = Registration {
+            node: state.id,
+            incarnation: state.incarnation,
+            host: state.host,
+            port: state.port,
+            address: state.address,
+            rack: state.rack,
+            clean,
+            after: self.data_dir.starts().to_vec(),
+        };
+        self.insist(|| self.data_dir.begin_start(registration.incarnation))
+            .await;
+        let mut told = false;
+        loop {
+            let call = Call::Register(registration.clone());
+            let asked_at = self.runtime.mono();
+            match self.ask_controller(call, CALL_LIMIT).await {
+                Ok(Reply::Registered { index }) => {
+                    self.extend_lease(asked_at);
+                    while self.metadata.applied() < index {
+                        if self.metadata.quorum().status().forgot {
+                            self.come_back().await;
+                        }
+                        if !told && self.runtime.mono() >= asked_at + UNREACHED {
+                            told = true;
+                            self.runtime.log(format_args!(
+                                "this node is registered, and hears of no metadata: see whether the others reach it \
+                                 at {}",
+                                self.cluster.address
+                            ));
+                        }
+                        within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+                    }
+                    self.data_dir.end_start(registration.incarnation).await;
+                    return;
+                }
+                Ok(other) if !told => {
+                    told = true;
+                    self.runtime.log(format_args!(
+                        "the controller does not register this node: {}",
+                        why(&other)
+                    ));
+                }
+                Ok(_) => {}
+                Err(error) if !told => {
+                    told = true;
+                    let silent = self.silent_nodes().await;
+                    self.runtime
+                        .log(format_args!("waiting for the cluster: {error}{silent}"));
+                }
+                Err(_) => {}
+            }
+            self.ask_later().await;
+        }
+    }
+
+    /// Repeats a change of the data folder without which this start must not go on, until the disk
+    /// takes it.
+    pub(crate) async fn insist<F>(&self, change: impl Fn() -> F)
+    where
+        F: Future<Output = Result<(), DiskError>>,
+    {
+        let mut told = false;
+        while let Err(error) = change().await {
+            if !std::mem::replace(&mut told, true) {
+                self.runtime
+                    .log(format_args!("waiting for the disk: {error}"));
+            }
+            self.ask_later().await;
+        }
+    }
+
+    /// The pause before the controller is asked again during a start. If this node is the
+    /// controller and has no space to commit anything, it hands control over here, because the task
+    /// that normally does so may not run yet.
+    pub(crate) async fn ask_later(&self) {
+        if self.metadata.is_controller() && !self.metadata.has_room() {
+            self.hand_control_over();
+        }
+        self.runtime.sleep(SEARCH_PAUSE).await;
+    }
+
+    /// Which of the other nodes do not answer, as the end of a sentence.
+    async fn silent_nodes(&self) -> String {
+        let Some(peers) = &self.cluster.peers else {
+            return String::new();
+        };
+        let mut silent = Vec::new();
+        for node in peers.known() {
+            if !matches!(peers.probe(node, LOOK_LIMIT).await, Probe::Alive { .. }) {
+                silent.push(node.to_string());
+            }
+        }
+        match silent.len() {
+            0 => String::new(),
+            1 => format!("; node {} does not answer", silent[0]),
+            _ => format!("; nodes {} do not answer", silent.join(", ")),
+        }
+    }
+
+    /// Sends heartbeats until the broker stops: regularly, and at once when metadata has taken
+    /// effect here or when there is a new controller.
+    pub(crate) async fn heartbeat(self: Arc<Self>) {
+        let mut acted = 0;
+        while !self.is_stopping() {
+            if self.metadata.quorum().status().forgot {
+                self.come_back().await;
+            }
+            acted = self.metadata.acted().unwrap_or(acted);
+            let (asked_at, controls) = (self.runtime.mono(), self.metadata.is_controller());
+            let controller = self.metadata.controller();
+            match self.beat(acted).await {
+                // The controller's own lease replaces what an earlier controller granted.
+                Ok(Reply::Heard { fenced: false, .. }) if controls => {
+                    self.extend_lease_as_controller(asked_at);
+                }
+                Ok(Reply::Heard { fenced: false, .. }) => self.extend_lease(asked_at),
+                Ok(Reply::Refused(PeerRefusal::StaleIncarnation)) => {
+                    // An operator removed this broker, or its registration was lost with an
+                    // undecided commit.
+                    self.register(false).await;
+                    self.reclaim_vote();
+                    self.act_on_changes().await;
+                }
+                Ok(_) | Err(_) => {}
+            }
+            // If the search for the controller took long, the next heartbeat follows sooner.
+            let took = self.runtime.mono().saturating_sub(asked_at);
+            let interval = Duration::from_millis(self.settings().heartbeat_interval_ms);
+            let interval = interval.saturating_sub(took);
+            // A new controller has not heard this broker yet.
+            let is_as_told = || {
+                self.metadata.acted().is_none_or(|now| now == acted)
+                    && self.metadata.controller() == controller
+            };
+            let followed = async {
+                while is_as_told() {
+                    self.metadata.news().await;
+                }
+            };
+            first(followed, self.runtime.sleep(interval)).await;
+        }
+    }
+
+    /// Waits while a client names a newer leader epoch than this broker knows, for at most one
+    /// session.
+    ///
+    /// Metadata soon brings that epoch. If not, either this broker is cut off
+    /// ([`Broker::may_be_deposed`]), or the epoch belongs to an earlier topic of the same name and
+    /// never comes.
+    pub async fn catch_up(&self, is_behind: impl Fn() -> bool) {
+        let session = Duration::from_millis(self.settings().session_timeout_ms);
+        let deadline = self.runtime.mono() + session;
+        while !self.cluster.is_alone() && is_behind() && self.runtime.mono() < deadline {
+            self.runtime.mark("epoch.awaited");
+            within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+        }
+    }
+
+    async fn beat(self: &Arc<Self>, acted: u64) -> Result<Reply, AskError> {
+        let beat = Heartbeat {
+            node: self.metadata.broker(),
+            incarnation: self.runtime.incarnation(),
+            acted,
+            leaving: self.cluster.leaving.load(Ordering::Relaxed),
+        };
+        let limit = Duration::from_millis(self.settings().session_timeout_ms);
+        self.ask_controller(Call::Heartbeat(beat), limit).await
+    }
+
+    /// Applies metadata changes as they come, until the broker stops.
+    pub(crate) async fn follow_metadata(self: Arc<Self>) {
+        while !self.is_stopping() {
+            if self.metadata.has_waiting_changes() {
+                self.act_on_changes().await;
+            } else {
+                // A change that came between the check and this wait is seen after the pause at the
+                // latest.
+                within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+            }
+        }
+    }
+
+    /// Gives away all leaderships that others can take, and control of the cluster, before a clean
+    /// stop.
+    pub(crate) async fn leave(self: &Arc<Self>) {
+        if self.cluster.is_alone() {
+            return;
+        }
+        self.cluster.leaving.store(true, Ordering::Relaxed);
+        self.shorten_lease();
+        let deadline = self.runtime.mono() + LEAVE_LIMIT;
+        while self.runtime.mono() < deadline {
+            let acted = self.metadata.acted().unwrap_or(0);
+            let asked_at = self.runtime.mono();
+            let beat = self.beat(acted).await;
+            if let Ok(Reply::Heard { fenced: false, .. }) = beat {
+                self.extend_lease(asked_at);
+            }
+            match beat {
+                Ok(Reply::Heard {
+                    may_leave: true, ..
+                })
+                | Err(_) => break,
+                Ok(_) => self.runtime.sleep(SEARCH_PAUSE).await,
+            }
+        }
+        self.pass_control_on().await;
+    }
+
+    /// Lets another voter take over at once if this node is the controller, so that the cluster
+    /// need not miss it first. If there is no other voter, all brokers first apply what is
+    /// committed, because nobody could send it to them later.
+    async fn pass_control_on(self: &Arc<Self>) {
+        let deadline = self.runtime.mono() + HEIR_LIMIT;
+        while self.metadata.is_controller() && self.runtime.mono() < deadline {
+            if !self.hand_control_over() {
+                within(&self.runtime, HEIR_LIMIT, self.act_everywhere()).await;
+                return;
+            }
+            within(&self.runtime, 2 * SEARCH_PAUSE, self.metadata.news()).await;
+        }
+    }
+
+    /// Asks the voter with the most complete log to take over. False: there is no other voter.
+    pub(crate) fn hand_control_over(&self) -> bool {
+        let status = self.metadata.quorum().status();
+        let me = self.metadata.broker();
+        let others = status.members.iter();
+        let others = others.filter(|one| one.is_voter && one.id != me);
+        let heir = others.max_by_key(|one| (one.matched, one.heard));
+        heir.map(|heir| self.metadata.quorum().transfer(heir.id))
+            .is_some()
+    }
+
+    /// Starts what a member of a cluster does all the time.
+    pub(crate) fn take_part(self: &Arc<Self>) {
+        if self.cluster.is_alone() {
+            return;
+        }
+        let runtime = &self.runtime;
+        runtime.spawn("heartbeat", Arc::clone(self).heartbeat());
+        runtime.spawn("follow-metadata", Arc::clone(self).follow_metadata());
+        runtime.spawn("groom", Arc::clone(self).groom());
+        runtime.spawn("wishes", Arc::clone(self).pass_wishes_on());
+        runtime.spawn("seal", Arc::clone(self).tell_sealed());
+        runtime.spawn("scrub", Arc::clone(self).scrub());
+        runtime.spawn("repair", Arc::clone(self).repair());
+        runtime.spawn("voter", Arc::clone(self).become_voter());
+        self.copy_from_leaders();
+    }
+
+    /// Where clients reach `broker`.
+    pub fn endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
+        if broker == self.metadata.broker() {
+            return Some(self.advertised());
+        }
+        let state = self.metadata.state();
+        let known = state.broker(broker)?;
+        Some((known.host.clone(), known.port))
+    }
+}

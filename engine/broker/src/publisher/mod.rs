@@ -1,0 +1,41 @@
+//! Applies committed metadata changes to this broker's partitions, in the order of their commits.
+
+pub(crate) mod change_log;
+pub(crate) mod topics;
+
+use std::sync::Arc;
+
+use highwater_metadata::Commit;
+use highwater_runtime::Runtime;
+use highwater_runtime::task::oneshot;
+
+use crate::Broker;
+
+impl<R: Runtime> Broker<R> {
+    /// Applies committed metadata changes. Returns when all that were committed before the call
+    /// have taken effect.
+    ///
+    /// The work runs in its own task: if the client disconnects, no topic is left half made.
+    pub async fn act_on_changes(self: &Arc<Self>) {
+        let (done, acted) = oneshot::channel();
+        let broker = Arc::clone(self);
+        self.runtime.spawn("metadata-changes", async move {
+            let mut changes = broker.metadata.changes().await;
+            loop {
+                let commits: Vec<Commit> = std::iter::from_fn(|| changes.next_commit()).collect();
+                if commits.is_empty() {
+                    break;
+                }
+                broker.apply(&commits).await;
+            }
+            drop(changes);
+            // Wakes the heartbeat, which tells the controller. It answers admin requests only when
+            // all live brokers have applied the change.
+            broker.metadata.tell_acted();
+            // The caller may be gone; the changes have taken effect all the same.
+            let _ = done.send(());
+        });
+        // The sender is dropped only with the whole process.
+        let _ = acted.await;
+    }
+}

@@ -1,0 +1,434 @@
+//! Replaces a damaged sealed segment with a copy from another in-sync replica, while the broker
+//! serves.
+//!
+//! ```text
+//!  suspected (read, scrub) --> checked --> copied from a replica with a good copy --> in place
+//!                                 ^                      |  no replica has one
+//!                                 +---- pause -----------+
+//! ```
+//! If all other in-sync replicas have deleted the damaged records, because an earlier leader did,
+//! this leader deletes them, too.
+//!
+//! A segment may not be on record: its leader has not reported it yet, or this replica's segments
+//! start at other offsets. Then it is rebuilt from another replica's batches: see `gather`.
+//!
+//! One task repairs one segment after the other, so there are never two new copies of one segment.
+
+pub(crate) mod rebuild;
+pub(crate) mod report_sealed;
+pub(crate) mod scrub;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_log::{Damage, DamageReason, ReplaceError, Replaced};
+use highwater_partition::{Partition, PartitionKey};
+use highwater_protocol_peer::{Call, PeerRefusal, Reply, SealedReport, SegmentFetch};
+use highwater_runtime::task::within;
+use highwater_runtime::{DiskError, Runtime};
+use highwater_types::{BrokerId, Offset, SealedSegment, SegmentNo};
+
+use crate::Broker;
+use crate::peer::{Link, PeerError};
+use crate::repair::rebuild::{Front, Source};
+use crate::repair::scrub::differs;
+
+/// How often the task checks whether a failed repair is due again.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The first and the longest pause before a failed repair is tried again.
+const PAUSE: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// The pause after which a device that gave an error is read again.
+const READ_PAUSE: Duration = Duration::from_millis(200);
+
+/// How long a connection, and each answer, may take.
+const DIAL_LIMIT: Duration = Duration::from_secs(1);
+const PIECE_LIMIT: Duration = Duration::from_secs(10);
+
+/// About how many bytes of batches another replica gets at once.
+const RECORDS_BYTES: usize = 1 << 20;
+
+/// When a segment that could not be repaired is tried again.
+pub(crate) struct GivenUp {
+    again_at: Duration,
+    pause: Duration,
+    /// The replicas that were in sync at the last try. Another one is tried at once: it may have
+    /// the only good copy, and not for long.
+    sources: Vec<BrokerId>,
+}
+
+/// The segments that could not be repaired yet.
+pub(crate) type Unrepaired = BTreeMap<(PartitionKey, SegmentNo), GivenUp>;
+
+/// Why a segment could not be copied from one replica.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("it does not have the segment")]
+    Absent,
+    #[error("it cannot: {0}")]
+    Refused(String),
+    #[error("the segment is not committed yet")]
+    Uncommitted,
+    #[error("there it is {0}")]
+    Damaged(#[from] Damage),
+    #[error(transparent)]
+    Replace(#[from] ReplaceError),
+}
+
+impl<R: Runtime> Broker<R> {
+    /// Checks suspected segments and repairs the damaged ones, until the broker stops.
+    pub(crate) async fn repair(self: Arc<Self>) {
+        let bell = Arc::clone(&self.cluster.damage);
+        while !self.is_stopping() {
+            within(&self.runtime, TICK, bell.rung()).await;
+            let mut suspects = self.due_again();
+            for key in bell.take() {
+                let taken = self.catalog().with_key(key).map(|one| one.take_suspects());
+                for no in taken.unwrap_or_default() {
+                    // A segment that waits for its next try keeps waiting when a reader finds the
+                    // damage again.
+                    if !self.is_given_up(key, no) && !suspects.contains(&(key, no)) {
+                        suspects.push((key, no));
+                    }
+                }
+            }
+            for (key, no) in suspects {
+                let partition = self.catalog().with_key(key).cloned();
+                let sources = self.other_replicas(key);
+                let is_good = match &partition {
+                    Some(partition) => self.repair_segment(partition, no).await,
+                    None => true,
+                };
+                if let Some(partition) = partition.filter(|_| is_good) {
+                    partition.is_whole(no);
+                }
+                self.note_repaired((key, no), sources, is_good);
+            }
+        }
+    }
+
+    /// Whether segment `no` is damaged and waits for another try.
+    pub(crate) fn is_given_up(&self, key: PartitionKey, no: SegmentNo) -> bool {
+        let unrepaired = self.cluster.unrepaired.lock();
+        unrepaired
+            .expect("no panic holds this lock")
+            .contains_key(&(key, no))
+    }
+
+    /// The partitions with damaged segments that wait for another try.
+    pub(crate) fn unrepaired_partitions(&self) -> BTreeSet<PartitionKey> {
+        let unrepaired = self.cluster.unrepaired.lock();
+        let unrepaired = unrepaired.expect("no panic holds this lock");
+        unrepaired.keys().map(|(key, _)| *key).collect()
+    }
+
+    fn due_again(&self) -> Vec<(PartitionKey, SegmentNo)> {
+        let now = self.runtime.mono();
+        let unrepaired = self.cluster.unrepaired.lock();
+        let unrepaired = unrepaired.expect("no panic holds this lock");
+        let due = unrepaired.iter().filter(|((key, _), one)| {
+            let is_new = |source: &BrokerId| !one.sources.contains(source);
+            one.again_at <= now || self.other_replicas(*key).iter().any(is_new)
+        });
+        due.map(|(segment, _)| *segment).collect()
+    }
+
+    fn note_repaired(
+        &self,
+        (key, no): (PartitionKey, SegmentNo),
+        sources: Vec<BrokerId>,
+        is_good: bool,
+    ) {
+        let now = self.runtime.mono();
+        let unrepaired = self.cluster.unrepaired.lock();
+        let mut unrepaired = unrepaired.expect("no panic holds this lock");
+        if is_good {
+            unrepaired.remove(&(key, no));
+            return;
+        }
+        let before = unrepaired.get(&(key, no)).map(|one| one.pause);
+        let pause = before.map_or(PAUSE, |before| (before * 2).min(PAUSE_MAX));
+        let again_at = now + pause;
+        unrepaired.insert(
+            (key, no),
+            GivenUp {
+                again_at,
+                pause,
+                sources,
+            },
+        );
+    }
+
+    /// Checks a segment and copies it anew if it is damaged; answers whether it is good now.
+    async fn repair_segment(
+        self: &Arc<Self>,
+        partition: &Arc<Partition<R>>,
+        no: SegmentNo,
+    ) -> bool {
+        let mut found = self.examine(partition, no, Duration::ZERO).await;
+        if let Some(Err(damage)) = &found
+            && matches!(damage.reason, DamageReason::Disk(_))
+        {
+            // A device may fail once and give the bytes the next time.
+            self.runtime.sleep(READ_PAUSE).await;
+            found = self.examine(partition, no, Duration::ZERO).await;
+        }
+        let record = self.on_record(partition, no);
+        let damage = match (found, record) {
+            (None, _) | (Some(Ok(_)), None) => return true,
+            (Some(Ok(content)), Some(record)) => match differs(&content, &record) {
+                None => return true,
+                Some(_) if partition.is_leader() => {
+                    // After an unclean election the leader's log is the true one, so the record is
+                    // replaced.
+                    let sealed = SealedSegment {
+                        bytes: content.bytes,
+                        crc: content.crc,
+                        ..record
+                    };
+                    self.tell(vec![report(partition, sealed)]).await;
+                    return true;
+                }
+                // The header was rebuilt, so the checksum cannot match the record (see
+                // `copy_unrecorded`). A follower does not report the new one.
+                Some(_) if has_no_birth(partition, no) => return true,
+                Some(damage) => damage,
+            },
+            (Some(Err(damage)), _) => damage,
+        };
+        partition.distrust(no);
+        self.runtime.mark("segment.damaged");
+        let name = partition.name();
+        let mut why = "no other replica is in sync".to_owned();
+        for front in [Front::Whole, Front::LeftOut] {
+            if front == Front::LeftOut && !is_front_deleted(partition, no) {
+                break;
+            }
+            for replica in self.other_replicas(partition.key()) {
+                let source = (replica, front);
+                match self.copy_segment(partition, no, record, source).await {
+                    Ok(()) => {
+                        self.runtime.mark("segment.repaired");
+                        self.runtime.log(format_args!(
+                            "{name}/{no}.msg was {damage}; copied anew from broker {replica}{front}"
+                        ));
+                        return true;
+                    }
+                    Err(error) => why = format!("broker {replica}: {error}"),
+                }
+            }
+        }
+        if let Some(start) = partition.outlived(damage.from)
+            && partition.trim(Some(start), PIECE_LIMIT).await.is_ok()
+        {
+            self.runtime.mark("segment.outlived");
+            self.runtime.log(format_args!(
+                "{name}/{no}.msg is {damage}; all other replicas have deleted the records before offset {start}, and \
+                 now they are deleted here"
+            ));
+            let range = partition.sealed_range(no);
+            return range.is_none_or(|(_, end)| end <= start);
+        }
+        self.unrepaired(partition, no, &damage, &why);
+        false
+    }
+
+    fn unrepaired(&self, partition: &Partition<R>, no: SegmentNo, damage: &Damage, why: &str) {
+        let name = partition.name();
+        // Logged once: further tries say nothing new.
+        if !self.is_given_up(partition.key(), no) {
+            self.runtime.mark("segment.unrepaired");
+            self.runtime.log(format_args!(
+                "{name}/{no}.msg is {damage}. It stays so, and its damaged records are not served, until \
+                 a healthy replica can be copied: {why}. It is tried again"
+            ));
+        }
+    }
+
+    /// The replicas to copy from: the other in-sync ones. A replica that is not in sync may have
+    /// other records, and the checksum on record may be one of theirs.
+    fn other_replicas(&self, key: PartitionKey) -> Vec<BrokerId> {
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let known = state.partition_by_id(key);
+        let in_sync = known.map_or(&[][..], |known| &known.in_sync);
+        in_sync.iter().copied().filter(|id| *id != me).collect()
+    }
+
+    /// Replaces segment `no` with a copy from `replica`. The old file stays until the new one is
+    /// complete, has the expected checksum, and is on the platter.
+    async fn copy_segment(
+        self: &Arc<Self>,
+        partition: &Arc<Partition<R>>,
+        no: SegmentNo,
+        record: Option<SealedSegment>,
+        (replica, front): (BrokerId, Front),
+    ) -> Result<(), CopyError> {
+        let peers = self.cluster.peers.as_ref().expect("a cluster has peers");
+        let link = peers.dial(replica, DIAL_LIMIT).await?;
+        let source = Source {
+            link: &link,
+            partition,
+            front,
+        };
+        if front == Front::LeftOut {
+            self.runtime.mark("segment.front-left-out");
+            return self.copy_unrecorded(&source, no, record.is_some()).await;
+        }
+        let same = match record {
+            Some(record) => copied(&link, partition, record).await,
+            None => Err(CopyError::Absent),
+        };
+        let new = match (same, record) {
+            // The other replica's file may be damaged in other places: the good batches of both are
+            // used.
+            (Err(error), Some(record)) if !matches!(error, CopyError::Peer(_)) => {
+                match source.gathered(record).await {
+                    // The damaged header held the segment's creation time, so the file on record
+                    // cannot be rebuilt.
+                    Err(CopyError::Replace(ReplaceError::Other { .. }))
+                        if has_no_birth(partition, no) =>
+                    {
+                        self.runtime.mark("segment.header-made-anew");
+                        return self.copy_unrecorded(&source, no, true).await;
+                    }
+                    found => found,
+                }
+            }
+            (Err(CopyError::Absent), None) => source.gathered(source.summed(no).await?).await,
+            (same, _) => same,
+        };
+        partition.replace(no, new?)?;
+        partition.sync_now().await;
+        Ok(())
+    }
+
+    /// Rebuilds segment `no` from the other replica's batches although the result cannot match the
+    /// checksum on record; a leader then reports the new one.
+    async fn copy_unrecorded(
+        self: &Arc<Self>,
+        source: &Source<'_, R>,
+        no: SegmentNo,
+        is_on_record: bool,
+    ) -> Result<(), CopyError> {
+        let wanted = source.summed(no).await?;
+        let new = source.gathered(wanted).await?;
+        source.partition.replace(no, new)?;
+        source.partition.sync_now().await;
+        if is_on_record && source.partition.is_leader() {
+            self.tell(vec![report(source.partition, wanted)]).await;
+        }
+        Ok(())
+    }
+
+    /// Sends another replica whole batches from `from` on, whichever segments have them here.
+    pub(crate) fn give_records(&self, key: PartitionKey, from: Offset) -> Reply {
+        let partition = self.catalog().with_key(key).cloned();
+        let found = partition.map(|one| one.with_log(|log| log.repair_read(from, RECORDS_BYTES)));
+        match found {
+            Some(Ok(bytes)) => Reply::Piece(bytes),
+            Some(Err(error)) => Reply::Refused(PeerRefusal::Unavailable(error.to_string())),
+            None => {
+                let why = "there is no such partition".to_owned();
+                Reply::Refused(PeerRefusal::Impossible(why))
+            }
+        }
+    }
+
+    /// Sends another replica bytes of a sealed segment as they are in the file: the receiver checks
+    /// them.
+    pub(crate) async fn give_segment(&self, fetch: SegmentFetch) -> Reply {
+        let unavailable = |error: DiskError| {
+            let why = error.to_string();
+            Reply::Refused(PeerRefusal::Unavailable(why))
+        };
+        let key = (fetch.topic, fetch.partition);
+        let place = (fetch.no, fetch.start, fetch.end);
+        let partition = self.catalog().with_key(key).cloned();
+        let piece = partition.map(|one| one.with_log(|log| log.piece(place, fetch.at)));
+        match piece {
+            Some(Ok(Some(piece))) => match piece.await {
+                Ok(bytes) => Reply::Piece(bytes.into()),
+                Err(error) => unavailable(error),
+            },
+            Some(Err(error)) => unavailable(error),
+            Some(Ok(None)) | None => {
+                let why = "there is no such segment".to_owned();
+                Reply::Refused(PeerRefusal::Impossible(why))
+            }
+        }
+    }
+}
+
+/// Builds a new file for the segment on `record` from the bytes of another replica's file.
+async fn copied<R: Runtime>(
+    link: &Link<R>,
+    partition: &Partition<R>,
+    record: SealedSegment,
+) -> Result<Replaced<R::Disk>, CopyError> {
+    let mut new = partition.replacement(record)?;
+    while !new.is_whole() {
+        let place = (record.no, record.start, record.end);
+        new.add(&piece(link, partition, place, new.at()).await?)?;
+    }
+    Ok(new.finish().await?)
+}
+
+/// The next bytes of a segment of another replica, from `at` on.
+async fn piece<R: Runtime>(
+    link: &Link<R>,
+    partition: &Partition<R>,
+    (no, start, end): (SegmentNo, Offset, Offset),
+    at: u64,
+) -> Result<Bytes, CopyError> {
+    let (topic, number) = partition.key();
+    let fetch = SegmentFetch {
+        topic,
+        partition: number,
+        no,
+        start,
+        end,
+        at,
+    };
+    answered(link, Call::Segment(fetch)).await
+}
+
+/// Whether the creation time of segment `no` is unknown, because its header could not be read at
+/// the start.
+fn has_no_birth<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
+    partition.with_log(|log| {
+        log.segments()
+            .any(|one| one.no == no && one.created_ms == 0)
+    })
+}
+
+/// Whether this broker leads the partition and the log start lies inside segment `no`.
+fn is_front_deleted<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
+    let start = partition.offsets().start;
+    let range = partition.sealed_range(no);
+    partition.is_leader() && range.is_some_and(|(from, end)| from < start && start < end)
+}
+
+pub(crate) async fn answered<R: Runtime>(link: &Link<R>, call: Call) -> Result<Bytes, CopyError> {
+    match link.call(call, PIECE_LIMIT).await? {
+        Reply::Piece(bytes) if !bytes.is_empty() => Ok(bytes),
+        Reply::Refused(PeerRefusal::Unavailable(why)) => Err(CopyError::Refused(why)),
+        _ => Err(CopyError::Absent),
+    }
+}
+
+fn report<R: Runtime>(partition: &Partition<R>, sealed: SealedSegment) -> SealedReport {
+    let (topic, number) = partition.key();
+    SealedReport {
+        topic,
+        partition: number,
+        leader_epoch: partition.epoch(),
+        start: partition.offsets().start,
+        segments: vec![sealed],
+    }
+}

@@ -1,0 +1,189 @@
+//! Rebuilds a damaged segment batch by batch from a replica whose segments start at other offsets.
+//!
+//! All replicas have the same batches below the high watermark, although their segments may start
+//! elsewhere and have other numbers. Only below the log start may the other replica lack some: it
+//! may have been created after they were deleted. There the good batches of the damaged segment are
+//! used first. If neither replica has them any more, one placeholder batch takes their offsets.
+//!
+//! ```text
+//!  segment:   [98 ........ 110 ........ 116)    log start 110, a batch at 98 is damaged
+//!  gathered:  [placeholder | the other replica's]
+//! ```
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_log::{Content, ContentCheck, Replaced};
+use highwater_partition::Partition;
+use highwater_protocol_peer::Call;
+use highwater_record::{BatchFacts, BatchHead, BatchKind, StagedBatch};
+use highwater_runtime::Runtime;
+use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
+
+use crate::peer::Link;
+use crate::repair::{CopyError, answered};
+
+/// What becomes of records below the log start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Front {
+    /// One of the two replicas must have them.
+    Whole,
+    /// Where neither replica has them, a placeholder takes their offsets.
+    LeftOut,
+}
+
+impl fmt::Display for Front {
+    /// The end of the log line about a segment that was repaired in this way.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Whole => "",
+            Self::LeftOut => ", without records that were deleted and nobody has any more",
+        })
+    }
+}
+
+/// Another replica, and the local partition that is repaired from it.
+pub(crate) struct Source<'a, R: Runtime> {
+    pub(crate) link: &'a Link<R>,
+    pub(crate) partition: &'a Arc<Partition<R>>,
+    pub(crate) front: Front,
+}
+
+impl<R: Runtime> Source<'_, R> {
+    /// The size and checksum that segment `no` gets from this source. A replacement file needs both
+    /// before its first byte is written.
+    pub(crate) async fn summed(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
+        let range = self.partition.sealed_range(no);
+        let (start, end) = range.ok_or(CopyError::Absent)?;
+        let mut check = ContentCheck::new(start, end);
+        check.add(&self.header(no, end)?)?;
+        while !check.is_done() {
+            check.add(&self.records(check.next()).await?)?;
+        }
+        let Content { bytes, crc, .. } = check.finish()?;
+        Ok(SealedSegment {
+            no,
+            start,
+            end,
+            bytes,
+            crc,
+        })
+    }
+
+    /// A new file for the segment `wanted`.
+    pub(crate) async fn gathered(
+        &self,
+        wanted: SealedSegment,
+    ) -> Result<Replaced<R::Disk>, CopyError> {
+        let header = self.header(wanted.no, wanted.end)?;
+        let mut new = self.partition.replacement(wanted)?;
+        new.add(&header)?;
+        while !new.is_whole() {
+            new.add(&self.records(new.next()).await?)?;
+        }
+        Ok(new.finish().await?)
+    }
+
+    /// The header of this replica's segment `no`, which holds committed records up to `end`.
+    fn header(&self, no: SegmentNo, end: Offset) -> Result<Vec<u8>, CopyError> {
+        if end > self.partition.offsets().high_watermark {
+            return Err(CopyError::Uncommitted);
+        }
+        let header = self.partition.with_log(|log| log.header_of(no));
+        header.ok_or(CopyError::Absent)
+    }
+
+    /// Whole batches from `from` on, at least one.
+    async fn records(&self, from: Offset) -> Result<Bytes, CopyError> {
+        let records = self.found(from).await?;
+        // A log that was cut inside the batch at `from` does not have that batch.
+        (!records.is_empty())
+            .then_some(records)
+            .ok_or(CopyError::Absent)
+    }
+
+    /// Batches from `from` on. From the log start on, the other replica is asked first. Below it,
+    /// this replica's own good batches come first.
+    async fn found(&self, from: Offset) -> Result<Bytes, CopyError> {
+        let start = self.partition.offsets().start;
+        let own = || {
+            let own = self.partition.with_log(|log| log.repair_read(from, 1));
+            own.ok().filter(|own| !own.is_empty())
+        };
+        if from >= start {
+            return match self.other(from).await {
+                // The other replica cannot read its batch either: this replica's own one may be
+                // good.
+                Err(CopyError::Refused(why)) => own().ok_or(CopyError::Refused(why)),
+                found => found,
+            };
+        }
+        if let Some(own) = own() {
+            return Ok(own);
+        }
+        match self.other(from).await {
+            Err(CopyError::Refused(_)) if self.front == Front::LeftOut => {
+                let next = self.other(start).await?;
+                placeholder(from, &next).ok_or(CopyError::Absent)
+            }
+            found => found,
+        }
+    }
+
+    /// The other replica's batches from `from` on.
+    async fn other(&self, from: Offset) -> Result<Bytes, CopyError> {
+        let (topic, partition) = self.partition.key();
+        let call = Call::Records {
+            topic,
+            partition,
+            from,
+        };
+        answered(self.link, call).await
+    }
+}
+
+/// A batch without records that takes the offsets from `from` up to the first batch in `next`.
+fn placeholder(from: Offset, next: &[u8]) -> Option<Bytes> {
+    let next = BatchHead::parse(next, Position(0)).ok().flatten()?;
+    let offsets = next.base_offset().0.checked_sub(from.0)?;
+    let mut batch = StagedBatch::placeholder(&BatchFacts {
+        kind: BatchKind::Placeholder,
+        base_delta: 0,
+        last_delta: u32::try_from(offsets.checked_sub(1)?).ok()?,
+        record_count: 1,
+        frames_len: 0,
+        leader_epoch: next.facts.leader_epoch,
+        attributes: 0,
+        max_timestamp: next.facts.max_timestamp,
+        producer: None,
+        delete_horizon: None,
+    });
+    batch.assign(from, next.facts.leader_epoch);
+    Some(batch.into_bytes().freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_record::StoredBatch;
+    use highwater_types::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn a_placeholder_takes_the_offsets_up_to_the_next_batch_and_no_more() {
+        let mut next = StagedBatch::marker(BatchKind::Placeholder, 7);
+        next.assign(Offset(110), LeaderEpoch(3));
+        let bytes = placeholder(Offset(98), next.bytes()).expect("twelve offsets");
+        let batch = StoredBatch::parse(&bytes, Position(0)).expect("good");
+        let batch = batch.expect("whole");
+        batch.verify().expect("as a reader checks it");
+        let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
+        assert_eq!((base, end), (Offset(98), Offset(110)));
+        assert_eq!(batch.head.facts.leader_epoch, LeaderEpoch(3));
+        for from in [110, 111] {
+            assert_eq!(placeholder(Offset(from), next.bytes()), None);
+        }
+        assert_eq!(placeholder(Offset(98), &[]), None);
+    }
+}

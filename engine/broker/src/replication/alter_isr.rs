@@ -1,0 +1,270 @@
+//! Leaders ask the controller for another in-sync set, or resign.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_partition::{InSyncWish, Partition, PartitionKey, Status, WishAnswer};
+use highwater_protocol_peer::{AlterRefusal, Call, InSyncChange, Reply};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::within;
+use highwater_types::BrokerId;
+
+use crate::Broker;
+use crate::catalog::{Place, TopicEntry};
+
+/// How often all partitions are checked for a wish: replicas that lag do not ring the bell.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long the controller may take to answer.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a broker with a full disk keeps the leaderships that it gets back after it resigned.
+const FULL_PAUSE: Duration = Duration::from_secs(10);
+
+/// The most wishes in one call.
+const WISHES_MAX: usize = 10_000;
+
+impl<R: Runtime> Broker<R> {
+    /// Sends the partitions' wishes to the controller until the broker stops: at once where a
+    /// replica has caught up, else every [`INTERVAL`].
+    pub(crate) async fn pass_wishes_on(self: Arc<Self>) {
+        let bell = Arc::clone(&self.cluster.wishes);
+        let mut swept = self.runtime.mono();
+        let mut full_at = None;
+        while !self.is_stopping() {
+            let left = (swept + INTERVAL).saturating_sub(self.runtime.mono());
+            within(&self.runtime, left, bell.rung()).await;
+            let rung = bell.take();
+            let catalog = self.catalog();
+            let mut wishes = Vec::new();
+            let state = self.metadata.state();
+            // The controller refuses brokers that are fenced or leaving, and with them the whole
+            // change.
+            let stays = |id| {
+                let broker = state.broker(id);
+                broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
+            };
+            let wish_of = |partition: &Arc<Partition<R>>| {
+                let wish = partition.wish(stays)?;
+                Some((Arc::clone(partition), wish))
+            };
+            let is_sweep = self.runtime.mono() >= swept + INTERVAL;
+            if is_sweep {
+                swept = self.runtime.mono();
+                wishes.extend(catalog.partitions().filter_map(wish_of).take(WISHES_MAX));
+            } else {
+                let partitions = rung.iter().filter_map(|key| catalog.with_key(*key));
+                wishes.extend(partitions.filter_map(wish_of).take(WISHES_MAX));
+            }
+            drop(catalog);
+            if is_sweep {
+                // Other brokers may be full, too, and give the leaderships back: the pause keeps
+                // them from going round in circles.
+                let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
+                let is_full = self.disk_is_full() && is_due;
+                if is_full {
+                    full_at = Some(swept);
+                }
+                self.resign_from_unwritable(is_full).await;
+            }
+            if !wishes.is_empty() {
+                self.pass_on(wishes).await;
+            }
+        }
+    }
+
+    /// After a restore, a lone broker's metadata can be older than its logs. Raises leader epochs
+    /// until every log accepts its leadership, and skips producer ids that the logs contain.
+    pub(crate) async fn outgrow_logs(&self) {
+        let catalog = self.catalog();
+        let end = self.metadata.producer_ids_end();
+        let newest =
+            |partition: &Arc<Partition<R>>| partition.with_log(|log| log.newest_producer(end));
+        if let Some(newest) = catalog.partitions().filter_map(newest).max() {
+            // If the disk refuses this commit, it takes no records either.
+            let _ = self.metadata.skip_producer_ids(newest).await;
+        }
+        drop(catalog);
+        loop {
+            let catalog = self.catalog();
+            let behind = catalog.partitions();
+            let behind: Vec<_> = behind
+                .filter_map(|partition| Some((Arc::clone(partition), partition.wish(|_| true)?)))
+                .collect();
+            let changes: Vec<_> = behind.iter().map(|(_, wish)| change(wish)).collect();
+            let altered = self
+                .metadata
+                .alter_in_sync(self.metadata.broker(), &changes);
+            if behind.is_empty() || altered.await.is_err() {
+                return;
+            }
+            let state = self.metadata.state();
+            for (partition, _) in behind {
+                if let Some(wanted) = state.partition(partition.name()) {
+                    partition.assume(wanted);
+                }
+            }
+        }
+    }
+
+    /// Resigns from partitions that this broker leads but cannot write to.
+    async fn resign_from_unwritable(self: &Arc<Self>, is_full: bool) {
+        let changes = self.unwritable_and_led(is_full);
+        if !changes.is_empty() {
+            self.runtime.mark("partition.unwritable-given-away");
+            // The metadata shows the result. If nothing changed, the next sweep asks again.
+            let _ = self.alter(changes).await;
+        }
+    }
+
+    /// Leaderships to give up because another live replica can lead: partitions that could not be
+    /// opened or whose followers are stuck on damage here; with `is_full`, all of them.
+    fn unwritable_and_led(&self, is_full: bool) -> Vec<InSyncChange> {
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let is_there =
+            |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
+        let stuck = self.stuck();
+        let catalog = self.catalog();
+        let lacks_any = |entry: &&Arc<TopicEntry<R>>| {
+            let is_stuck = stuck.iter().any(|(topic, _)| *topic == entry.id);
+            is_stuck || entry.partitions.iter().any(Place::is_missing)
+        };
+        // A partition that resigned on its own may have lost records with its disk.
+        let is_complete = |place: &Place<R>| {
+            let here = place.here();
+            here.is_some_and(|one| one.is_leader() && one.status() == Status::Online)
+        };
+        let mut changes = Vec::new();
+        for entry in catalog.topics().filter(|entry| is_full || lacks_any(entry)) {
+            let known = state.topic_by_id(entry.id);
+            let known = known.iter().flat_map(|topic| &topic.partitions);
+            for ((place, known), partition) in entry.partitions.iter().zip(known).zip(0..) {
+                let is_useless = place.is_missing() || stuck.contains(&(entry.id, partition));
+                let mut eligible = known.eligible.iter().filter(|_| is_useless);
+                let has_heir = known.in_sync.iter().any(is_there) || eligible.any(is_there);
+                let others = known.in_sync.iter().filter(|id| **id != me);
+                if known.leader == Some(me) && (is_full || is_useless) && has_heir {
+                    changes.push(InSyncChange {
+                        topic: entry.id,
+                        partition,
+                        leader_epoch: known.leader_epoch,
+                        partition_epoch: known.partition_epoch,
+                        in_sync: match is_complete(place) {
+                            true => others.map(|id| (*id, 0)).collect(),
+                            false => Vec::new(),
+                        },
+                    });
+                }
+            }
+        }
+        changes.truncate(WISHES_MAX);
+        changes
+    }
+
+    /// Partitions that this broker leads and whose followers wait for uncommitted records that are
+    /// damaged here. No other replica has these records, so only another leader can go on.
+    fn stuck(&self) -> BTreeSet<PartitionKey> {
+        let unrepaired = self.unrepaired_partitions();
+        let catalog = self.catalog();
+        let is_stuck = |key: &PartitionKey| {
+            let partition = catalog.with_key(*key);
+            partition.is_some_and(|partition| partition.stuck_at().is_some())
+        };
+        unrepaired.into_iter().filter(is_stuck).collect()
+    }
+
+    /// Whether this broker still leads the partition, and not only in its own metadata. Asks the
+    /// controller for a change that changes nothing, which it accepts only from the current leader.
+    pub async fn certainly_leads(self: &Arc<Self>, key: PartitionKey) -> bool {
+        let state = self.metadata.state();
+        let topic = state.topic_by_id(key.0);
+        let Some(known) = topic.and_then(|topic| topic.partitions.get(key.1 as usize)) else {
+            return false;
+        };
+        let same = InSyncChange {
+            topic: key.0,
+            partition: key.1,
+            leader_epoch: known.leader_epoch,
+            partition_epoch: known.partition_epoch,
+            in_sync: known.in_sync.iter().map(|id| (*id, 0)).collect(),
+        };
+        let answers = self.alter(vec![same]).await;
+        answers.is_some_and(|answers| answers == [Ok(())])
+    }
+
+    /// Asks the controller for `changes` and returns its answer to each. `None`: no answer came in
+    /// time.
+    async fn alter(
+        self: &Arc<Self>,
+        changes: Vec<InSyncChange>,
+    ) -> Option<Vec<Result<(), AlterRefusal>>> {
+        let asked = self.ask_controller(Call::Alter(changes.clone()), LIMIT);
+        let answers = match asked.await {
+            Ok(Reply::Altered(answers)) if answers.len() == changes.len() => answers,
+            _ => return None,
+        };
+        let agreed = changes.iter().zip(&answers);
+        // "Fenced": the leadership has ended already, but the answer that said so was lost.
+        let is_over = |answer| matches!(answer, &Ok(()) | &Err(AlterRefusal::Fenced));
+        let me = self.metadata.broker();
+        let resigns = |change: &InSyncChange| change.in_sync.iter().all(|(id, _)| *id != me);
+        let agreed = agreed.filter(|(change, answer)| resigns(change) && is_over(answer));
+        self.note_given_away(agreed.map(|(change, _)| change));
+        Some(answers)
+    }
+
+    async fn pass_on(self: &Arc<Self>, wishes: Vec<(Arc<Partition<R>>, InSyncWish)>) {
+        let changes = wishes.iter().map(|(_, wish)| InSyncChange {
+            topic: wish.topic,
+            partition: wish.partition,
+            leader_epoch: wish.leader_epoch,
+            partition_epoch: wish.partition_epoch,
+            in_sync: wish.in_sync.clone(),
+        });
+        let mut changes: Vec<InSyncChange> = changes.collect();
+        if self.runtime.buggify("bug.start-read-late") {
+            // Planted: names each member's current start, not the one in which it caught up
+            // (KAFKA-15221).
+            let state = self.metadata.state();
+            for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
+                *start = state.broker(*id).map_or(*start, |now| now.incarnation);
+            }
+        }
+        let Some(answers) = self.alter(changes).await else {
+            self.runtime.mark("in-sync.unanswered");
+            for (partition, wish) in wishes {
+                partition.answered(wish.leader_epoch, WishAnswer::Unanswered);
+            }
+            return;
+        };
+        if self.runtime.buggify("in-sync.answer-late") {
+            // Unlikely: metadata has changed again by the time that the answer counts.
+            self.runtime.sleep(2 * INTERVAL).await;
+        }
+        for ((partition, wish), answer) in wishes.into_iter().zip(answers) {
+            let answer = match answer {
+                Ok(()) => WishAnswer::Heard,
+                Err(AlterRefusal::Ineligible) => WishAnswer::Refused,
+                // Newer metadata is on its way. Until it is here, both in-sync sets count.
+                Err(AlterRefusal::Unknown | AlterRefusal::Fenced | AlterRefusal::Outdated) => {
+                    WishAnswer::Heard
+                }
+            };
+            if answer == WishAnswer::Refused {
+                self.runtime.mark("in-sync.refused");
+            }
+            partition.answered(wish.leader_epoch, answer);
+        }
+    }
+}
+
+fn change(wish: &InSyncWish) -> highwater_metadata::state::InSyncChange {
+    highwater_metadata::state::InSyncChange {
+        topic: wish.topic,
+        partition: wish.partition,
+        leader_epoch: wish.leader_epoch,
+        partition_epoch: wish.partition_epoch,
+        in_sync: wish.in_sync.clone(),
+    }
+}

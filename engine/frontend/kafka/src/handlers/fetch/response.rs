@@ -1,0 +1,176 @@
+//! What a fetch answers: watermarks, errors, and records as v2 batches.
+
+use bytes::{Bytes, BytesMut};
+use highwater_partition::{Isolation, Readable, TailBatch};
+use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::fetch_response::{
+    FetchableTopicResponse, PartitionData,
+};
+use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, TopicName};
+use highwater_record::{Corrupt, StoredBatch};
+use highwater_runtime::Runtime;
+use highwater_types::{Offset, Position};
+
+use super::{Fetch, Found, Planned};
+use crate::fetch_session::{Begin, Key, Sent, SessionError};
+
+impl<R: Runtime> Fetch<'_, R> {
+    /// Builds the response; the session remembers what the client is told (kafka rule 68).
+    pub(super) fn answer(
+        &self,
+        begin: Begin,
+        found: Vec<Found>,
+    ) -> Result<(FetchResponse, Vec<Vec<Bytes>>), SessionError> {
+        let told = self.tell_session(begin, &found)?;
+        let session_id = if self.version >= 7 { begin.id() } else { 0 };
+        let mut response = FetchResponse::default().with_session_id(session_id);
+        let mut records = Vec::new();
+        for ((planned, found), told) in self.plan.iter().zip(found).zip(told) {
+            if told {
+                let (data, bytes) = self.partition_data(planned, found);
+                push(&mut response, &planned.key, data);
+                records.push(bytes);
+            }
+        }
+        crate::leader_hints::hint_consumer(self.broker, self.version, &mut response);
+        Ok((response, records))
+    }
+
+    /// Which partitions are in the response: all, or when a session continues only those with news.
+    fn tell_session(&self, begin: Begin, found: &[Found]) -> Result<Vec<bool>, SessionError> {
+        let mut sessions = self.frontend.sessions();
+        let Some(session) = sessions.session(begin)? else {
+            return Ok(vec![true; found.len()]);
+        };
+        let only_news = matches!(begin, Begin::Continued { .. });
+        if only_news {
+            self.broker.runtime().mark("fetch.session");
+        }
+        let told = self.plan.iter().zip(found).map(|(planned, found)| {
+            let sent = found.offsets.map(|offsets| Sent {
+                high_watermark: offsets.high_watermark.wire(),
+                log_start: offsets.start.wire(),
+            });
+            let news = found.len > 0
+                || found.error.is_some()
+                || found.diverging.is_some()
+                || found.preferred.is_some()
+                || sent.is_none_or(|sent| session.is_news(&planned.key, sent));
+            if news || !only_news {
+                let sent = sent.filter(|_| found.error.is_none());
+                session.told(&planned.key, sent, found.len > 0);
+            }
+            news || !only_news
+        });
+        Ok(told.collect())
+    }
+
+    fn partition_data(&self, planned: &Planned<R>, found: Found) -> (PartitionData, Vec<Bytes>) {
+        let mut data = PartitionData::default()
+            .with_partition_index(planned.key.partition)
+            .with_high_watermark(-1)
+            .with_last_stable_offset(-1)
+            .with_log_start_offset(-1);
+        data.aborted_transactions = match self.isolation {
+            Isolation::ReadCommitted if found.error.is_none() => Some(Vec::new()),
+            Isolation::ReadCommitted | Isolation::ReadUncommitted => None,
+        };
+        if let Some(offsets) = found.offsets {
+            data.high_watermark = offsets.high_watermark.wire();
+            data.last_stable_offset = offsets.last_stable.wire();
+            data.log_start_offset = offsets.start.wire();
+        }
+        if let Some(error) = found.error {
+            data.error_code = error.code();
+        }
+        if let Some(replica) = found.preferred {
+            data.preferred_read_replica = BrokerId(replica.0.cast_signed());
+        }
+        if let Some((epoch, end)) = found.diverging {
+            data.diverging_epoch.epoch = epoch.wire();
+            data.diverging_epoch.end_offset = end.wire();
+        }
+        let from = Offset::from_wire(planned.asked.fetch_offset).unwrap_or(Offset::ZERO);
+        match found
+            .readable
+            .map(|readable| self.wire(readable, from, planned.asked.max_bytes))
+        {
+            None => (data, Vec::new()),
+            Some(Ok(bytes)) => (data, bytes),
+            Some(Err(error)) => {
+                self.broker.log_corrupt(&planned.place(), &error);
+                planned.suspect();
+                data.error_code = planned.damaged().code();
+                (data, Vec::new())
+            }
+        }
+    }
+
+    /// The records as a client reads them: v2 batches.
+    fn wire(
+        &self,
+        readable: Readable,
+        from: Offset,
+        max_bytes: i32,
+    ) -> Result<Vec<Bytes>, Corrupt> {
+        match readable {
+            Readable::Stored { bytes, .. } if bytes.is_empty() => Ok(Vec::new()),
+            Readable::Stored { bytes, .. } => {
+                // A first batch that is larger than the answer may be is sent in part.
+                let max_bytes = usize::try_from(max_bytes).unwrap_or(0);
+                let max_bytes = max_bytes.min(self.broker.response_memory().room());
+                let len = bytes.len().min(max_bytes + batch::PIECE_BYTES_MAX);
+                let mut out = self.frontend.buffers.take(len);
+                reframe(&bytes, from, max_bytes, &mut out)?;
+                Ok(vec![out.freeze()])
+            }
+            Readable::Tail { batches, .. } => Ok(batches.iter().flat_map(original_parts).collect()),
+        }
+    }
+}
+
+/// Writes stored batches as v2 batches, until `max_bytes` are written; at least one.
+fn reframe(
+    stored: &[u8],
+    from: Offset,
+    max_bytes: usize,
+    out: &mut BytesMut,
+) -> Result<(), Corrupt> {
+    let mut at = 0;
+    while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64))? {
+        let left = max_bytes.saturating_sub(out.len());
+        if left == 0 && !out.is_empty() {
+            break;
+        }
+        if !batch::encode(&batch, from, left, out)?.is_whole {
+            break;
+        }
+        at += batch.bytes.len();
+    }
+    Ok(())
+}
+
+/// A producer's own batch: a copy of its header with the offset and epoch from the log, and the
+/// rest unchanged.
+fn original_parts(kept: &TailBatch) -> [Bytes; 2] {
+    let mut header = BytesMut::from(&kept.wire[..HEADER_BYTES]);
+    batch::original::patch(&mut header, kept.base_offset, kept.epoch);
+    [header.freeze(), kept.wire.slice(HEADER_BYTES..)]
+}
+
+/// Adds a partition's answer under its topic, which may be the last one already.
+fn push(response: &mut FetchResponse, key: &Key, data: PartitionData) {
+    let same = |topic: &FetchableTopicResponse| {
+        *topic.topic.0 == *key.name && topic.topic_id == key.id.uuid()
+    };
+    match response.responses.last_mut() {
+        Some(topic) if same(topic) => topic.partitions.push(data),
+        Some(_) | None => response.responses.push(
+            FetchableTopicResponse::default()
+                .with_topic(TopicName(StrBytes::from_string(key.name.to_string())))
+                .with_topic_id(key.id.uuid())
+                .with_partitions(vec![data]),
+        ),
+    }
+}

@@ -1,0 +1,409 @@
+//! `highwater start --nodes N`: several brokers in one process, to try out a cluster.
+//!
+//! ```text
+//!  this thread: signals, keys, banner -- orders --> a thread for each broker
+//!                                     <-- news ---
+//! ```
+//! The brokers share nothing: each has a thread, a folder and ports of its own, and talks to the
+//! others as brokers on other machines do. So any of them can be killed alone.
+
+use std::fs;
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+
+use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::{Layers, Listener as Address};
+use tokio::sync::{mpsc, watch};
+
+use super::banner::{self, Seated};
+use super::data_dir::Folder;
+use super::members::{self, Members};
+use super::node::{Node, Plan};
+use super::ready::ReadyFile;
+use super::signals::Signals;
+use super::{ProcessError, TAIL_BYTES, keys, ports, start_error, stop};
+use crate::disk::RealDisk;
+use crate::runtime::{self, RealRuntime};
+
+/// The default folder for all the brokers. A lone broker has another default.
+const FOLDER: &str = "./highwater-cluster";
+
+/// Settings that `--nodes` chooses itself.
+const OWN: [&str; 4] = [
+    "node.id",
+    "cluster.nodes",
+    "internal.listener",
+    "cluster.secret.file",
+];
+
+/// Runs `count` brokers until a signal ends them.
+///
+/// # Errors
+/// See [`ProcessError`].
+pub(super) fn run(
+    count: u8,
+    settings: StaticSettings,
+    ephemeral: bool,
+    ready: Option<ReadyFile>,
+    began: Instant,
+) -> Result<(), ProcessError> {
+    if let Some(key) = OWN.iter().find(|key| settings.value(key).is_some()) {
+        return Err(ProcessError::usage(format!(
+            "--nodes makes a cluster of its own: leave {key} out, or start every node by itself \
+             with --node-id and --cluster."
+        )));
+    }
+    let folder = Folder::choose(ephemeral, settings.value("data_dir").unwrap_or(FOLDER))?;
+    fs::create_dir_all(folder.path()).map_err(|error| {
+        ProcessError::failed(format!(
+            "cannot make the folder {}: {error}. Choose another one with --data-dir.",
+            folder.path().display()
+        ))
+    })?;
+    let nodes = ports::nodes(folder.path(), count)?;
+    let settings = members::with_replicas(settings, usize::from(count));
+    let seats: Result<Vec<Seat>, ProcessError> = (1..=count)
+        .map(|number| Seat::new(number, count, &settings, &folder, &nodes))
+        .collect();
+    let (tell, news) = mpsc::unbounded_channel();
+    let desk = Desk {
+        folder: &folder,
+        settings,
+        seats: seats?,
+        tell,
+        news,
+        ready,
+        began,
+    };
+    super::on_core(desk.run())
+}
+
+/// What a broker's thread is told to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    Serve,
+    /// End with a clean stop.
+    Stop,
+    /// End as a crash does.
+    Die,
+}
+
+/// What a broker's thread reports.
+enum News {
+    /// The broker serves.
+    Up(Box<Seated>),
+    /// The broker has ended, and its folder is unlocked.
+    Ended(Result<(), ProcessError>),
+}
+
+/// One of the brokers, whether it runs or not.
+struct Seat {
+    number: u8,
+    plan: Plan,
+    folder: PathBuf,
+    orders: watch::Sender<Order>,
+    /// `None` while the broker does not run.
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Seat {
+    fn new(
+        number: u8,
+        count: u8,
+        settings: &StaticSettings,
+        folder: &Folder,
+        nodes: &str,
+    ) -> Result<Self, ProcessError> {
+        let folder = folder.path().join(format!("node-{number}"));
+        let known = Layers::of_statics(settings).broker_settings();
+        let mut own = vec![
+            ("node.id", number.to_string()),
+            ("cluster.nodes", nodes.to_owned()),
+            ("data_dir", folder.display().to_string()),
+            ("listeners", nth(&known.listeners, number)?),
+        ];
+        if !known.advertised_listeners.is_empty() {
+            let told = nth(&known.advertised_listeners, number)?;
+            own.push(("advertised.listeners", told));
+        }
+        let own = own.iter().map(|(key, value)| (*key, value.as_str()));
+        let settings = settings.clone().overridden_by(own);
+        let settings = settings.expect("each was checked, or is made here");
+        let members = Members::of(&settings)?;
+        let cluster = members.as_ref().map(Members::config).transpose()?;
+        Ok(Self {
+            number,
+            folder,
+            plan: Plan {
+                settings,
+                cluster,
+                cores: 1,
+                tail_bytes: TAIL_BYTES / usize::from(count),
+            },
+            orders: watch::channel(Order::Serve).0,
+            thread: None,
+        })
+    }
+
+    /// Starts the broker in a thread of its own.
+    fn start(&mut self, tell: &mpsc::UnboundedSender<(u8, News)>) -> Result<(), ProcessError> {
+        let (number, plan, folder) = (self.number, self.plan.clone(), self.folder.clone());
+        let (orders, heard) = watch::channel(Order::Serve);
+        self.orders = orders;
+        let tell = tell.clone();
+        let life = move || {
+            let up = |seated| drop(tell.send((number, News::Up(Box::new(seated)))));
+            let ended = live(number, &plan, &folder, heard, up);
+            // The receiver lives as long as the process.
+            let _ = tell.send((number, News::Ended(ended)));
+        };
+        let name = format!("highwater-broker-{number}");
+        let started = thread::Builder::new().name(name).spawn(life);
+        self.thread = Some(started.map_err(|error| start_error::no_thread(&error))?);
+        Ok(())
+    }
+
+    /// Keeps the port that the system picked for the broker's later starts, because clients know
+    /// it.
+    fn keep_port(&mut self, seated: &Seated) {
+        if let Some(bound) = seated.bound.first() {
+            let bound = bound.to_string();
+            let settings = self.plan.settings.clone();
+            let settings = settings.overridden_by([("listeners", bound.as_str())]);
+            self.plan.settings = settings.expect("the address was bound");
+        }
+    }
+
+    /// Joins the thread of a broker that has ended.
+    fn leave(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            // A panic in that thread would have ended the process.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The address for broker `number`: that of the first broker, which is in `addresses`, with a later
+/// port.
+fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
+    let [address] = addresses else {
+        return Err(ProcessError::usage(
+            "with --nodes there is one address for clients: the first broker's, from whose port \
+             on the others get theirs.",
+        ));
+    };
+    let port = match address.port {
+        0 => Some(0),
+        port => port.checked_add(u16::from(number) - 1),
+    };
+    let port = port.ok_or_else(|| {
+        ProcessError::usage(format!(
+            "there is no port for broker {number} behind {}: choose a smaller one with --kafka.",
+            address.port
+        ))
+    })?;
+    let host = address.host.clone();
+    Ok(Address { host, port }.addr())
+}
+
+/// Runs one broker in its thread until it ends.
+fn live(
+    number: u8,
+    plan: &Plan,
+    folder: &Path,
+    heard: watch::Receiver<Order>,
+    up: impl FnOnce(Seated),
+) -> Result<(), ProcessError> {
+    let disk = RealDisk::open(folder).map_err(|error| start_error::no_folder(&error))?;
+    let runtime = RealRuntime::labelled(disk, &format!("broker {number}:"));
+    let runtime = runtime.map_err(|error| start_error::no_random(&error))?;
+    let ended = runtime::on_core(serve(plan, &runtime, folder, heard, up));
+    ended.map_err(|error| start_error::no_event_loop(&error))?
+}
+
+async fn serve(
+    plan: &Plan,
+    runtime: &RealRuntime,
+    folder: &Path,
+    mut heard: watch::Receiver<Order>,
+    up: impl FnOnce(Seated),
+) -> Result<(), ProcessError> {
+    let shown = folder.display().to_string();
+    let mut node = tokio::select! {
+        biased;
+        node = Node::start(plan, runtime, &shown) => node?,
+        // The broker serves nothing yet, so a clean stop would gain nothing.
+        _ = heard.wait_for(|order| *order != Order::Serve) => return Ok(()),
+    };
+    up(Seated {
+        bound: node.bound.clone(),
+        advertised: node.advertised.clone(),
+        cluster_id: node
+            .server
+            .broker()
+            .metadata()
+            .state()
+            .cluster_id()
+            .to_string(),
+        report: std::mem::take(&mut node.report),
+    });
+    let order = heard.wait_for(|order| *order != Order::Serve).await;
+    match order.map(|order| *order) {
+        Ok(Order::Stop) => node.stop().await,
+        // The node is dropped without a clean stop: what was not written is lost, as in a crash.
+        _ => Ok(()),
+    }
+}
+
+/// All brokers, and what this thread needs to control them.
+struct Desk<'a> {
+    folder: &'a Folder,
+    settings: StaticSettings,
+    seats: Vec<Seat>,
+    tell: mpsc::UnboundedSender<(u8, News)>,
+    news: mpsc::UnboundedReceiver<(u8, News)>,
+    ready: Option<ReadyFile>,
+    began: Instant,
+}
+
+impl Desk<'_> {
+    async fn run(mut self) -> Result<(), ProcessError> {
+        let mut signals = Signals::new()?;
+        let brokers = tokio::select! {
+            biased;
+            brokers = self.start() => brokers,
+            signal = signals.wait() => {
+                banner::line(&format!("{signal}: ended before the cluster was there."));
+                Ok(Vec::new())
+            }
+        };
+        let brokers = match brokers {
+            Ok(brokers) if !brokers.is_empty() => brokers,
+            // Wait for all brokers to end: only then may a temporary folder be removed.
+            ended => {
+                let died = self.end(Order::Die).await;
+                return ended.map(drop).and(died);
+            }
+        };
+        if let Some(ready) = &self.ready {
+            let first = brokers.iter().filter_map(|one| one.bound.first().copied());
+            ready.write(&first.collect::<Vec<_>>())?;
+        }
+        let ready_ms = self.began.elapsed().as_millis();
+        let text = banner::of_several(self.folder, &self.settings, &brokers, ready_ms);
+        banner::print(&text);
+        let signal = self.serve(&mut signals).await;
+        let stopped = stop(self.end(Order::Stop), signal, &mut signals).await;
+        if let Some(ready) = &self.ready {
+            ready.remove();
+        }
+        stopped
+    }
+
+    /// Starts every broker and waits until all serve.
+    async fn start(&mut self) -> Result<Vec<Seated>, ProcessError> {
+        for seat in &mut self.seats {
+            seat.start(&self.tell)?;
+        }
+        let mut up: Vec<Option<Seated>> = self.seats.iter().map(|_| None).collect();
+        while up.iter().any(Option::is_none) {
+            match self.news.recv().await {
+                Some((number, News::Up(seated))) => up[place_of(number)] = Some(*seated),
+                Some((number, News::Ended(ended))) => {
+                    self.seats[place_of(number)].leave();
+                    ended?;
+                }
+                None => unreachable!("a sender is kept beside the receiver"),
+            }
+        }
+        for (seat, seated) in self.seats.iter_mut().zip(up.iter().flatten()) {
+            seat.keep_port(seated);
+        }
+        Ok(up.into_iter().flatten().collect())
+    }
+
+    /// Kills and starts brokers as the operator types, until a signal comes.
+    async fn serve(&mut self, signals: &mut Signals) -> &'static str {
+        let mut typed = keys::typed();
+        if io::stdin().is_terminal() {
+            banner::line(
+                "Type 2 and Enter to kill broker 2 as a crash does, and again to start it.",
+            );
+        }
+        loop {
+            tokio::select! {
+                biased;
+                signal = signals.wait() => return signal,
+                news = self.news.recv() => self.hear(news),
+                line = next_of(&mut typed) => self.obey(&line),
+            }
+        }
+    }
+
+    fn hear(&mut self, news: Option<(u8, News)>) {
+        let (number, news) = news.expect("a sender is kept beside the receiver");
+        let text = match news {
+            News::Up(_) => format!("Broker {number} is back."),
+            News::Ended(ended) => {
+                self.seats[place_of(number)].leave();
+                match ended {
+                    Ok(()) => format!("Broker {number} is dead."),
+                    Err(failure) => format!("Broker {number} does not start: {failure}"),
+                }
+            }
+        };
+        banner::line(&text);
+    }
+
+    fn obey(&mut self, line: &str) {
+        let count = self.seats.len();
+        let number: Option<usize> = line.parse().ok();
+        let seat = number.and_then(|number| self.seats.get_mut(number.checked_sub(1)?));
+        match seat {
+            None if line.is_empty() => {}
+            None => banner::line(&format!(
+                "{line:?} is no broker: type a number from 1 to {count}."
+            )),
+            Some(seat) if seat.thread.is_some() => {
+                seat.orders.send_replace(Order::Die);
+            }
+            Some(seat) => {
+                if let Err(failure) = seat.start(&self.tell) {
+                    banner::line(&failure.to_string());
+                }
+            }
+        }
+    }
+
+    /// Gives every broker `order` and waits until all are gone.
+    async fn end(&mut self, order: Order) -> Result<(), ProcessError> {
+        for seat in &self.seats {
+            seat.orders.send_replace(order);
+        }
+        let mut all = Ok(());
+        while self.seats.iter().any(|seat| seat.thread.is_some()) {
+            let news = self.news.recv().await;
+            let (number, news) = news.expect("a sender is kept beside the receiver");
+            if let News::Ended(ended) = news {
+                self.seats[place_of(number)].leave();
+                all = all.and(ended);
+            }
+        }
+        all
+    }
+}
+
+fn place_of(number: u8) -> usize {
+    usize::from(number) - 1
+}
+
+async fn next_of(typed: &mut Option<mpsc::UnboundedReceiver<String>>) -> String {
+    if let Some(lines) = typed
+        && let Some(line) = lines.recv().await
+    {
+        return line;
+    }
+    std::future::pending().await
+}
