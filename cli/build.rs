@@ -1,4 +1,4 @@
-//! Keeps the binary small: what backtraces need of debug information is compressed.
+//! Compresses the debug sections of release builds, which keeps backtraces and a small binary.
 
 use std::env;
 

@@ -1,7 +1,7 @@
-"""Runs Highwater beside Apache Kafka on this machine and writes the table of docs/benchmarks.md.
+"""Benchmarks Highwater against Apache Kafka on this machine and writes the table in docs/benchmarks.md.
 
-Both brokers run in the same minutes under the same load generator; each row runs A B B A, so that
-what else the machine does falls on both. Kafka is warmed until its CPU cost is flat.
+Both brokers run in the same session under the same load generator. Each row runs in A B B A order, so background
+load affects both equally. Kafka is warmed up until its CPU cost is stable.
 
     cargo build --release -p highwater -p highwater-benches
     KAFKA_PEER=.../kafka-peer python3 benches/compare --json results.json --markdown table.md
@@ -32,26 +32,26 @@ def arguments():
     parser.add_argument("--highwater", default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
     parser.add_argument("--kafka-peer", default=os.environ.get("KAFKA_PEER"))
-    parser.add_argument("--dir", help="data of both brokers; a temporary folder if not given")
+    parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
     parser.add_argument("--rows", help="comma-separated names; see --list")
-    parser.add_argument("--list", action="store_true", help="list the rows and end")
-    parser.add_argument("--seconds", type=float, default=3.0, help="of one burst")
-    parser.add_argument("--burst-mb", type=int, default=800, help="a burst ends after so many MB")
-    parser.add_argument("--rounds", type=int, default=1, help="times A B B A")
-    parser.add_argument("--restart-mb", type=int, default=1024, help="data of the crash restart")
-    parser.add_argument("--behind-mb", type=int, default=5369, help="what a follower missed")
-    parser.add_argument("--starts", type=int, default=3, help="cold starts of each side")
+    parser.add_argument("--list", action="store_true", help="list the rows and exit")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of one burst")
+    parser.add_argument("--burst-mb", type=int, default=800, help="maximum MB per burst")
+    parser.add_argument("--rounds", type=int, default=1, help="number of A B B A rounds")
+    parser.add_argument("--restart-mb", type=int, default=1024, help="MB written before the crash restart")
+    parser.add_argument("--behind-mb", type=int, default=5369, help="follower lag in MB for the catch-up row")
+    parser.add_argument("--starts", type=int, default=3, help="cold starts per broker")
     parser.add_argument("--nice", type=int, default=0,
-                        help="priority of both brokers and the generator on a machine that others use; "
+                        help="priority of both brokers and the generator on a shared machine; "
                              "below 0 needs root")
     parser.add_argument("--json", help="write every measurement here")
     parser.add_argument("--markdown", help="write the table here")
-    parser.add_argument("--from-json", help="make the table of an earlier run; runs nothing")
+    parser.add_argument("--from-json", help="render the table from an earlier run without running anything")
     return parser.parse_args()
 
 
 def prefer(nice):
-    """Sets the priority of this program and of all that it starts.
+    """Sets the scheduling priority of this process and its children.
 
     Linux also weighs sessions against each other, so this program gets a session of its own with
     the same priority."""
@@ -65,15 +65,15 @@ def prefer(nice):
         print(f"this session's weight stays: {error}", file=sys.stderr)
 
 
-def run(options, names, folder):
-    bench = rows.Bench(options, folder)
+def run(options, names, directory):
+    bench = rows.Bench(options, directory)
     try:
         for name in names:
             print(f"== {name}", file=sys.stderr, flush=True)
             try:
                 rows.ROWS[name](bench)
             except (brokers.Failed, OSError, subprocess.SubprocessError) as error:
-                # A row that cannot be measured is noted, and the others go on.
+                # Record a failed row and continue with the others.
                 bench.failures.append({"row": name, "error": str(error)})
                 print(f"   {name}: {error}", file=sys.stderr, flush=True)
     finally:
@@ -99,8 +99,8 @@ def main():
         if unknown:
             sys.exit(f"unknown rows: {', '.join(unknown)}; --list shows all")
         prefer(options.nice)
-        with tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-") as folder:
-            result = run(options, names, pathlib.Path(folder))
+        with tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-") as directory:
+            result = run(options, names, pathlib.Path(directory))
     if options.json:
         pathlib.Path(options.json).write_text(json.dumps(result, indent=1) + "\n")
     text = table.markdown(result)

@@ -1,4 +1,4 @@
-"""The two brokers and the load generator as processes."""
+"""Process wrappers for the two brokers and the load generator."""
 
 import json
 import os
@@ -12,14 +12,14 @@ import time
 
 
 class Failed(Exception):
-    """A process did not do what the row needs."""
+    """A process failed, so the row cannot be measured."""
 
 
 given_ports = set()
 
 
 def free_port():
-    """A port above 22,000 that nobody listens on, with its neighbour free too (KRaft)."""
+    """Returns a free port above 22,000 whose successor is also free (for KRaft)."""
     for port in range(22000 + os.getpid() % 5000 * 2, 60000, 2):
         if port in given_ports:
             continue
@@ -56,7 +56,7 @@ def await_end(pid, seconds=60):
 
 
 class Load:
-    """The load generator; a call runs it and returns the figures of its JSON line."""
+    """The load generator. Calling it runs it and returns the metrics from its JSON output."""
 
     def __init__(self, binary):
         self.binary = binary
@@ -82,25 +82,25 @@ class Load:
 
 
 class Broker:
-    """What both brokers have in common; the subclasses start the process."""
+    """Base class of both brokers; subclasses start the process."""
 
-    def __init__(self, folder, load):
-        self.folder = pathlib.Path(folder)
+    def __init__(self, directory, load):
+        self.directory = pathlib.Path(directory)
         self.load = load
         self.port = free_port()
         self.pid = None
-        self.folder.mkdir(parents=True, exist_ok=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
 
     @property
     def bootstrap(self):
         return f"127.0.0.1:{self.port}"
 
     def start(self, *probe):
-        """Starts it and gives the figures of the `start` load: ms to the first record, ..."""
+        """Starts the broker and returns the metrics of the `start` load, such as ms to the first record."""
         raise NotImplementedError
 
     def kill(self):
-        """Ends it as a crash of the process does."""
+        """Kills the broker, simulating a process crash."""
         os.kill(self.pid, signal.SIGKILL)
         await_end(self.pid)
         self.pid = None
@@ -113,8 +113,8 @@ class Broker:
 
     def wipe(self):
         """Removes the data; the broker must not run."""
-        shutil.rmtree(self.folder, ignore_errors=True)
-        self.folder.mkdir(parents=True, exist_ok=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
 
     def run(self, load, topic, *arguments, **options):
         target = ("--bootstrap", self.bootstrap, "--topic", topic)
@@ -128,18 +128,18 @@ class Broker:
 
     def drop_page_cache(self):
         """Writes the data to disk and drops it from the page cache."""
-        for path in self.folder.rglob("*"):
+        for path in self.directory.rglob("*"):
             try:
                 with open(path, "rb") as file:
                     os.fsync(file.fileno())
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             except (IsADirectoryError, FileNotFoundError):
-                # A folder, or a deleted topic that the broker removes meanwhile.
+                # A directory, or a deleted topic that the broker removes meanwhile.
                 pass
 
     def disk_bytes(self):
-        """Bytes that the data takes on disk; Kafka's index files are longer, but mostly holes."""
-        return sum(path.stat().st_blocks * 512 for path in self.folder.rglob("*") if path.is_file())
+        """Returns the allocated size of the data in bytes; Kafka's index files are mostly sparse."""
+        return sum(path.stat().st_blocks * 512 for path in self.directory.rglob("*") if path.is_file())
 
 
 class Highwater(Broker):
@@ -149,19 +149,19 @@ class Highwater(Broker):
     no_sync = ("--config", "durability=replicated")
     sync = ("--config", "durability=fsync")
 
-    def __init__(self, binary, folder, load):
-        super().__init__(folder, load)
+    def __init__(self, binary, directory, load):
+        super().__init__(directory, load)
         self.binary = binary
 
     def start(self, *probe, topic="first"):
-        command = (self.binary, "start", "--data-dir", self.folder / "data")
+        command = (self.binary, "start", "--data-dir", self.directory / "data")
         command += ("--kafka", self.bootstrap)
         figures = self.run("start", topic, *probe, "--", *command, limit=900)
         self.pid = figures["pid"]
         return figures
 
     def format(self):
-        """Nothing to do: a start makes its data folder, and its time counts."""
+        """Does nothing: Highwater creates its data directory at startup, within the measured time."""
 
     def before_cold_read(self):
         """Stops the broker while the page cache is dropped: mapped files would stay in it."""
@@ -177,29 +177,29 @@ class Kafka(Broker):
     no_sync = ()
     sync = ("--config", "flush.messages=1")
 
-    def __init__(self, peer, folder, load):
-        super().__init__(folder, load)
+    def __init__(self, peer, directory, load):
+        super().__init__(directory, load)
         self.peer = peer
 
     def format(self):
-        """Makes the data folder by Kafka's command for it, which a cold start does not include."""
-        with open(self.folder / "peer.log", "ab") as log:
-            start = [self.peer, "start", str(self.folder), str(self.port)]
-            # The script gives up on a slow start; the process goes on, and `stop` finds it.
+        """Formats the data directory with Kafka's tool; this is not counted in the cold start."""
+        with open(self.directory / "peer.log", "ab") as log:
+            start = [self.peer, "start", str(self.directory), str(self.port)]
+            # The script times out on a slow startup, but the process keeps running and `stop` finds it.
             subprocess.run(start, check=False, stdout=log, stderr=log, timeout=300)
-            stop = [self.peer, "stop", str(self.folder)]
+            stop = [self.peer, "stop", str(self.directory)]
             subprocess.run(stop, check=True, stdout=log, stderr=log, timeout=120)
 
     def start(self, *probe, topic="first"):
-        (self.folder / "log").unlink(missing_ok=True)
-        with open(self.folder / "peer.log", "ab") as log:
-            start = [self.peer, "start", str(self.folder), str(self.port)]
+        (self.directory / "log").unlink(missing_ok=True)
+        with open(self.directory / "peer.log", "ab") as log:
+            start = [self.peer, "start", str(self.directory), str(self.port)]
             process = subprocess.Popen(start, stdout=log, stderr=log)
         figures = self.run("start", topic, "--limit-seconds", 300, *probe, limit=900)
         process.wait(timeout=300)
-        self.pid = int((self.folder / "pid").read_text())
+        self.pid = int((self.directory / "pid").read_text())
         return figures
 
     def before_cold_read(self):
-        """No restart: Kafka maps no files that it sends, and would lose its compiled code."""
+        """Does not restart: Kafka does not mmap the files it serves, and would lose its JIT-compiled code."""
         self.drop_page_cache()

@@ -1,4 +1,4 @@
-"""Three brokers on this machine, and the rows that compare such clusters."""
+"""Local three-broker clusters and the benchmark rows that compare them."""
 
 import json
 import os
@@ -20,15 +20,15 @@ REPLICATED = ("--replicas", 3, "--config", "min.insync.replicas=2")
 
 
 class Cluster:
-    """What both clusters have in common."""
+    """Base class of both clusters."""
 
-    def __init__(self, folder, load):
-        self.folder = pathlib.Path(folder)
+    def __init__(self, directory, load):
+        self.directory = pathlib.Path(directory)
         self.load = load
         self.pids = []
 
     def usage(self):
-        """CPU seconds of all nodes together, and the memory of the largest."""
+        """Returns the total CPU seconds of all nodes and the memory of the largest."""
         each = [self.load("usage", pid) for pid in self.pids]
         return {"cpu_s": sum(one["cpu_s"] for one in each),
                 "anon_mib": max(one["anon_mib"] for one in each)}
@@ -57,8 +57,8 @@ class HighwaterCluster(Cluster):
     no_sync = ("--config", "durability=replicated")
     sync = ("--config", "durability=fsync")
 
-    def __init__(self, binary, folder, load):
-        super().__init__(folder, load)
+    def __init__(self, binary, directory, load):
+        super().__init__(directory, load)
         self.binary = binary
 
     def start(self):
@@ -67,30 +67,31 @@ class HighwaterCluster(Cluster):
         self.pids = [self.start_node(node) for node in (1, 2, 3)]
 
     def start_node(self, node):
-        """Starts one of the three; gives its process id."""
-        folder, port = self.folder / str(node), self.ports[node - 1]
+        """Starts one node and returns its process id."""
+        directory, port = self.directory / str(node), self.ports[node - 1]
         nodes = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in enumerate(self.ports, 1))
-        folder.mkdir(parents=True, exist_ok=True)
-        with open(folder / "log", "ab") as log:
-            command = [self.binary, "start", "--data-dir", folder / "data", "--node-id", str(node),
+        directory.mkdir(parents=True, exist_ok=True)
+        with open(directory / "log", "ab") as log:
+            command = [self.binary, "start", "--data-dir", directory / "data", "--node-id", str(node),
                        "--kafka", f"127.0.0.1:{port}", "--cluster", nodes,
                        "--internal", f"127.0.0.1:{port + 1}"]
             return subprocess.Popen(command, stdout=log, stderr=log).pid
 
     def end_node(self, node, how):
-        """Ends one of the three with the signal `how`."""
+        """Stops one node with the signal `how`."""
         os.kill(self.pids[node - 1], how)
         await_end(self.pids[node - 1])
 
     def status(self):
-        """The answer of `cluster status`; None while no broker can answer."""
+        """Returns the output of `cluster status`, or None while no broker responds."""
         everybody = ",".join(f"127.0.0.1:{port}" for port in self.ports)
         command = [self.binary, "cluster", "status", "-o", "json", "-b", everybody]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def leaders(self, node):
-        """All leaders that `node` names to a client, -1 for a partition without one; None without an answer."""
+        """Returns the leader ids in `node`'s metadata (-1 for a leaderless partition), or None without a
+        response."""
         command = ["kcat", "-L", "-J", "-b", f"127.0.0.1:{self.ports[node - 1]}"]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
         if done.returncode != 0:
@@ -98,7 +99,7 @@ class HighwaterCluster(Cluster):
         return {one["leader"] for topic in json.loads(done.stdout)["topics"] for one in topic["partitions"]}
 
     def seconds_until(self, holds, limit=900, ask=None):
-        """How long it takes until `holds` is true of the status, or of what `ask` gives."""
+        """Returns the seconds until `holds` is true for the cluster status, or for the result of `ask`."""
         begun = time.monotonic()
         while time.monotonic() - begun < limit:
             status = (ask or self.status)()
@@ -115,23 +116,23 @@ class KafkaCluster(Cluster):
     no_sync = ()
     sync = ("--config", "flush.messages=1")
 
-    def __init__(self, peer, folder, load):
-        super().__init__(folder, load)
+    def __init__(self, peer, directory, load):
+        super().__init__(directory, load)
         self.peer = peer
 
     def start(self):
-        # The script gives node N the port PORT + 10 (N - 1), and the one behind it.
+        # The script assigns node N the port PORT + 10 (N - 1) and the next one.
         port = free_port()
-        self.folder.mkdir(parents=True)
+        self.directory.mkdir(parents=True)
         self.bootstrap = f"127.0.0.1:{port}"
-        with open(self.folder / "peer.log", "ab") as log:
-            start = [self.peer, "start3", str(self.folder), str(port)]
+        with open(self.directory / "peer.log", "ab") as log:
+            start = [self.peer, "start3", str(self.directory), str(port)]
             subprocess.run(start, check=True, stdout=log, stderr=log, timeout=300)
-        self.pids = [int((self.folder / str(node) / "pid").read_text()) for node in (1, 2, 3)]
+        self.pids = [int((self.directory / str(node) / "pid").read_text()) for node in (1, 2, 3)]
 
 
 def await_three(side):
-    """Waits until a topic with three replicas can be made."""
+    """Waits until a topic with replication factor 3 can be created."""
     deadline = time.monotonic() + 60
     while True:
         try:
@@ -143,7 +144,7 @@ def await_three(side):
 
 
 def warm_up(side):
-    """Bursts until the CPU cost of the last three is flat: three JVMs on two cores take their time."""
+    """Runs bursts until the CPU cost of the last three is stable; three JVMs on two cores warm up slowly."""
     begun, costs = time.monotonic(), []
     while time.monotonic() - begun < WARM_SECONDS_MAX:
         figures = side.measured("produce", "warm", "--partitions", 8, *REPLICATED, *side.no_sync, "--acks",
@@ -162,12 +163,12 @@ def warm_up(side):
 def cluster(bench):
     """Three brokers, three replicas, acks=all: MB/s, CPU of all brokers, latency.
 
-    One cluster after the other: three idle nodes of the other side would cost this one.
+    The clusters run sequentially, because the other side's idle nodes would affect the measurement.
     """
     bench.stop()
-    sides = [HighwaterCluster(bench.options.highwater, bench.folder / "highwater-3", bench.load)]
+    sides = [HighwaterCluster(bench.options.highwater, bench.directory / "highwater-3", bench.load)]
     if bench.options.kafka_peer:
-        sides.append(KafkaCluster(bench.options.kafka_peer, bench.folder / "kafka-3", bench.load))
+        sides.append(KafkaCluster(bench.options.kafka_peer, bench.directory / "kafka-3", bench.load))
     for side in sides:
         try:
             side.start()
@@ -178,7 +179,7 @@ def cluster(bench):
                     measure(bench, side, words, turn, REPLICATED + configs)
         finally:
             side.stop()
-            shutil.rmtree(side.folder, ignore_errors=True)
+            shutil.rmtree(side.directory, ignore_errors=True)
 
 
 def measure(bench, side, words, turn, configs):
@@ -200,9 +201,9 @@ def all_in_sync(status):
 
 
 def catch_up(bench):
-    """A follower that missed --behind-mb: from its start until it is in sync again. Highwater only."""
+    """Time from startup until a follower that lags by --behind-mb rejoins the ISR. Highwater only."""
     bench.stop()
-    side = HighwaterCluster(bench.options.highwater, bench.folder / "behind", bench.load)
+    side = HighwaterCluster(bench.options.highwater, bench.directory / "behind", bench.load)
     try:
         side.start()
         await_three(side)
@@ -218,14 +219,14 @@ def catch_up(bench):
                                         "produced_mb_s": figures["mb_s"]})
     finally:
         side.stop()
-        shutil.rmtree(side.folder, ignore_errors=True)
+        shutil.rmtree(side.directory, ignore_errors=True)
 
 
 def scale(bench):
-    """1,000 and 10,000 partitions on three brokers: making them, memory, a killed controller. Highwater only."""
+    """1,000 and 10,000 partitions on three brokers: creation, memory, controller failover. Highwater only."""
     bench.stop()
     for count in (1_000, 10_000):
-        side = HighwaterCluster(bench.options.highwater, bench.folder / f"many-{count}", bench.load)
+        side = HighwaterCluster(bench.options.highwater, bench.directory / f"many-{count}", bench.load)
         try:
             side.start()
             await_three(side)
@@ -246,4 +247,4 @@ def scale(bench):
                 "cpu_s": after["cpu_s"] - before["cpu_s"], "failover_s": failover})
         finally:
             side.stop()
-            shutil.rmtree(side.folder, ignore_errors=True)
+            shutil.rmtree(side.directory, ignore_errors=True)

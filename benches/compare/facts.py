@@ -1,4 +1,4 @@
-"""What a reader must know of the machine and the run."""
+"""Collects the machine and run details that are published with the results."""
 
 import datetime
 import os

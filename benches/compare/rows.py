@@ -6,7 +6,7 @@ import time
 from brokers import Highwater, Kafka, Load
 from clusters import FLAT, catch_up, cluster, scale
 
-# Shape of the produce rows: as docs/benchmarks.md says.
+# Parameters of the produce rows, as documented in docs/benchmarks.md.
 PARTITIONS = 8
 CONNECTIONS = 4
 IN_FLIGHT = 5
@@ -17,15 +17,15 @@ WARM_SECONDS_MAX = 90
 
 
 class Bench:
-    """Both brokers, and what was measured so far."""
+    """Holds both brokers and the measurements so far."""
 
-    def __init__(self, options, folder):
+    def __init__(self, options, directory):
         self.options = options
-        self.folder = folder
+        self.directory = directory
         self.load = Load(options.load)
-        self.sides = [Highwater(options.highwater, folder / "highwater", self.load)]
+        self.sides = [Highwater(options.highwater, directory / "highwater", self.load)]
         if options.kafka_peer:
-            self.sides.append(Kafka(options.kafka_peer, folder / "kafka", self.load))
+            self.sides.append(Kafka(options.kafka_peer, directory / "kafka", self.load))
         self.measurements = []
         self.failures = []
         self.warm = False
@@ -36,7 +36,7 @@ class Bench:
         print(f"   {row} {side.side}: {shown}", file=sys.stderr, flush=True)
 
     def turns(self):
-        """A B B A, as often as asked for."""
+        """The brokers in A B B A order, once per round."""
         for _ in range(self.options.rounds):
             yield from self.sides
             yield from reversed(self.sides)
@@ -60,7 +60,7 @@ class Bench:
             self.warm = True
 
     def warm_up(self, side):
-        """Bursts of each kind until the CPU cost of the last three is flat."""
+        """Runs bursts of each kind until the CPU cost of the last three is stable."""
         begun, costs = time.monotonic(), []
         while time.monotonic() - begun < WARM_SECONDS_MAX:
             for record_bytes in (100, 1024):
@@ -87,16 +87,16 @@ class Bench:
         )
 
     def fresh(self, side, topic, configs=(), partitions=PARTITIONS):
-        """Makes the topic anew: the data of the last burst must not fill the disk."""
+        """Recreates the topic so that data from earlier bursts does not fill the disk."""
         side.run("create-topics", topic, "--delete", "--partitions", partitions, *configs)
         # Deleted files are removed in the background.
         time.sleep(0.2)
 
 
 def start(bench):
-    """Cold start, from exec to the first acknowledged record, in an empty data folder; idle memory.
+    """Cold start, from exec to the first acknowledged record, in an empty data directory; idle memory.
 
-    Kafka's folder was formatted before. The record goes to a topic that the broker makes.
+    Kafka's directory is formatted beforehand. The record goes to an auto-created topic.
     """
     for side in bench.sides * bench.options.starts:
         side.stop()
@@ -146,7 +146,7 @@ def produce_compressed(bench):
 
 
 def requests(bench):
-    """One 100 B record a request, 50 connections, one request open on each."""
+    """One 100 B record per request, 50 connections, one request in flight on each."""
     bench.running()
     for side in bench.turns():
         bench.fresh(side, "requests", side.no_sync)
@@ -170,7 +170,7 @@ def tail(bench):
 
 
 def fetch(bench):
-    """One consumer reads 1 KiB records: again and again from the page cache, then from disk."""
+    """One consumer reads 1 KiB records: repeatedly from the page cache, then from disk."""
     bench.running()
     for side in bench.turns():
         bench.fresh(side, "read", side.no_sync)
@@ -205,7 +205,7 @@ def e2e_sync(bench):
 
 
 def restart(bench):
-    """kill -9 under load with 1,000 partitions; the start until every partition answers."""
+    """kill -9 under load with 1,000 partitions; time from startup until every partition responds."""
     for side in bench.sides:
         side.stop()
         side.wipe()

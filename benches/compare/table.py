@@ -2,7 +2,7 @@
 
 import statistics
 
-# row, figure, what it says, unit, whether more is better
+# row, metric, description, unit, whether higher is better
 LINES = [
     ("start", "acknowledged_ms", "cold start to the first acknowledged record", "ms", False),
     ("idle_memory", "rss_mib", "idle memory (VmRSS)", "MiB", False),
@@ -66,7 +66,7 @@ LINES = [
         (f"scale_{count}", figure, f"{count:,} partitions on three brokers: {label}", unit, more)
         for count in (1_000, 10_000)
         for figure, label, unit, more in (
-            ("partitions_s", "made", "partitions/s", True),
+            ("partitions_s", "created", "partitions/s", True),
             ("anon_mib", "memory of one (RssAnon)", "MiB", False),
             ("kib_each", "memory a partition", "KiB", False),
             ("failover_s", "controller killed, until all have leaders", "s", False),
@@ -75,10 +75,10 @@ LINES = [
     ("create_1000", "answered_ms", "create a topic of 1,000 partitions", "ms", False),
     ("loaded_memory", "anon_mib", "memory under 1,000 partitions after load (RssAnon)", "MiB", False),
     ("restart_crash", "acknowledged_ms", "kill -9 and start, 1,000 partitions: first record", "ms", False),
-    ("restart_crash", "answered_ms", "the same: every partition answers", "ms", False),
+    ("restart_crash", "answered_ms", "the same: every partition responds", "ms", False),
     ("restart_crash", "cpu_s", "the same: broker CPU", "s", False),
-    ("restart_clean", "answered_ms", "clean restart, 1,000 partitions: every partition answers", "ms", False),
-    ("disk", "disk_bytes", "bytes in the data folder after --restart-mb of 1 KiB records", "bytes", False),
+    ("restart_clean", "answered_ms", "clean restart, 1,000 partitions: every partition responds", "ms", False),
+    ("disk", "disk_bytes", "bytes in the data directory after --restart-mb of 1 KiB records", "bytes", False),
 ]
 
 
@@ -104,7 +104,7 @@ def cell(found):
 
 
 def markdown(result):
-    """The table and the facts of the run."""
+    """Renders the table and the run details as Markdown."""
     facts = result["facts"]
     lines = [
         f"{facts['date']}, commit {facts['commit']}; {facts['cores']} cores of {facts['cpu']}, "

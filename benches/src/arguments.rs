@@ -10,63 +10,64 @@ use highwater_benches::window::Span;
 use highwater_benches::wire::FetchLimits;
 use highwater_benches::{LoadError, fetch, produce};
 
-/// Puts load on any broker that speaks Kafka's protocol, and says what it did.
+/// Generates load on any Kafka-compatible broker and reports the results.
 ///
-/// MB are 10^6 bytes: of record values where records are produced, of batches where they are
-/// fetched. With --broker-pid the broker's CPU time and memory are read from /proc.
+/// 1 MB is 10^6 bytes, counting record values when producing and batches when fetching. With
+/// --broker-pid, the broker's CPU time and memory are read from /proc.
 #[derive(Debug, Parser)]
 #[command(name = "highwater-load", version)]
 pub struct Arguments {
-    /// Print one JSON object instead of a line for people
+    /// Print one JSON object instead of a human-readable line
     #[arg(long, global = true)]
     pub json: bool,
-    /// What to do
+    /// The workload to run
     #[command(subcommand)]
     pub load: Load,
 }
 
-/// The loads.
+/// The available workloads.
 #[derive(Debug, Subcommand)]
 pub enum Load {
     /// Send batches, several in flight on each connection
     Produce(ProduceArguments),
-    /// As produce; with --batch-bytes 0 --connections 50 --in-flight 1: one record a request
+    /// Same as produce; use --batch-bytes 0 --connections 50 --in-flight 1 for one record per
+    /// request
     Requests(ProduceArguments),
-    /// Read a topic from its start to its present end, or again and again
+    /// Read a topic from its log start to its current end, once or repeatedly
     Fetch(FetchArguments),
-    /// Read at the tail while writing
+    /// Consume from the end of the log while producing
     Tail(TailArguments),
-    /// Latency from the due moment of a message to its arrival, in an open loop
+    /// Measure open-loop latency from a message's scheduled send time to its arrival
     E2e(E2eArguments),
-    /// Make topics and wait for their leaders
+    /// Create topics and wait for their leaders
     CreateTopics(CreateArguments),
-    /// Start a broker (or wait for one) until its first record is acknowledged
+    /// Start a broker (or wait for one) and measure the time to its first acknowledged record
     Start(StartArguments),
     /// Print CPU time and memory of a process
     Usage(UsageArguments),
 }
 
-/// Where to.
+/// The target broker and topic.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// A broker
+    /// Bootstrap broker address
     #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     pub bootstrap: String,
-    /// The topic; the broker makes a missing one if it does that
+    /// Topic name; a missing topic is auto-created if the broker allows it
     #[arg(long, default_value = "load")]
     pub topic: String,
 }
 
-/// How long.
+/// The duration of a run and the processes to measure.
 #[derive(Args, Clone, Debug)]
 pub struct SpanArguments {
-    /// Run so long before measuring
+    /// Warm-up time before measuring
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS")]
     pub warmup: f64,
-    /// Measure so long
+    /// Measurement time
     #[arg(long, default_value_t = 5.0, value_name = "SECONDS")]
     pub seconds: f64,
-    /// A broker's process on this machine; may be given for each
+    /// Process id of a local broker; repeat for each broker
     #[arg(long = "broker-pid", value_name = "PID")]
     pub broker_pids: Vec<u32>,
 }
@@ -89,16 +90,16 @@ impl SpanArguments {
     }
 }
 
-/// Whose acknowledgement is waited for.
+/// The producer's `acks` setting.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Acks {
-    /// Nobody's
+    /// Do not wait for an acknowledgement
     #[value(name = "0")]
     None,
-    /// The leader's
+    /// Wait for the leader
     #[value(name = "1")]
     Leader,
-    /// Every in-sync replica's
+    /// Wait for all in-sync replicas
     #[value(name = "all", alias = "-1")]
     All,
 }
@@ -119,46 +120,46 @@ pub struct ProduceArguments {
     pub target: Target,
     #[command(flatten)]
     pub span: SpanArguments,
-    /// Make the topic with so many partitions if it is missing
+    /// Create the topic with this many partitions if it is missing
     #[arg(long, value_name = "COUNT")]
     pub partitions: Option<i32>,
-    /// Replicas of each partition of a topic that is made
+    /// Replication factor of the created topic
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     pub replicas: i16,
-    /// Setting of a topic that is made
+    /// Config of the created topic
     #[arg(long = "config", value_name = "KEY=VALUE")]
     pub configs: Vec<String>,
-    /// Connections
+    /// Number of connections
     #[arg(long, default_value_t = 4)]
     pub connections: usize,
-    /// Requests open at once on each connection
+    /// Requests in flight per connection
     #[arg(long, default_value_t = 5)]
     pub in_flight: usize,
-    /// Bytes of a value
+    /// Record value size in bytes
     #[arg(long, default_value_t = 1024)]
     pub record_bytes: usize,
-    /// Bytes of a batch before compression; 0 sends one record a batch
+    /// Batch size in bytes before compression; 0 sends one record per batch
     #[arg(long, default_value_t = 65_536)]
     pub batch_bytes: usize,
-    /// Whose acknowledgement is waited for
+    /// Required acknowledgements
     #[arg(long, default_value = "1")]
     pub acks: Acks,
     /// Compression of the batches
     #[arg(long, default_value = "none")]
     pub codec: Codec,
-    /// End after so many bytes of values, if --seconds has not ended it before
+    /// Stop after this many value bytes, or after --seconds, whichever comes first
     #[arg(long, value_name = "BYTES")]
     pub bytes: Option<u64>,
-    /// Send at most so many MB/s of values
+    /// Limit the rate to this many MB/s of values
     #[arg(long, value_name = "MB")]
     pub mb_per_second: Option<f64>,
-    /// Threads of this program that the connections share
+    /// Load generator threads shared by the connections
     #[arg(long, default_value_t = 1)]
     pub threads: usize,
 }
 
 impl ProduceArguments {
-    /// Makes the topic if asked to and finds its leaders.
+    /// Creates the topic if requested and looks up its leaders.
     pub fn plan(&self) -> Result<produce::Plan, LoadError> {
         let Target { bootstrap, topic } = &self.target;
         if let Some(partitions) = self.partitions {
@@ -196,16 +197,16 @@ pub struct FetchArguments {
     /// Consumers, each with its own connection
     #[arg(long, default_value_t = 1)]
     pub consumers: usize,
-    /// Divide the partitions among the consumers instead of giving all to each
+    /// Divide the partitions among the consumers instead of assigning all to each
     #[arg(long)]
     pub divide: bool,
-    /// Begin again at the end of the topic until the time is over
+    /// Restart from the beginning at the end of the topic, until the time is up
     #[arg(long)]
     pub again: bool,
-    /// Check the CRC of every batch, at this program's cost
+    /// Verify the CRC of every batch (uses load generator CPU)
     #[arg(long)]
     pub check: bool,
-    /// Threads of this program that the consumers share
+    /// Load generator threads shared by the consumers
     #[arg(long, default_value_t = 1)]
     pub threads: usize,
 }
@@ -213,13 +214,13 @@ pub struct FetchArguments {
 /// Kafka's consumer settings of the same names.
 #[derive(Args, Clone, Debug)]
 pub struct LimitArguments {
-    /// Bytes of one answer
+    /// Maximum bytes per Fetch response
     #[arg(long, default_value_t = 50 << 20)]
     pub max_bytes: i32,
-    /// Bytes of one partition in an answer
+    /// Maximum bytes per partition in a Fetch response
     #[arg(long, default_value_t = 1 << 20)]
     pub partition_max_bytes: i32,
-    /// Bytes worth an answer
+    /// Minimum bytes the broker waits for before responding
     #[arg(long, default_value_t = 1)]
     pub min_bytes: i32,
 }
@@ -295,13 +296,13 @@ pub struct E2eArguments {
     pub target: Target,
     #[command(flatten)]
     pub span: SpanArguments,
-    /// Messages a second
+    /// Messages per second
     #[arg(long, default_value_t = 1_000.0)]
     pub rate: f64,
-    /// Bytes of a value
+    /// Record value size in bytes
     #[arg(long, default_value_t = 100)]
     pub record_bytes: usize,
-    /// Whose acknowledgement is asked for
+    /// Required acknowledgements
     #[arg(long, default_value = "1")]
     pub acks: Acks,
 }
@@ -310,22 +311,22 @@ pub struct E2eArguments {
 pub struct CreateArguments {
     #[command(flatten)]
     pub target: Target,
-    /// Topics; more than one are numbered
+    /// Number of topics; if more than one, the names are numbered
     #[arg(long, default_value_t = 1)]
     pub topics: usize,
-    /// Topics of one request
+    /// Topics per request
     #[arg(long, default_value_t = 100)]
     pub topics_per_request: usize,
-    /// Partitions of each
+    /// Partitions per topic
     #[arg(long, default_value_t = 1)]
     pub partitions: i32,
-    /// Replicas of each partition
+    /// Replication factor
     #[arg(long, default_value_t = 1)]
     pub replicas: i16,
-    /// A setting of each
+    /// Config to set on each topic
     #[arg(long = "config", value_name = "KEY=VALUE")]
     pub configs: Vec<String>,
-    /// Delete topics of these names first
+    /// Delete existing topics with these names first
     #[arg(long)]
     pub delete: bool,
 }
@@ -334,19 +335,19 @@ pub struct CreateArguments {
 pub struct StartArguments {
     #[command(flatten)]
     pub target: Target,
-    /// Wait until every partition of the topic answers for its end
+    /// Wait until every partition of the topic returns its end offset
     #[arg(long)]
     pub all_partitions: bool,
-    /// Give up after so long
+    /// Timeout
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     pub limit_seconds: u64,
-    /// The broker's command; none waits for one that is being started
+    /// Command that starts the broker; if omitted, wait for a broker started elsewhere
     #[arg(last = true)]
     pub command: Vec<String>,
 }
 
 #[derive(Args, Clone, Debug)]
 pub struct UsageArguments {
-    /// The process
+    /// Process id
     pub pid: u32,
 }

@@ -1,6 +1,6 @@
-//! Kafka's record batch, version 2, as much of it as a load needs.
+//! A minimal encoder and reader for Kafka's v2 record batch.
 //!
-//! The load has an encoder of its own, because the broker's codec is what it measures.
+//! The load generator has its own encoder because the broker's codec is under measurement.
 //!
 //! ```text
 //! base_offset i64 | batch_len i32 | leader_epoch i32 | magic i8 = 2 | crc u32
@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::LoadError;
 use crate::codec::Codec;
 
-/// Bytes before the records.
+/// Size of the batch header in bytes.
 pub const HEADER_BYTES: usize = 61;
 
 const CRC_AT: usize = 17;
@@ -67,8 +67,8 @@ fn too_many() -> LoadError {
     LoadError::Usage("a batch holds at most 2^31 bytes and records".to_owned())
 }
 
-/// As many records of `record_bytes` (at least one) as fit into a batch of `batch_bytes` before
-/// compression. The values look like JSON, so that compressors find something.
+/// Returns as many values of `record_bytes` (at least one) as fit in a batch of `batch_bytes`
+/// before compression. The values resemble JSON, so they are compressible.
 #[must_use]
 pub fn values_for(record_bytes: usize, batch_bytes: usize) -> Vec<Vec<u8>> {
     let mut one = Vec::new();
@@ -79,7 +79,7 @@ pub fn values_for(record_bytes: usize, batch_bytes: usize) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// A value of exactly `len` bytes: repeated keys, numbers that differ.
+/// Returns a value of exactly `len` bytes, with repeated keys and varying numbers.
 fn json_like(len: usize, seed: u64) -> Vec<u8> {
     let mut value = Vec::with_capacity(len + 64);
     let mut state = seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -106,7 +106,7 @@ fn push_record(out: &mut Vec<u8>, delta: i64, value: &[u8]) {
     out.extend(record);
 }
 
-/// Zigzag and base 128.
+/// Appends `value` as a zigzag varint.
 fn push_varint(out: &mut Vec<u8>, value: i64) {
     let mut left = ((value << 1) ^ (value >> 63)) as u64;
     while left >= 0x80 {
@@ -123,21 +123,21 @@ fn wall_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// One whole batch of an answer.
+/// One complete batch in a Fetch response.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Batch<'a> {
-    /// The offset after the batch's last.
+    /// Returns the offset after the batch's last record.
     #[must_use]
     pub fn next_offset(self) -> i64 {
         let base = i64::from_be_bytes(self.array(0));
         base + i64::from(i32::from_be_bytes(self.array(LAST_DELTA_AT))) + 1
     }
 
-    /// Records in it.
+    /// Returns the number of records in the batch.
     #[must_use]
     pub fn count(self) -> u64 {
         u64::try_from(i32::from_be_bytes(self.array(COUNT_AT))).unwrap_or(0)
@@ -188,7 +188,7 @@ fn take_varint(rest: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// The whole batches in `records`, in order; a torn one at the end is left out.
+/// Iterates over the complete batches in `records`, skipping a partial batch at the end.
 pub fn batches(records: &[u8]) -> impl Iterator<Item = Batch<'_>> {
     let mut rest = records;
     std::iter::from_fn(move || {
@@ -249,7 +249,7 @@ mod tests {
     fn a_torn_batch_is_not_seen() {
         let encoded = encode(&[b"a", b"b"], Codec::None).expect("encodes");
         for cut in 0..encoded.len() {
-            assert_eq!(batches(&encoded[..cut]).count(), 0, "cut at {cut}");
+            assert_eq!(batches(&encoded[..cut]).count(), 0, "truncated at {cut}");
         }
     }
 }

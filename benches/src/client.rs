@@ -1,5 +1,5 @@
-//! A blocking connection. Rare requests are kafka-protocol's messages; frequent ones are frames of
-//! bytes.
+//! A blocking Kafka connection. Infrequent requests use kafka-protocol messages; frequent ones are
+//! sent as pre-encoded frames.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -11,10 +11,10 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 
 use crate::LoadError;
 
-/// How long a broker may stay silent before the load gives up.
+/// How long to wait for a broker before the load fails.
 pub const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Answers larger than this are not a broker's: its fetch answers have limits.
+/// Maximum response size in bytes; the fetch limits keep valid responses below it.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// One connection; requests go out one at a time.
@@ -24,10 +24,10 @@ pub struct Client {
     next_correlation: i32,
 }
 
-/// The first address that `host:port` names.
+/// Resolves `host:port` to its first address.
 ///
 /// # Errors
-/// [`LoadError::Usage`] when it names none.
+/// [`LoadError::Usage`] if it does not resolve.
 pub fn resolve(address: &str) -> Result<SocketAddr, LoadError> {
     let mut found = address
         .to_socket_addrs()
@@ -41,7 +41,7 @@ impl Client {
     /// Connects to `address`.
     ///
     /// # Errors
-    /// [`LoadError::Io`] when nobody listens there.
+    /// [`LoadError::Io`] if the connection fails.
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
         let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10))
             .map_err(LoadError::io("connect"))?;
@@ -55,7 +55,7 @@ impl Client {
         })
     }
 
-    /// A second handle of the same connection, to read on one thread and write on another.
+    /// Returns a second handle to the connection, for reading and writing on separate threads.
     ///
     /// # Errors
     /// [`LoadError::Io`] when descriptors have run out.
@@ -70,10 +70,10 @@ impl Client {
         })
     }
 
-    /// Sends `request` in `version` and waits for its answer.
+    /// Sends `request` in `version` and waits for the response.
     ///
     /// # Errors
-    /// [`LoadError::Io`], or [`LoadError::Malformed`] when the answer cannot be read.
+    /// [`LoadError::Io`], or [`LoadError::Malformed`] if the response is malformed.
     pub fn call<Q>(&mut self, request: &Q, version: i16) -> Result<Q::Response, LoadError>
     where
         Q: Request + HeaderVersion,
@@ -115,7 +115,7 @@ impl Client {
             .map_err(LoadError::io("send a request"))
     }
 
-    /// Receives one frame without its length into `into`, replacing what it held.
+    /// Reads one frame, without its length prefix, into `into`, replacing the contents.
     ///
     /// # Errors
     /// [`LoadError::Io`], also after [`SILENCE_LIMIT`].
@@ -123,15 +123,15 @@ impl Client {
         let mut len = [0; 4];
         self.stream
             .read_exact(&mut len)
-            .map_err(LoadError::io("receive an answer"))?;
+            .map_err(LoadError::io("receive a response"))?;
         into.resize(answer_len(len)?, 0);
         self.stream
             .read_exact(into)
-            .map_err(LoadError::io("receive an answer"))
+            .map_err(LoadError::io("receive a response"))
     }
 }
 
-/// The length of an answer, if a broker may send it.
+/// Decodes and validates the length prefix of a response.
 ///
 /// # Errors
 /// [`LoadError::Malformed`] when it is negative or past [`ANSWER_BYTES_MAX`].
@@ -139,7 +139,7 @@ pub fn answer_len(prefix: [u8; 4]) -> Result<usize, LoadError> {
     let len = usize::try_from(i32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
     if len > ANSWER_BYTES_MAX {
         return Err(LoadError::Malformed {
-            during: "an answer's length",
+            during: "response length",
             at: 0,
         });
     }

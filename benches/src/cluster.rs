@@ -1,4 +1,4 @@
-//! What a load needs of the cluster: leaders, log starts and ends, and new topics.
+//! Cluster operations for the workloads: leader lookup, log offsets, topic creation and deletion.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::LoadError;
 use crate::client::{Client, resolve};
 
-/// How long a new topic may take until every partition has a leader.
+/// Timeout for every partition of a new topic to get a leader.
 const LEADERS_LIMIT: Duration = Duration::from_secs(60);
 
 const UNKNOWN_TOPIC: i16 = 3;
@@ -24,15 +24,15 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER: i16 = 6;
 const TOPIC_EXISTS: i16 = 36;
 
-/// The end of a log, in ListOffsets.
+/// The ListOffsets timestamp that requests the latest offset.
 pub const LATEST: i64 = -1;
-/// The start of a log, in ListOffsets.
+/// The ListOffsets timestamp that requests the log start offset.
 pub const EARLIEST: i64 = -2;
 
 /// A partition and its leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Led {
-    /// The partition's number.
+    /// The partition index.
     pub partition: i32,
     /// Its leader's address.
     pub leader: SocketAddr,
@@ -42,8 +42,8 @@ fn topic_name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
-/// The partitions of `topic` with their leaders, in order. A missing topic is created if the broker
-/// does so. Waits until every leader knows that it leads.
+/// Returns the partitions of `topic` with their leaders, in order. A missing topic is auto-created
+/// if the broker allows it. Waits until every leader has assumed leadership.
 ///
 /// # Errors
 /// [`LoadError::TooLate`] when a partition gets no leader, [`LoadError::Refused`].
@@ -76,7 +76,7 @@ pub fn leaders(bootstrap: &str, topic: &str) -> Result<Vec<Led>, LoadError> {
 /// As [`leaders`], without waiting; `None` while a leader is missing.
 ///
 /// # Errors
-/// [`LoadError::Refused`] and what breaks a connection.
+/// [`LoadError::Refused`], or a connection error.
 pub fn leaders_now(client: &mut Client, topic: &str) -> Result<Option<Vec<Led>>, LoadError> {
     let asked = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
     let request = MetadataRequest::default()
@@ -115,8 +115,8 @@ pub fn leaders_now(client: &mut Client, topic: &str) -> Result<Option<Vec<Led>>,
     Ok((!led.is_empty()).then_some(led))
 }
 
-/// Makes `topics` in one request, each with `partitions` partitions of `replicas` replicas. A topic
-/// that exists is left as it is. `configs` are `key=value`.
+/// Creates `topics` in one request, each with `partitions` partitions of `replicas` replicas.
+/// Existing topics are left unchanged. `configs` are `key=value`.
 ///
 /// # Errors
 /// [`LoadError::Refused`] with the first error, [`LoadError::Usage`] for a bad config.
@@ -163,7 +163,7 @@ fn topic_config(pair: &str) -> Result<CreatableTopicConfig, LoadError> {
         .with_value(Some(StrBytes::from_string(value.to_owned()))))
 }
 
-/// Deletes `topic`; one that does not exist is no error.
+/// Deletes `topic`; succeeds if it does not exist.
 ///
 /// # Errors
 /// [`LoadError::Refused`].

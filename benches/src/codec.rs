@@ -1,11 +1,11 @@
-//! The compressions of Kafka's batches, as a producer applies them.
+//! Producer-side compression codecs for Kafka batches.
 
 use std::io::{self, Write};
 
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     None,
     /// RFC 1952.
     Gzip,
@@ -18,7 +18,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The code in a batch's attributes.
+    /// Returns the codec id used in the batch attributes.
     #[must_use]
     pub fn attribute(self) -> i16 {
         match self {
@@ -30,10 +30,10 @@ impl Codec {
         }
     }
 
-    /// `plain` compressed.
+    /// Compresses `plain`.
     ///
     /// # Errors
-    /// What the compressor says; none of them fails on bytes in memory.
+    /// The compressor's error; none is expected for in-memory data.
     pub fn compress(self, plain: &[u8]) -> io::Result<Vec<u8>> {
         match self {
             Self::None => Ok(plain.to_vec()),

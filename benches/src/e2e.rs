@@ -1,9 +1,9 @@
-//! End-to-end latency in an open loop: messages leave on a schedule, whatever comes back.
+//! Open-loop end-to-end latency: messages are sent on a fixed schedule, regardless of responses.
 //!
-//! Each message carries the moment at which it was due, and its latency counts from there: a
-//! broker that stalls is charged for every message that it made late, not only for the one that
-//! was on the wire. How late the generator itself sent is reported beside it; the figures mean
-//! something only while that stays small.
+//! Each message carries its scheduled send time, and latency is measured from that time. A broker
+//! stall therefore counts against every delayed message, not only the one in flight (no coordinated
+//! omission). The generator's own send delay is reported too; the results are valid only while it
+//! stays small.
 //!
 //! Three threads and blocking sockets: on two cores an event loop would add its own hops.
 
@@ -20,24 +20,24 @@ use crate::histogram::Histogram;
 use crate::usage::Usage;
 use crate::wire::{self, FetchLimits, Place};
 
-/// A message is lost, as far as this load can tell, when it is this late.
+/// A message that is this late is considered lost.
 const LATE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Bytes of a value that say when it was due; the rest is filling.
+/// Bytes of a value that hold its scheduled send time; the rest is padding.
 const DUE_BYTES: usize = 8;
 
-/// What to send.
+/// Parameters of the latency workload.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The topic.
     pub topic: String,
-    /// Its partitions, on one broker; messages go to them in turn.
+    /// The topic's partitions, all on one broker; messages are distributed round-robin.
     pub led: Vec<Led>,
     /// Messages a second.
     pub rate: f64,
-    /// Before the window.
+    /// Warm-up time.
     pub warmup: Duration,
-    /// The window.
+    /// Length of the measurement window.
     pub measured: Duration,
     /// Bytes of a value, at least 8.
     pub record_bytes: usize,
@@ -47,16 +47,16 @@ pub struct Plan {
     pub brokers: Vec<u32>,
 }
 
-/// What was seen in the window.
+/// Results of the measurement window.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// From the moment at which a message was due to its arrival at the consumer.
+    /// Time from a message's scheduled send to its arrival at the consumer.
     pub arrivals: Histogram,
-    /// From the moment at which a message was due to its acknowledgement.
+    /// Time from a message's scheduled send to its acknowledgement.
     pub acks: Histogram,
-    /// From the moment at which a message was due to the moment at which it was sent.
+    /// Time from a message's scheduled send to its actual send.
     pub lateness: Histogram,
-    /// CPU seconds of the broker, warm-up included, for one message.
+    /// Broker CPU seconds per message, including the warm-up.
     pub cpu_seconds_per_message: Option<f64>,
 }
 
@@ -115,7 +115,7 @@ struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// When message `number` is due, counted from `start`.
+    /// Returns the scheduled send time of message `number`, relative to `start`.
     fn due(&self, number: u64) -> Duration {
         Duration::from_secs_f64(number as f64 / self.plan.rate)
     }
@@ -222,7 +222,7 @@ impl Load<'_> {
     }
 }
 
-/// Tells the other threads of a failure.
+/// Sets `failed` if `result` is an error, to notify the other threads.
 fn note<T>(result: Result<T, LoadError>, failed: &AtomicBool) -> Result<T, LoadError> {
     if result.is_err() {
         failed.store(true, Ordering::Relaxed);
@@ -230,7 +230,7 @@ fn note<T>(result: Result<T, LoadError>, failed: &AtomicBool) -> Result<T, LoadE
     result
 }
 
-/// Lets this thread's sleeps end on time: Linux groups timers within 50 us otherwise.
+/// Minimizes this thread's timer slack; by default Linux coalesces timers within 50 us.
 fn no_timer_slack() {
     // SAFETY: PR_SET_TIMERSLACK takes a number and changes this thread's timers only.
     unsafe {

@@ -1,50 +1,50 @@
-//! Why a load ended early.
+//! The error type of the load generator.
 
 use std::io;
 
-/// A load that could not be run to its end; nothing is retried.
+/// An error that aborts a workload; nothing is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The connection could not be made, or broke, or stayed silent past its limit.
+    /// A connection could not be established, failed or timed out.
     #[error("{during}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         during: &'static str,
-        /// The system's reason.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The broker refused; Kafka's protocol page names the code.
-    #[error("{during}: the broker answered error code {code}")]
+    /// The broker rejected a request; see the Kafka protocol guide for the error code.
+    #[error("{during}: the broker returned error code {code}")]
     Refused {
         /// The request.
         during: &'static str,
-        /// The code in the answer.
+        /// The code in the response.
         code: i16,
     },
-    /// The answer is not what the protocol says.
-    #[error("{during}: the answer cannot be read at byte {at}")]
+    /// The response violates the protocol.
+    #[error("{during}: malformed response at byte {at}")]
     Malformed {
         /// The request.
         during: &'static str,
-        /// Where in the answer.
+        /// Byte position in the response.
         at: usize,
     },
-    /// The arguments contradict each other or what the broker has.
+    /// The arguments conflict with each other or with the broker's state.
     #[error("{0}")]
     Usage(String),
-    /// The broker did not come up, or did not answer for every partition, in time.
+    /// The broker or one of its partitions did not become available in time.
     #[error("{during}: not within {seconds} s")]
     TooLate {
-        /// What was waited for.
+        /// The awaited condition.
         during: &'static str,
-        /// The limit.
+        /// The timeout in seconds.
         seconds: u64,
     },
 }
 
 impl LoadError {
-    /// Names what was being done when the system refused.
+    /// Returns a function that wraps an I/O error with the operation `during`.
     pub(crate) fn io(during: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { during, source }
     }

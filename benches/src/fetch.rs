@@ -1,4 +1,4 @@
-//! A consumer load: raw fetches, one at a time on a connection, as Kafka's consumer does them.
+//! The consumer workload: raw Fetch requests, one in flight per connection, as in Kafka's consumer.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,18 +18,18 @@ use crate::produce::{join_all, receive_answer};
 use crate::window::Progress;
 use crate::wire::{self, FetchLimits, Place};
 
-/// What to read.
+/// Parameters of the consumer workload.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The topic.
     pub topic: String,
     /// Its partitions.
     pub led: Vec<Led>,
-    /// Where each partition is read first.
+    /// The start offset of each partition.
     pub from: BTreeMap<i32, i64>,
-    /// Where each partition ends: readers stop there, or begin again. `None` follows the tail.
+    /// The end offset of each partition, where consumers stop or restart. `None` follows the tail.
     pub until: Option<BTreeMap<i32, i64>>,
-    /// Begin again at the end instead of stopping.
+    /// Restart from the beginning instead of stopping at the end.
     pub again: bool,
     /// Consumers; each reads every partition.
     pub consumers: usize,
@@ -43,11 +43,11 @@ pub struct Plan {
     pub threads: usize,
 }
 
-/// A load that is under way.
+/// A running consumer workload.
 #[derive(Debug)]
 pub struct Running {
     threads: Vec<JoinHandle<Result<Histogram, LoadError>>>,
-    /// What it did so far.
+    /// Progress counters.
     pub progress: Arc<Progress>,
 }
 
@@ -58,7 +58,7 @@ impl Running {
         self.threads.len() as u64
     }
 
-    /// Waits until every consumer has ended; gives the time of each fetch in the window.
+    /// Waits for all consumers to finish and returns the fetch latencies of the window.
     ///
     /// # Errors
     /// The first failure of a consumer.
@@ -121,7 +121,7 @@ fn run_thread(
     Ok(latencies.into_inner())
 }
 
-/// The places that consumer `number` reads, by leader: one connection each.
+/// Returns the fetch positions of consumer `number`, grouped by leader (one connection each).
 fn assignments(plan: &Plan, number: usize) -> BTreeMap<SocketAddr, Vec<Place>> {
     let mut by_leader: BTreeMap<SocketAddr, Vec<Place>> = BTreeMap::new();
     for (at, Led { partition, leader }) in plan.led.iter().enumerate() {
@@ -185,7 +185,7 @@ impl<'a> Consumer<'a> {
         Ok(())
     }
 
-    /// Counts the records of an answer, and moves to the offsets behind them.
+    /// Counts the records in a response and advances the fetch offsets past them.
     fn take(&mut self, answer: &[u8]) -> Result<(), LoadError> {
         let (mut records, mut bytes, mut broken) = (0, 0, None);
         let (places, check) = (&mut self.places, self.plan.check);
@@ -205,7 +205,7 @@ impl<'a> Consumer<'a> {
         broken.map_or(Ok(()), |error| Err(LoadError::io("check a batch")(error)))
     }
 
-    /// Drops partitions that were read to their end, or begins them again.
+    /// Drops or restarts partitions that have been read to the end.
     fn drop_finished(&mut self) {
         let Some(until) = &self.plan.until else {
             return;

@@ -28,7 +28,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts `duration`; longer ones than the last octave count there.
+    /// Records `duration`; values beyond the last octave are counted in it.
     pub fn record(&mut self, duration: Duration) {
         let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let at = bucket(ns).min(self.buckets.len() - 1);
@@ -37,7 +37,7 @@ impl Histogram {
         self.max_ns = self.max_ns.max(ns);
     }
 
-    /// Adds what `other` counted.
+    /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.buckets.iter_mut().zip(&other.buckets) {
             *mine += theirs;
@@ -46,7 +46,7 @@ impl Histogram {
         self.max_ns = self.max_ns.max(other.max_ns);
     }
 
-    /// How many durations were counted.
+    /// Returns the number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
@@ -58,7 +58,7 @@ impl Histogram {
         self.max_ns as f64 / 1e6
     }
 
-    /// The duration in ms that `share` (0 to 1) of the counted ones do not exceed; 0 when empty.
+    /// Returns the `share` quantile (0 to 1) in ms, or 0 if the histogram is empty.
     #[must_use]
     pub fn percentile_ms(&self, share: f64) -> f64 {
         let wanted = (self.count as f64 * share).ceil().max(1.0) as u64;

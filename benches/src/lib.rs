@@ -1,9 +1,8 @@
-//! A raw, pipelined load generator for any broker that speaks Kafka's protocol.
+//! A raw, pipelined load generator for any Kafka-compatible broker.
 //!
-//! It sends batches that were encoded before the clock starts and parses no more of an answer
-//! than it must, so that on a small machine the broker, not the generator, sets the pace. Beside
-//! its own figures it reads the broker's CPU time from `/proc`: on a machine that the generator
-//! and other work share, CPU seconds per GB say more than MB/s.
+//! The generator sends pre-encoded batches and parses as little of each response as possible, so
+//! the broker is the bottleneck even on a small machine. It also reads the broker's CPU time from
+//! `/proc`: on a shared machine, CPU seconds per GB are more meaningful than MB/s.
 
 pub mod batch;
 pub mod client;

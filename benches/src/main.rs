@@ -1,4 +1,4 @@
-//! `highwater-load`: puts load on a broker and prints what it did.
+//! `highwater-load`: generates load on a broker and prints the results.
 
 #![allow(
     clippy::print_stdout,

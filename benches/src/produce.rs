@@ -1,4 +1,4 @@
-//! A producer load: every connection keeps a number of requests in flight.
+//! The producer workload: each connection keeps a fixed number of requests in flight.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,16 +21,16 @@ use crate::histogram::Histogram;
 use crate::window::Progress;
 use crate::wire;
 
-/// What to send.
+/// Parameters of the producer workload.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The topic.
     pub topic: String,
-    /// Its partitions; each connection takes its share of them in turn.
+    /// The topic's partitions; each connection writes to its share of them round-robin.
     pub led: Vec<Led>,
     /// Connections.
     pub connections: usize,
-    /// Requests of one connection that wait for their answer at once.
+    /// Requests in flight per connection.
     pub in_flight: usize,
     /// Bytes of a record's value.
     pub record_bytes: usize,
@@ -40,23 +40,23 @@ pub struct Plan {
     pub acks: i16,
     /// The compression.
     pub codec: Codec,
-    /// Ends after about as many bytes of values.
+    /// Stop after approximately this many value bytes.
     pub bytes_max: Option<u64>,
-    /// Bytes of values a second of all connections together; as fast as it goes when `None`.
+    /// Rate limit over all connections, in value bytes per second; `None` is unlimited.
     pub bytes_per_second: Option<f64>,
     /// Threads that the connections share.
     pub threads: usize,
 }
 
-/// A load that is under way.
+/// A running producer workload.
 #[derive(Debug)]
 pub struct Running {
     threads: Vec<JoinHandle<Result<Histogram, LoadError>>>,
-    /// What it did so far.
+    /// Progress counters.
     pub progress: Arc<Progress>,
 }
 
-/// What every request of the load carries.
+/// The payload of every request.
 struct Cargo {
     batch: Vec<u8>,
     records: u64,
@@ -70,7 +70,7 @@ impl Running {
         self.threads.len() as u64
     }
 
-    /// Waits until every answer has come; gives the latencies of the window.
+    /// Waits for all responses and returns the latencies of the window.
     ///
     /// # Errors
     /// The first failure of a connection.
@@ -121,7 +121,7 @@ pub fn start(plan: &Plan) -> Result<Running, LoadError> {
     Ok(Running { threads, progress })
 }
 
-/// The connections `thread`, `thread + threads`, ... on this thread.
+/// Runs connections `thread`, `thread + threads`, ... on the current thread.
 fn run_thread(
     plan: &Plan,
     cargo: &Cargo,
@@ -153,7 +153,7 @@ fn run_thread(
     Ok(latencies.into_inner())
 }
 
-/// Runs all of `futures` at once, to the end or the first failure.
+/// Runs `futures` concurrently until all finish or one fails.
 pub(crate) async fn join_all<F>(futures: impl Iterator<Item = F>) -> Result<(), LoadError>
 where
     F: Future<Output = Result<(), LoadError>>,
@@ -177,13 +177,13 @@ where
     .await
 }
 
-/// What the two halves of a connection tell each other.
+/// Flow control state shared by the sending and receiving halves of a connection.
 struct Flow {
     /// Requests that may still be sent.
     permits: Semaphore,
-    /// Answers to receive, and one more at the end.
+    /// One permit per outstanding response, plus a final one that signals the end.
     open: Semaphore,
-    /// When the open requests were sent, in order.
+    /// Send times of the in-flight requests, in order.
     sent: RefCell<VecDeque<Instant>>,
 }
 
@@ -197,8 +197,8 @@ struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// The partitions of this connection, at least one. All have one leader. Every leader has its
-    /// own connections, as far as there are enough: then each partition is in one of them.
+    /// Returns this connection's partitions: at least one, all with the same leader. Given enough
+    /// connections, every leader has its own and each partition belongs to one of them.
     fn share(&self) -> Vec<Led> {
         let mut leaders: Vec<_> = self.plan.led.iter().map(|led| led.leader).collect();
         leaders.sort_unstable();
@@ -206,7 +206,7 @@ impl Connection<'_> {
         let leader = leaders[self.number % leaders.len()];
         let led = self.plan.led.iter().filter(|led| led.leader == leader);
         let led: Vec<Led> = led.copied().collect();
-        // The connections to this leader are those whose numbers have the same rest.
+        // Connections are assigned to leaders by connection number modulo the leader count.
         let connections =
             (self.number % leaders.len()..self.plan.connections).step_by(leaders.len());
         let stride = connections.len().clamp(1, led.len());
@@ -242,7 +242,7 @@ impl Connection<'_> {
             return send.await.map(drop);
         }
         let receive = self.receive(reader, &flow);
-        // The writer is dropped, which closes its half, only after the last answer.
+        // The writer is dropped, which closes its half, only after the last response.
         tokio::try_join!(send, receive).map(drop)
     }
 
@@ -287,7 +287,7 @@ impl Connection<'_> {
                 self.progress.count(self.cargo.records, value_bytes);
             }
         }
-        // A permit without an entry in `sent` tells the receiver that all answers have come.
+        // A permit without an entry in `sent` signals to the receiver that no responses remain.
         flow.open.add_permits(1);
         Ok(writer)
     }
@@ -306,7 +306,7 @@ impl Connection<'_> {
             receive_answer(&mut reader, &mut answer).await?;
             if wire::read_produced(&answer)? != expected {
                 return Err(LoadError::Malformed {
-                    during: "produce, order of answers",
+                    during: "produce, response order",
                     at: 0,
                 });
             }
@@ -314,7 +314,7 @@ impl Connection<'_> {
                 .sent
                 .borrow_mut()
                 .pop_front()
-                .expect("an answer follows a request");
+                .expect("a response follows a request");
             if self.progress.measuring.load(Ordering::Relaxed) {
                 self.latencies.borrow_mut().record(at.elapsed());
             }
@@ -326,7 +326,7 @@ impl Connection<'_> {
     }
 }
 
-/// Receives one frame without its length into `answer`.
+/// Reads one response frame, without its length prefix.
 pub(crate) async fn receive_answer(
     reader: &mut OwnedReadHalf,
     answer: &mut Vec<u8>,
@@ -336,17 +336,17 @@ pub(crate) async fn receive_answer(
         reader
             .read_exact(&mut len)
             .await
-            .map_err(LoadError::io("receive an answer"))?;
+            .map_err(LoadError::io("receive a response"))?;
         answer.resize(answer_len(len)?, 0);
         reader
             .read_exact(answer)
             .await
-            .map_err(LoadError::io("receive an answer"))?;
+            .map_err(LoadError::io("receive a response"))?;
         Ok(())
     };
     let seconds = SILENCE_LIMIT.as_secs();
     let silent = LoadError::TooLate {
-        during: "an answer",
+        during: "a response",
         seconds,
     };
     tokio::time::timeout(SILENCE_LIMIT, read)

@@ -1,8 +1,8 @@
-//! One result: a line for people, or JSON for scripts.
+//! Formats a result as a human-readable line or as JSON.
 
 use serde_json::{Map, Value};
 
-/// Named figures in the order in which they are shown.
+/// Named metrics in display order.
 #[derive(Clone, Debug)]
 pub struct Report {
     title: &'static str,
@@ -10,7 +10,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// An empty report of the load `title`.
+    /// Creates an empty report for the workload `title`.
     #[must_use]
     pub fn new(title: &'static str) -> Self {
         Self {
@@ -19,8 +19,8 @@ impl Report {
         }
     }
 
-    /// Adds a number, rounded to four figures or to a whole number; `unit` is shown to people,
-    /// `key` names it in JSON.
+    /// Adds a number, rounded to four significant digits or to an integer. `unit` appears in the
+    /// text line; `key` is the JSON key.
     pub fn number(&mut self, key: &'static str, value: f64, unit: &'static str) -> &mut Self {
         let value = if value.is_finite() { value } else { 0.0 };
         self.figures.push((key, Value::from(rounded(value)), unit));
@@ -33,7 +33,7 @@ impl Report {
         self
     }
 
-    /// The line for people.
+    /// Formats the report as a human-readable line.
     #[must_use]
     pub fn line(&self) -> String {
         let shown = self.figures.iter().map(|(key, value, unit)| match *unit {
@@ -43,7 +43,7 @@ impl Report {
         format!("{}: {}", self.title, shown.collect::<Vec<_>>().join(", "))
     }
 
-    /// One JSON object.
+    /// Formats the report as one JSON object.
     #[must_use]
     pub fn json(&self) -> String {
         let mut object = Map::new();
@@ -55,7 +55,7 @@ impl Report {
     }
 }
 
-/// Four figures, or a whole number: no run here is more precise.
+/// Rounds to four significant digits or to an integer; no run is more precise.
 fn rounded(value: f64) -> f64 {
     if value == 0.0 {
         return 0.0;

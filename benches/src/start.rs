@@ -1,5 +1,5 @@
-//! The time from a broker's start to its first acknowledged record, and to an answer for every
-//! partition.
+//! Measures the time from broker startup to the first acknowledged record, and until every
+//! partition responds.
 
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -15,27 +15,27 @@ use crate::wire;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// What to wait for.
+/// Parameters of the startup measurement.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Where the broker will listen.
     pub bootstrap: String,
-    /// The topic to write one record to; made by the broker when it is missing.
+    /// The topic that one record is written to; auto-created if missing.
     pub topic: String,
-    /// Wait until every partition of the topic answers for its end, too.
+    /// Also wait until every partition of the topic returns its end offset.
     pub all_partitions: bool,
-    /// Give up after this long.
+    /// Timeout.
     pub limit: Duration,
 }
 
-/// What happened, and how long after the start.
+/// Startup milestones, measured from the start of the broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Outcome {
     /// The port was open.
     pub connected: Duration,
     /// The first record was acknowledged.
     pub acknowledged: Duration,
-    /// Every partition of the topic had answered.
+    /// Every partition of the topic had responded.
     pub answered: Duration,
     /// Partitions of the topic.
     pub partitions: usize,
@@ -91,7 +91,7 @@ pub fn wait(plan: &Plan, start: Instant) -> Result<Outcome, LoadError> {
     })?;
     let answered = match plan.all_partitions {
         false => acknowledged,
-        true => until("an answer for every partition", &mut || {
+        true => until("a response from every partition", &mut || {
             offsets(&led, &plan.topic, LATEST).is_ok_and(|all| all.len() == led.len())
         })?,
     };

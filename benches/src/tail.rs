@@ -1,4 +1,4 @@
-//! Consumers at the tail of a log while producers write it.
+//! The tail workload: consumers read the end of the log while producers write to it.
 
 use crate::LoadError;
 use crate::fetch;
@@ -6,16 +6,16 @@ use crate::histogram::Histogram;
 use crate::produce;
 use crate::window::{Span, Window, watch};
 
-/// What was consumed in the window, and what was produced in about the same time.
+/// Consumer results for the window, and producer results for about the same period.
 #[derive(Debug)]
 pub struct Outcome {
     /// The consumers' window; the broker's CPU in it covers both sides.
     pub consumed: Window,
     /// Bytes of values produced from start to end.
     pub produced_bytes: u64,
-    /// From the request to the answer of a fetch, waiting included.
+    /// Fetch latencies, including long-poll time.
     pub fetches: Histogram,
-    /// From the request to the answer of a batch.
+    /// Produce latencies.
     pub produces: Histogram,
 }
 

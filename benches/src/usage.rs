@@ -1,4 +1,4 @@
-//! What a process used so far, as Linux counts it in `/proc`.
+//! Reads the CPU time and memory usage of a process from `/proc`.
 
 use std::fs;
 use std::io;
@@ -18,7 +18,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// What `pid` used until now.
+    /// Returns the usage of process `pid` so far.
     ///
     /// # Errors
     /// [`LoadError::Io`] when there is no such process.
@@ -38,7 +38,7 @@ impl Usage {
         })
     }
 
-    /// What all of `pids` together used until now; `None` when there is none.
+    /// Returns the combined usage of `pids`, or `None` if `pids` is empty.
     ///
     /// # Errors
     /// As [`Usage::of`].
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpu_time_is_found_behind_a_name_with_spaces_and_brackets() {
+    fn cpu_time_is_found_after_a_name_with_spaces_and_brackets() {
         let stat = "7 (a) b) S 1 1 1 0 -1 4194560 9 0 0 0 250 50 0 0 20 0 1 0";
         assert_eq!(cpu_seconds(stat), Some(300.0 / ticks_per_second()));
     }

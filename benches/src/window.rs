@@ -1,4 +1,4 @@
-//! A measured window: counters, and the broker's CPU time and memory, at its start and end.
+//! The measurement window: samples counters and broker CPU time and memory at its start and end.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,19 +7,19 @@ use crate::LoadError;
 use crate::report::Report;
 use crate::usage::Usage;
 
-/// How often to look whether the load has ended.
+/// Interval for polling whether the load has finished.
 const TICK: Duration = Duration::from_millis(5);
 
 /// Counters of a load's connections, and the flags that control them.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Requests answered.
+    /// Requests completed.
     pub requests: AtomicU64,
     /// Records acknowledged or received.
     pub records: AtomicU64,
     /// Bytes of values acknowledged, or of batches received.
     pub bytes: AtomicU64,
-    /// Latencies count now: the warm-up is over.
+    /// Set once the warm-up is over and latencies are recorded.
     pub measuring: AtomicBool,
     /// No further request may be sent.
     pub stop: AtomicBool,
@@ -28,7 +28,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Counts one answered request.
+    /// Counts one completed request.
     pub fn count(&self, records: u64, bytes: u64) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.records.fetch_add(records, Ordering::Relaxed);
@@ -44,26 +44,26 @@ impl Progress {
 /// How long a load runs.
 #[derive(Clone, Debug)]
 pub struct Span {
-    /// Before the window.
+    /// Warm-up time.
     pub warmup: Duration,
-    /// The window.
+    /// Length of the measurement window.
     pub measured: Duration,
     /// The brokers' processes, if they run on this machine.
     pub brokers: Vec<u32>,
 }
 
-/// What happened in the window.
+/// Results of the measurement window.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
-    /// Its length in seconds.
+    /// Window length in seconds.
     pub seconds: f64,
-    /// Requests answered in it.
+    /// Requests completed.
     pub requests: u64,
-    /// Records acknowledged or received in it.
+    /// Records acknowledged or received.
     pub records: u64,
-    /// Bytes acknowledged or received in it.
+    /// Bytes acknowledged or received.
     pub bytes: u64,
-    /// CPU seconds of the broker in it.
+    /// Broker CPU seconds.
     pub cpu_seconds: Option<f64>,
     /// CPU time and memory of the broker at the end of the window.
     pub usage: Option<Usage>,
@@ -87,8 +87,8 @@ fn now(progress: &Progress, brokers: &[u32]) -> Result<Moment, LoadError> {
     })
 }
 
-/// Waits through the warm-up and the window, then tells the load to stop. The window ends early if
-/// all `threads` threads of the load have ended by themselves.
+/// Waits for the warm-up and the window, then signals the load to stop. The window ends early if
+/// all `threads` load threads finish.
 ///
 /// # Errors
 /// [`LoadError::Io`] when the broker's process is gone.

@@ -1,5 +1,5 @@
-//! The two frequent messages, Produce v9 and Fetch v12, by hand: sent from templates and read in
-//! place.
+//! Hand-written codecs for Produce v9 and Fetch v12: requests are sent from templates and responses
+//! are parsed in place.
 //!
 //! Source: Kafka protocol guide, Produce v9, Fetch v12; flexible versions, header v2 and v1.
 
@@ -9,10 +9,10 @@ const PRODUCE: (i16, i16) = (0, 9);
 const FETCH: (i16, i16) = (1, 12);
 const CLIENT_ID: &[u8] = b"highwater-load";
 
-/// Where the correlation id stands in a frame.
+/// Byte position of the correlation id in a frame.
 const CORRELATION_AT: usize = 8;
 
-/// One Produce request of one batch; only its correlation id differs from send to send.
+/// Encodes a Produce request with one batch; only the correlation id changes between sends.
 #[must_use]
 pub fn produce_frame(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Vec<u8> {
     let mut out = begin(PRODUCE);
@@ -29,12 +29,12 @@ pub fn produce_frame(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Ve
     end(out)
 }
 
-/// Where one partition is read.
+/// The fetch position of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The partition's number.
+    /// The partition index.
     pub partition: i32,
-    /// The first offset asked for.
+    /// The fetch offset.
     pub offset: i64,
 }
 
@@ -43,15 +43,15 @@ pub struct Place {
 pub struct FetchLimits {
     /// How long the broker may wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// The broker answers at once when it has this many bytes.
+    /// The broker responds immediately when it has this many bytes.
     pub min_bytes: i32,
-    /// Bytes of all partitions.
+    /// Maximum bytes over all partitions.
     pub max_bytes: i32,
-    /// Bytes of one partition.
+    /// Maximum bytes per partition.
     pub partition_max_bytes: i32,
 }
 
-/// One Fetch request outside of any session.
+/// Encodes a sessionless Fetch request.
 #[must_use]
 pub fn fetch_frame(topic: &str, places: &[Place], limits: FetchLimits) -> Vec<u8> {
     let mut out = begin(FETCH);
@@ -103,7 +103,7 @@ fn end(mut out: Vec<u8>) -> Vec<u8> {
     out
 }
 
-/// A compact length: one more than the count, base 128.
+/// Appends a compact length: `count + 1` as an unsigned varint.
 fn push_len(out: &mut Vec<u8>, count: usize) {
     let mut left = count + 1;
     while left >= 0x80 {
@@ -118,7 +118,7 @@ fn push_string(out: &mut Vec<u8>, text: &[u8]) {
     out.extend(text);
 }
 
-/// Reads the answer to [`produce_frame`]: its correlation id.
+/// Parses the response to [`produce_frame`] and returns its correlation id.
 ///
 /// # Errors
 /// [`LoadError::Refused`] with the partition's error; [`LoadError::Malformed`].
@@ -143,7 +143,7 @@ pub fn read_produced(answer: &[u8]) -> Result<i32, LoadError> {
     Ok(correlation)
 }
 
-/// Reads the answer to [`fetch_frame`] and shows the records of each partition to `see`.
+/// Parses the response to [`fetch_frame`] and calls `see` with the records of each partition.
 ///
 /// # Errors
 /// [`LoadError::Refused`] with the first error; [`LoadError::Malformed`].
@@ -236,7 +236,7 @@ impl<'a> Input<'a> {
         Err(self.malformed())
     }
 
-    /// A compact length; null counts as empty.
+    /// Reads a compact length; null is treated as empty.
     fn len(&mut self) -> Result<usize, LoadError> {
         Ok(self.varint()?.saturating_sub(1))
     }

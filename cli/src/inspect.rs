@@ -1,6 +1,6 @@
-//! Reads the logs of a data folder without a broker and without changing anything.
+//! Read-only access to the logs in a data directory, without a broker.
 //!
-//! A broker may run on the folder meanwhile: what it appends after a file was opened is not seen.
+//! A broker may be running on the directory; data appended after a file was opened is not seen.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,51 +12,52 @@ use highwater_types::{Offset, Position};
 
 use highwater_real_runtime::disk::{OpenError, RealDisk};
 
-/// The ending of a segment's file name.
+/// The file name suffix of a segment.
 const SEGMENT_SUFFIX: &str = ".msg";
 
-/// The file that marks a folder as a data folder.
+/// The file that marks a directory as a data directory.
 const META_FILE: &str = "highwater.meta";
 
 /// One segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentFile {
-    /// The name of its partition's folder, such as `orders-0`.
+    /// The name of the partition directory, such as `orders-0`.
     pub partition: String,
-    /// Its path below the folder that was asked for.
+    /// The path, relative to the inspected directory.
     pub path: String,
-    /// Its number.
+    /// The segment number.
     pub number: u64,
-    /// Whether a later segment follows. Then a batch that is torn before the segment's end is
-    /// damage.
+    /// Whether a later segment exists. In a sealed segment, a torn batch before the segment's end
+    /// counts as corruption.
     pub is_sealed: bool,
 }
 
-/// A folder whose logs are read.
+/// The logs in an inspected directory.
 pub struct Logs {
     disk: RealDisk,
     segments: Vec<SegmentFile>,
 }
 
-/// A folder that cannot be read, or holds no log.
+/// The directory cannot be read or contains no log.
 #[derive(Debug, thiserror::Error)]
 pub enum LogsError {
-    /// The folder cannot be opened.
+    /// The directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The disk refuses.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// No segment is in it.
-    #[error("no segment file (NUMBER.msg) is in {} or in a folder of it. Name a data folder, or a partition's folder such as highwater-data/orders-0.", folder.display())]
+    /// The directory contains no segment.
+    #[error("no segment file (NUMBER.msg) found in {} or its subdirectories. Specify a data \
+        directory, or a partition directory such as highwater-data/orders-0.", folder.display())]
     NoLog {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
     },
 }
 
 impl Logs {
-    /// The logs in `folder`: a data folder, or the folder of one partition.
+    /// Lists the logs in `folder`, which is a data directory or a partition directory.
     ///
     /// # Errors
     /// See [`LogsError`].
@@ -69,12 +70,12 @@ impl Logs {
         let mut segments = segments_of(&disk, "", &own.unwrap_or_default())?;
         for entry in disk.list("")?.into_iter().filter(|entry| entry.is_dir) {
             match segments_of(&disk, &entry.name, &entry.name) {
-                // A running broker removed it since the folder was listed.
+                // A running broker deleted the partition after the directory was listed.
                 Err(error) if error.kind == DiskErrorKind::NotFound => {}
                 found => segments.extend(found?),
             }
         }
-        // A new data folder has no partition yet.
+        // A new data directory has no partition yet.
         if segments.is_empty() && !folder.join(META_FILE).is_file() {
             return Err(LogsError::NoLog {
                 folder: folder.to_owned(),
@@ -83,7 +84,7 @@ impl Logs {
         Ok(Self { disk, segments })
     }
 
-    /// The folder that was asked for, read-only.
+    /// The inspected directory, read-only.
     #[must_use]
     pub fn disk(&self) -> &RealDisk {
         &self.disk
@@ -95,8 +96,8 @@ impl Logs {
         &self.segments
     }
 
-    /// The start offset of the segment that follows `segment`, if there is one with a readable
-    /// header. Records of `segment` from that offset on were cut off, and no broker reads them.
+    /// The start offset of the segment after `segment`, if one exists and has a readable header.
+    /// Records of `segment` from that offset on were logically truncated and are never served.
     #[must_use]
     pub fn next_start(&self, segment: &SegmentFile) -> Option<Offset> {
         let at = self.segments.iter().position(|other| other == segment)?;
@@ -111,7 +112,7 @@ impl Logs {
     /// The bytes of `segment`.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the file cannot be opened or read.
     pub fn read(&self, segment: &SegmentFile) -> Result<Bytes, DiskError> {
         let file = self.disk.open(&segment.path)?;
         let len = usize::try_from(file.len()).expect("a segment fits into the address space");
@@ -119,8 +120,8 @@ impl Logs {
     }
 }
 
-/// A data folder directly in `folder`, the first by name, unless `folder` is one itself: the folder
-/// of a cluster in one process holds one for each broker.
+/// Returns the first data directory (by name) directly inside `folder`, unless `folder` is one
+/// itself. The directory of a `--nodes` cluster contains one per broker.
 #[must_use]
 pub fn data_folder_in(folder: &Path) -> Option<PathBuf> {
     let is_data = |folder: &Path| folder.join(META_FILE).is_file();
@@ -132,7 +133,7 @@ pub fn data_folder_in(folder: &Path) -> Option<PathBuf> {
     folders.filter(|inner| is_data(inner)).min()
 }
 
-/// The segments in one folder, by number.
+/// The segments in one directory, by number.
 fn segments_of(
     disk: &RealDisk,
     folder: &str,
@@ -160,18 +161,18 @@ fn segments_of(
     Ok(numbers.into_iter().map(segment).collect())
 }
 
-/// What a walk over a segment meets.
+/// An element found while scanning a segment.
 #[derive(Debug)]
 pub enum Part<'a> {
-    /// The first frame.
+    /// The segment header.
     Header(SegmentHeader),
     /// A batch; its frames are not checked yet.
     Batch(StoredBatch<'a>),
-    /// The `len` bytes after the last whole batch: a torn batch, or zeros.
+    /// The `len` bytes after the last complete batch: a torn batch, or zeros.
     Tail {
-        /// Where they begin.
+        /// The position of the first byte.
         at: Position,
-        /// How many they are.
+        /// The length in bytes.
         len: u64,
     },
     /// No valid header or batch starts here; the rest of the segment cannot be read.
@@ -209,27 +210,27 @@ pub fn parts(bytes: &[u8]) -> impl Iterator<Item = Part<'_>> {
     })
 }
 
-/// What a check of one segment found.
+/// The result of verifying one segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whole batches.
+    /// The number of complete batches.
     pub batches: u64,
-    /// Frames in them.
+    /// The number of frames in those batches.
     pub records: u64,
     /// Bytes that were checked.
     pub bytes: u64,
-    /// Bytes after the segment's end: torn, zeros, or cut off earlier. The next start removes them,
-    /// or no broker reads them.
+    /// Bytes after the segment's logical end: torn, zeros, or truncated earlier. They are either
+    /// removed at the next startup or never read.
     pub torn_bytes: u64,
-    /// One sentence for each damage.
+    /// One sentence for each corruption found.
     pub damage: Vec<String>,
-    /// Where the next segment must start.
+    /// The offset at which the next segment must start.
     pub end: Option<Offset>,
 }
 
-/// Checks every frame of a segment: both checksums, lengths, and that offsets follow each other.
-/// `start` is where the previous segment ends and `next` where the following one starts, if there
-/// are such segments.
+/// Verifies every frame of a segment: both checksums, the lengths, and that offsets are contiguous.
+/// `start` is the end offset of the previous segment and `next` the start offset of the following
+/// one, if they exist.
 #[must_use]
 pub fn verify(
     segment: &SegmentFile,
@@ -263,15 +264,20 @@ pub fn verify(
                     let start = header.start_offset;
                     verdict.damage.push(match end < start {
                         true => format!(
-                            "the records [{end}, {start}) before this file are missing: an earlier one is gone, or too short"
+                            "the records [{end}, {start}) before this file are missing: an earlier \
+                             segment is missing or too short"
                         ),
-                        false => format!("it starts at offset {start}, the one before ends at {end}"),
+                        false => format!(
+                            "the segment starts at offset {start}, but the previous \
+                            one ends at {end}"
+                        ),
                     });
                 }
                 if header.segment_no.0 != segment.number {
-                    verdict
-                        .damage
-                        .push(format!("its header says segment {}", header.segment_no));
+                    verdict.damage.push(format!(
+                        "the header has segment number {}",
+                        header.segment_no
+                    ));
                 }
                 verdict.end = Some(header.start_offset);
             }
@@ -279,7 +285,8 @@ pub fn verify(
                 let base = batch.head.base_offset();
                 if let Some(end) = verdict.end.filter(|end| *end != base) {
                     verdict.damage.push(format!(
-                        "the batch at byte {} starts at offset {base}, the one before ends at {end}",
+                        "the batch at byte {} starts at offset {base}, but the previous one ends \
+                         at {end}",
                         batch.at
                     ));
                 }
@@ -293,14 +300,14 @@ pub fn verify(
             Part::Tail { at, len } if segment.is_sealed => {
                 verdict
                     .damage
-                    .push(format!("{len} bytes from byte {at} on are no whole batch"));
+                    .push(format!("incomplete batch of {len} bytes at byte {at}"));
             }
             Part::Tail { len, .. } => verdict.torn_bytes = len,
             Part::Damage(corrupt) => verdict.damage.push(corrupt.to_string()),
         }
     }
     if bytes.is_empty() && segment.is_sealed {
-        verdict.damage.push("it is empty".to_owned());
+        verdict.damage.push("the file is empty".to_owned());
     }
     verdict
 }

@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Treats an empty variable as one that is not set, as most shell scripts do.
+/// Treats an empty `HIGHWATER_BOOTSTRAP` as unset, as most shell scripts do.
 fn forget_empty_variables() {
     if env::var_os(BOOTSTRAP).is_some_and(|value| value.is_empty()) {
         // SAFETY: no other thread runs yet.
@@ -42,7 +42,7 @@ fn forget_empty_variables() {
     }
 }
 
-/// A panic is a bug: the process ends before it can write anything wrong.
+/// The panic hook. A panic is a bug, so the process aborts before it can write bad data.
 fn report_bug(facts: &panic::PanicHookInfo<'_>) {
     let what = facts.payload_as_str().unwrap_or("no message");
     let place = facts
@@ -52,22 +52,22 @@ fn report_bug(facts: &panic::PanicHookInfo<'_>) {
     let thread = thread::current().name().unwrap_or("unnamed").to_owned();
     let version = env!("CARGO_PKG_VERSION");
     log::write(format!(
-        "highwater {version}: a bug, please report these lines.\n  {what}\n  at {place}, thread {thread}\n\
-         The process ends now, so that nothing wrong is written; the next start recovers, and \
-         nothing acknowledged is lost.\n"
+        "highwater {version}: internal error, please report these lines as a bug.\n  {what}\n  \
+         at {place}, thread {thread}\n\
+         Aborting to avoid writing bad data. The next startup recovers the logs, and no \
+         acknowledged data is lost.\n"
     ));
     let trace = Backtrace::capture();
     if trace.status() == BacktraceStatus::Captured {
         log::write(format!("{trace}\n"));
     }
-    // `flush` has a time limit: a reader of standard error that is stuck must not keep the process
-    // alive.
+    // `flush` has a timeout: a stalled reader of standard error must not keep the process alive.
     log::flush();
     process::abort();
 }
 
-/// Makes `highwater consume t | head` end silently when `head` does. Not for the broker: there a
-/// write to a closed connection must stay an error and not become a signal.
+/// Restores the default SIGPIPE action, so that `highwater consume t | head` exits silently when
+/// `head` does. Not for the broker, where a write to a closed connection must remain an error.
 fn end_quietly_with_a_closed_pipe() {
     // SAFETY: no other thread runs yet, and the default action needs no handler.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };

@@ -1,7 +1,7 @@
-//! Compares the sealed segments of a data folder with the lengths and checksums in the folder's
-//! metadata.
+//! Compares the sealed segments of a data directory with the lengths and checksums in the
+//! directory's metadata.
 //!
-//! Needs no running broker. [`Sealed::compare`] changes nothing, [`copy`] replaces single files.
+//! Needs no running broker. [`Sealed::compare`] is read-only; [`copy`] replaces individual files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
 
 use highwater_real_runtime::disk::{OpenError, RealDisk};
 
-/// How much is read at once.
+/// The read buffer size.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The sealed segments that a data folder should have.
+/// The sealed segments that a data directory should have.
 pub struct Sealed {
     disk: RealDisk,
     state: Arc<MetadataState>,
@@ -30,9 +30,9 @@ pub struct Sealed {
     log_starts: LogStarts,
 }
 
-/// The log starts of a folder's partitions, as stored beside their segments. If a partition's first
-/// segment starts later than its log, the segments before it are lost and were not deleted on
-/// purpose.
+/// The log start offsets of a directory's partitions, as stored next to their segments. If a
+/// partition's first segment starts after its log start offset, the earlier segments were lost
+/// rather than deleted.
 pub struct LogStarts {
     disk: RealDisk,
     checkpoints: BTreeMap<(TopicId, u32), LogCheckpoint>,
@@ -45,43 +45,42 @@ pub struct Compared {
     pub topic: TopicId,
     /// The partition's number.
     pub partition: u32,
-    /// The partition's folder, such as `orders-0`.
+    /// The partition's directory, such as `orders-0`.
     pub folder: String,
-    /// The segment's number. `None`: the records are gone, and nothing says which segment held
-    /// them.
+    /// The segment number. `None` if the records are missing and their segment is unknown.
     pub no: Option<SegmentNo>,
-    /// The offset that it starts at.
+    /// The segment's start offset.
     pub start: Offset,
-    /// The offset that the next one starts at.
+    /// The next segment's start offset.
     pub end: Offset,
-    /// What the metadata has on record of it. `None`: the leader has not reported it yet, no other
-    /// broker has the partition, or this replica has the records in a segment with another number,
-    /// start or end. Then only the checksums in the segment itself are checked. The record of a
-    /// damaged segment may come from another broker's metadata.
+    /// The segment's metadata record. `None` if the leader has not reported the segment yet, the
+    /// partition has no other replica, or this replica's segment has a different number, start or
+    /// end; then only the segment's own checksums are verified. For a corrupt segment, the record
+    /// may come from another broker's metadata.
     pub record: Option<SealedSegment>,
-    /// `None`: it is good.
+    /// `None` if the segment is intact.
     pub damage: Option<Damage>,
 }
 
-/// A folder whose segments cannot be compared.
+/// A directory whose segments cannot be compared.
 #[derive(Debug, thiserror::Error)]
 pub enum SealedError {
-    /// It cannot be opened.
+    /// The directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The disk refuses.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Its metadata cannot be read.
+    /// The metadata cannot be read.
     #[error(transparent)]
     Metadata(#[from] highwater_metadata::ReadStateError),
-    /// It holds no metadata.
-    #[error("{} holds no metadata (quorum/*.journal). Name a broker's data folder.", .0.display())]
+    /// The directory contains no metadata.
+    #[error("{} contains no metadata (quorum/*.journal). Specify a broker's data directory.", .0.display())]
     NoMetadata(PathBuf),
 }
 
 impl Sealed {
-    /// Opens the data folder `folder` for reading; a broker may be running on it.
+    /// Opens the data directory `folder` for reading; a broker may be running on it.
     ///
     /// # Errors
     /// See [`SealedError`].
@@ -89,7 +88,7 @@ impl Sealed {
         Self::over(RealDisk::open_read_only(folder)?, folder)
     }
 
-    /// The segments of the data folder `disk`, which is at `folder`.
+    /// Reads the metadata of the already opened data directory `disk`, whose path is `folder`.
     ///
     /// # Errors
     /// See [`SealedError`].
@@ -104,17 +103,17 @@ impl Sealed {
         })
     }
 
-    /// Also uses the records in the metadata of the data folder `other` where this folder's has
-    /// none: `other` may be newer. Such a record says how to replace a damaged segment, never that
-    /// a segment is damaged.
+    /// Falls back to the segment records in the metadata of the data directory `other`, which may
+    /// be newer. Such a record is used only to replace a corrupt segment, never to declare one
+    /// corrupt.
     #[must_use]
     pub fn with_records_of(mut self, other: &RealDisk) -> Self {
-        // A copy of a folder may lack its metadata.
+        // A copy of a directory may lack its metadata.
         self.other = read_state(other).ok().flatten();
         self
     }
 
-    /// Whether another broker has the partition of `one`, too.
+    /// Whether the partition of `one` has another replica.
     #[must_use]
     pub fn is_replicated(&self, one: &Compared) -> bool {
         let topic = self.state.topic_by_id(one.topic);
@@ -125,7 +124,7 @@ impl Sealed {
     /// Checks every byte of every sealed segment, by topic, partition and offset.
     ///
     /// # Errors
-    /// The disk refuses to list a folder; what it refuses to read is damage.
+    /// If a directory cannot be listed. A file that cannot be read is reported as corruption.
     pub fn compare(&self) -> Result<Vec<Compared>, DiskError> {
         let mut all = Vec::new();
         for topic in self.state.topics() {
@@ -142,7 +141,7 @@ impl Sealed {
 
     fn compare_log(&self, folder: &str, of: (TopicId, u32)) -> Result<Vec<Compared>, DiskError> {
         let starts = match self.starts(folder, of.0) {
-            // The broker had the partition when it ran last, so its folder is lost.
+            // The broker hosted the partition in its last run, so the directory was lost.
             Err(error)
                 if error.kind == DiskErrorKind::NotFound
                     && self.log_starts.synced(of).is_some() =>
@@ -151,8 +150,8 @@ impl Sealed {
             }
             starts => starts?,
         };
-        // The log start is read after the file names, because a running broker moves it before it
-        // deletes files.
+        // Read the log start offset after listing the files, because a running broker advances it
+        // before deleting files.
         let log_start = self.log_starts.of(folder, of)?;
         let synced = self.log_starts.synced(of);
         let own = self.state.sealed(of.0, of.1);
@@ -160,7 +159,7 @@ impl Sealed {
         for (no, start, end, record) in ranges(&starts, &self.known(of), log_start, synced) {
             let expected = record.filter(|record| own.contains(record));
             let damage = self.check(folder, no, (start, end), expected).err();
-            // The log starts behind this segment by now: it was deleted on purpose.
+            // The log start offset has moved past this segment, so it was deleted on purpose.
             if damage.is_some() && self.log_starts.of(folder, of)? >= Some(end) {
                 continue;
             }
@@ -178,8 +177,8 @@ impl Sealed {
         Ok(all)
     }
 
-    /// The records of a partition's sealed segments, by offset. The other metadata fills in where
-    /// this folder's has none.
+    /// The metadata records of a partition's sealed segments, sorted by offset. Gaps are filled
+    /// from the other broker's metadata.
     fn known(&self, (topic, partition): (TopicId, u32)) -> Vec<SealedSegment> {
         let own = self.state.sealed(topic, partition);
         let other = self.other.as_ref();
@@ -191,7 +190,7 @@ impl Sealed {
     }
 
     /// The segment files of a partition, each with its start offset; `None` where the header is
-    /// damaged.
+    /// corrupt.
     fn starts(
         &self,
         folder: &str,
@@ -263,7 +262,7 @@ impl Sealed {
 }
 
 impl LogStarts {
-    /// Reads the log starts from `disk`: a data folder, or the folder of one partition.
+    /// Reads the log start offsets from `disk`, a data directory or a partition directory.
     #[must_use]
     pub fn read(disk: &RealDisk) -> Self {
         // If the checkpoints cannot be read, `partition.meta` is the only source.
@@ -274,11 +273,11 @@ impl LogStarts {
         }
     }
 
-    /// The log start that the broker will use when it starts next, for the partition `of` in
-    /// `folder`. `None`: no readable file says it.
+    /// The log start offset that the broker will use at its next startup, for the partition `of` in
+    /// `folder`. `None` if no readable file records it.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// If a disk read fails.
     pub fn of(&self, folder: &str, of: (TopicId, u32)) -> Result<Option<Offset>, DiskError> {
         let checkpoint = self.checkpoints.get(&of).map(|point| point.log_start);
         let slash = if folder.is_empty() { "" } else { "/" };
@@ -291,7 +290,7 @@ impl LogStarts {
         }
     }
 
-    /// Up to where the log of a partition was certainly on the platter.
+    /// The offset up to which a partition's log is known to be durable.
     fn synced(&self, of: (TopicId, u32)) -> Option<Offset> {
         let point = self.checkpoints.get(&of);
         let point = point.filter(|point| point.position > 0);
@@ -302,9 +301,9 @@ impl LogStarts {
 /// Number, start, end and record of a sealed segment.
 type Range = (Option<SegmentNo>, Offset, Offset, Option<SealedSegment>);
 
-/// Every sealed segment that a partition's folder should have: those that are there, and those lost
-/// between and before them. The log starts at `log_start`; if no file is left, it reached up to
-/// `synced`.
+/// Lists every sealed segment that a partition directory should contain: the existing ones, and
+/// those lost before or between them. The log starts at `log_start`; if no file is left, it
+/// extended to `synced`.
 fn ranges(
     starts: &BTreeMap<SegmentNo, Option<Offset>>,
     known: &[SealedSegment],
@@ -336,7 +335,7 @@ fn ranges(
     all
 }
 
-/// The segment files, each with its start offset. If a header is damaged, the offset comes from the
+/// The segment files, each with its start offset. If a header is corrupt, the offset comes from the
 /// segment's record, the end of the previous segment's record, or the log start.
 fn files(
     starts: &BTreeMap<SegmentNo, Option<Offset>>,
@@ -353,14 +352,14 @@ fn files(
     all
 }
 
-/// What is missing in `[from, to)`, between the files `before` and `next`: segments on record, and
-/// offsets of which nothing says in which segment they were.
+/// The ranges missing in `[from, to)`, between the files `before` and `next`: segments recorded in
+/// the metadata, and offset ranges whose segment is unknown.
 fn gone(
     known: &[SealedSegment],
     (before, next): (Option<SegmentNo>, Option<SegmentNo>),
     (from, to): (Offset, Offset),
 ) -> Vec<Range> {
-    // A number that a file has, or one out of order, would put the copy in another segment's place.
+    // A segment number that is in use or out of order would make the copy replace another segment.
     let is_free = |no| Some(no) > before && next.is_none_or(|next| no < next);
     let fits = |one: &&SealedSegment| is_free(one.no) && from < one.end && one.end <= to;
     let (mut all, mut at) = (Vec::new(), from);
@@ -377,11 +376,11 @@ fn gone(
     all
 }
 
-/// Copies the segment `of` from the data folder `from` to `to`. Nothing changes unless the copy
+/// Copies the segment `of` from the data directory `from` to `to`. Nothing changes unless the copy
 /// matches `record`; a crash leaves the old file or the new one.
 ///
 /// # Errors
-/// [`ReplaceError`]: the old file is there still.
+/// [`ReplaceError`]; the old file is still in place.
 pub async fn copy(
     from: &RealDisk,
     to: &RealDisk,

@@ -1,7 +1,7 @@
-//! The settings file: TOML in, keys and values with their lines out.
+//! Parses the TOML settings file into keys and values with line numbers.
 //!
-//! A dotted key may be written as it is (`log.retention.ms = 1000`), quoted, or as a table
-//! (`[log.retention]`): all mean the same setting.
+//! A dotted key may be bare (`log.retention.ms = 1000`), quoted, or nested in a table
+//! (`[log.retention]`); all forms name the same setting.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,15 @@ use toml::de::{DeTable, DeValue};
 /// One setting of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The line it is on, from 1.
+    /// The line number, 1-based.
     pub line: usize,
-    /// Its key, with dots.
+    /// The dotted key.
     pub key: String,
-    /// Its value as text.
+    /// The value, as a string.
     pub value: String,
 }
 
-/// What is wrong with the settings.
+/// An error in the settings file or flags.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
     /// The file cannot be read.
@@ -29,7 +29,7 @@ pub enum FileError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
     /// The file is not TOML.
@@ -37,27 +37,27 @@ pub enum FileError {
     NotToml {
         /// File and line.
         place: String,
-        /// What the parser said.
+        /// The parser's message.
         why: String,
-        /// What to do, when it looks like a file of another kind.
+        /// Advice, if the file appears to be in another format.
         hint: &'static str,
     },
-    /// A value that no setting can have.
-    #[error("{place}: {key} is {found}; a setting is a text, a whole number, true or false")]
+    /// A value of a type that no setting accepts.
+    #[error("{place}: {key} is {found}; expected a string, an integer or a boolean")]
     WrongType {
         /// File and line.
         place: String,
         /// The key.
         key: String,
-        /// What stands there.
+        /// A description of the value's type.
         found: &'static str,
     },
-    /// A key or value that is refused.
+    /// An unknown key or an invalid value.
     #[error("{place}: {error}")]
     Refused {
         /// File and line, or the flag.
         place: String,
-        /// Why.
+        /// The validation error.
         error: SettingError,
     },
 }
@@ -112,26 +112,26 @@ fn flatten(
     Ok(())
 }
 
-/// The text of a value; lists get commas between their items.
+/// Converts a value to a string; array items are joined with commas.
 fn as_text(value: &DeValue<'_>) -> Result<String, &'static str> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
             .map(|number| number.to_string())
-            .map_err(|_| "a number past 64 bits"),
+            .map_err(|_| "an integer that exceeds 64 bits"),
         DeValue::Boolean(word) => Ok(word.to_string()),
         DeValue::Array(items) => {
             let items: Result<Vec<_>, _> =
                 items.iter().map(|item| as_text(item.get_ref())).collect();
             Ok(items?.join(","))
         }
-        DeValue::Float(_) => Err("a fraction"),
+        DeValue::Float(_) => Err("a float"),
         DeValue::Datetime(_) => Err("a date"),
         DeValue::Table(_) => Err("a table"),
     }
 }
 
-/// A hint for a file in Kafka's format, whose lines are `key=value` without quotes.
+/// A hint for a file in Kafka's properties format: `key=value` lines without quotes.
 fn hint(path: &Path, text: &str, at: usize) -> &'static str {
     let line = text.lines().nth(line_of(text, at) - 1).unwrap_or_default();
     let plain = line
@@ -145,9 +145,9 @@ fn hint(path: &Path, text: &str, at: usize) -> &'static str {
     }
 }
 
-const PROPERTIES_HINT: &str = ". A .properties file is not read: Kafka's names of the settings \
-    that Highwater has work in TOML, with quotes around texts, such as `log.dirs = \"/data\"` and \
-    `num.partitions = 3`; `highwater config default` prints such a file.";
+const PROPERTIES_HINT: &str = ". The .properties format is not supported. Use Kafka's setting \
+    names in TOML, with strings in quotes, such as `log.dirs = \"/data\"` and `num.partitions = \
+    3`; `highwater config default` prints such a file.";
 
 fn line_of(text: &str, at: usize) -> usize {
     text.as_bytes()
@@ -158,10 +158,10 @@ fn line_of(text: &str, at: usize) -> usize {
         + 1
 }
 
-/// A setting with its place: place, key, value.
+/// A setting with its origin (file and line, or flag): `(origin, key, value)`.
 pub type Placed = (String, String, String);
 
-/// The entries of `path`, each with its place.
+/// Reads the entries of `path`, each with its file and line.
 ///
 /// # Errors
 /// See [`FileError`].
@@ -176,10 +176,10 @@ pub fn placed(path: &Path) -> Result<Vec<Placed>, FileError> {
     Ok(read(path)?.into_iter().map(place).collect())
 }
 
-/// Checks `levels` of settings; a later level overrides an earlier one.
+/// Validates and merges `levels` of settings; a later level overrides an earlier one.
 ///
 /// # Errors
-/// Every wrong setting with its place.
+/// Every invalid setting, with its origin.
 pub fn check(levels: &[Vec<Placed>]) -> Result<StaticSettings, Vec<FileError>> {
     let limits = SettingsLimits::default();
     let mut errors = Vec::new();
@@ -201,7 +201,7 @@ pub fn check(levels: &[Vec<Placed>]) -> Result<StaticSettings, Vec<FileError>> {
             .iter()
             .map(|(_, key, value)| (key.as_str(), value.as_str()));
         settings = settings.overridden_by(pairs).map_err(|errors| {
-            // Each setting is valid alone, so their combination is wrong.
+            // Each setting is valid on its own, so the combination is invalid.
             let place = level
                 .last()
                 .map_or(String::new(), |(place, ..)| place.clone());
@@ -220,9 +220,9 @@ mod tests {
     use super::*;
 
     fn file(text: &str) -> (tempfile::TempDir, PathBuf) {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let path = folder.path().join("highwater.toml");
-        fs::write(&path, text).expect("it can be written");
+        fs::write(&path, text).expect("the file is writable");
         (folder, path)
     }
 
@@ -237,7 +237,7 @@ mod tests {
             value: value.to_owned(),
         };
         assert_eq!(
-            read(&path).expect("it is TOML"),
+            read(&path).expect("valid TOML"),
             [
                 entry(1, "log.retention.ms", "1000"),
                 entry(2, "num.partitions", "3"),
@@ -247,9 +247,9 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_key_is_named_with_its_line_and_the_nearest_one() {
+    fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
         let (_folder, path) = file("num.partitions = 3\nlog.retenion.ms = 5\n");
-        let errors = check(&[placed(&path).expect("it is TOML")]).expect_err("one key is wrong");
+        let errors = check(&[placed(&path).expect("valid TOML")]).expect_err("one key is wrong");
         let text = errors[0].to_string();
         assert!(text.contains("highwater.toml:2: "), "{text}");
         assert!(
@@ -259,18 +259,21 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_kafka_is_told_apart_from_a_mistake() {
+    fn a_properties_file_is_distinguished_from_a_syntax_error() {
         let (_folder, path) = file("num.partitions=3\nlog.dirs=/var/lib/kafka\n");
-        let text = read(&path).expect_err("it is no TOML").to_string();
+        let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(text.contains("highwater.toml:2: not TOML"), "{text}");
-        assert!(text.contains("A .properties file is not read"), "{text}");
+        assert!(
+            text.contains("The .properties format is not supported"),
+            "{text}"
+        );
         let (_folder, path) = file("log.dirs = \"/var\nnum.partitions = 3\n");
-        let text = read(&path).expect_err("it is no TOML").to_string();
+        let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(!text.contains(".properties"), "{text}");
     }
 
     #[test]
-    fn a_later_level_stands_above_an_earlier_one() {
+    fn a_later_level_overrides_an_earlier_one() {
         let level = |value: &str| {
             vec![(
                 "here".to_owned(),
@@ -278,7 +281,7 @@ mod tests {
                 value.to_owned(),
             )]
         };
-        let settings = check(&[level("3"), level("8")]).expect("both are right");
+        let settings = check(&[level("3"), level("8")]).expect("both are valid");
         assert_eq!(settings.value("num.partitions"), Some("8"));
     }
 }

@@ -5,7 +5,7 @@ mod harness;
 use harness::{Broker, failure_of, run, run_with_input, stdout_of};
 
 fn started() -> (tempfile::TempDir, Broker, String) {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let addr = broker.addr.clone();
     run_with_input(&["produce", "t", "-b", &addr], "0\n1\n2\n3\n4\n");
@@ -28,17 +28,17 @@ fn records_are_deleted_up_to_an_offset() {
     let with = |more: &[&'static str]| [&base[..], more].concat();
     assert_eq!(
         stdout_of(&with(&["2", "--dry-run"])),
-        "would delete 2 records of t-0, those before offset 2\n"
+        "would delete 2 records of t-0 before offset 2\n"
     );
     assert_eq!(
         run(&with(&["2"])).status.code(),
         Some(2),
-        "nobody can be asked"
+        "cannot ask for confirmation"
     );
     assert_eq!(run(&with(&["9", "--yes"])).status.code(), Some(1));
     assert_eq!(
         stdout_of(&with(&["2", "--yes"])),
-        "deleted 2 records of t-0, those before offset 2; the partition begins at offset 2\n"
+        "deleted 2 records of t-0 before offset 2; the log start offset is now 2\n"
     );
     let consumed = || stdout_of(&["consume", "t", "-b", &b, "-o", "start", "-e"]);
     assert_eq!(consumed(), "2\n3\n4\n");
@@ -58,11 +58,11 @@ fn a_group_is_reset_and_deleted() {
         "TOPIC  PARTITION  BEFORE  WOULD BE\nt      0          -       3\n"
     );
     let missing = ["group", "describe", "g", "-b", &b];
-    assert_eq!(run(&missing).status.code(), Some(1), "a dry run made it");
+    assert_eq!(run(&missing).status.code(), Some(1), "a dry run created it");
     let made = ["group", "reset", "g", "--topic", "t", "-b", &b, "--to", "3"];
     let said = |output: std::process::Output| String::from_utf8(output.stderr).expect("text");
-    insta::assert_snapshot!(said(run(&made)), @r#"There was no group "g", so it was made. If that is a slip: `highwater group delete g`."#);
-    assert_eq!(said(run(&made)), "", "it is there by now");
+    insta::assert_snapshot!(said(run(&made)), @r#"Group "g" did not exist and was created. If this was a mistake, run `highwater group delete g`."#);
+    assert_eq!(said(run(&made)), "", "the group exists now");
     assert_eq!(
         reset(&["-1"]),
         "TOPIC  PARTITION  BEFORE  NOW\nt      0          3       4\n"
@@ -105,7 +105,7 @@ fn settings_of_a_running_broker_are_shown_and_changed() {
 }
 
 #[test]
-fn compaction_is_refused_wherever_it_can_be_set() {
+fn compaction_is_rejected_wherever_it_can_be_set() {
     let (folder, _broker, b) = started();
     let file = folder.path().join("highwater.toml");
     std::fs::write(&file, "log.cleanup.policy = \"compact\"\n").expect("it can be written");
@@ -163,7 +163,7 @@ fn compaction_is_refused_wherever_it_can_be_set() {
 }
 
 #[test]
-fn every_name_of_a_command_is_tried() {
+fn a_command_processes_every_name_even_after_a_failure() {
     let (_folder, _broker, b) = started();
     let (code, message) = failure_of(&["topic", "create", "t", "u", "-b", &b]);
     assert_eq!(code, Some(1), "{message}");
@@ -195,11 +195,11 @@ fn a_list_of_addresses_is_tried_in_order() {
         .env("HIGHWATER_BOOTSTRAP", "")
         .output()
         .expect("the binary starts");
-    assert_ne!(output.status.code(), Some(2), "empty is as good as not set");
+    assert_ne!(output.status.code(), Some(2), "an empty value means unset");
 }
 
 #[test]
-fn names_of_kafkas_tools_work() {
+fn flag_names_of_kafkas_tools_are_accepted() {
     let (_folder, _broker, b) = started();
     let make = ["topic", "create", "u", "--replication-factor", "1"];
     stdout_of(&[&make[..], &["--bootstrap-server", &b]].concat());
@@ -212,18 +212,18 @@ fn names_of_kafkas_tools_work() {
 }
 
 #[test]
-fn an_offset_past_the_end_is_refused_with_and_without_exit() {
+fn an_offset_past_the_end_is_rejected_with_and_without_exit() {
     let (_folder, _broker, b) = started();
     for more in [&["-e"][..], &[]] {
         let args = [&["consume", "t", "-b", &b, "-o", "99"][..], more].concat();
         let (code, message) = failure_of(&args);
         assert_eq!(code, Some(1), "{message}");
-        assert!(message.contains("the partition holds [0, 5)"), "{message}");
+        assert!(message.contains("offset range is [0, 5)"), "{message}");
     }
 }
 
 #[test]
-fn a_partition_that_the_topic_lacks_is_refused_with_those_that_it_has() {
+fn an_unknown_partition_is_rejected_with_the_valid_range() {
     let (_folder, _broker, b) = started();
     let reset = ["group", "reset", "g", "--topic", "t", "--to", "end"];
     for command in [&["consume", "t", "-e"][..], &reset] {
@@ -237,8 +237,8 @@ fn a_partition_that_the_topic_lacks_is_refused_with_those_that_it_has() {
 }
 
 #[test]
-fn a_new_data_folder_is_whole() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_new_data_directory_passes_verification() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     Broker::start(folder.path(), &[]).stop();
     let data = harness::text(&folder.path().join("data"));
     let verified = stdout_of(&["log", "verify", &data, "-o", "json"]);

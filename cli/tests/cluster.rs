@@ -1,4 +1,5 @@
-//! Three brokers: in one process, at a terminal, and a node that waits for the others.
+//! Three-broker clusters run by the binary: in one process, controlled from a terminal, or as
+//! separate nodes.
 
 mod harness;
 
@@ -36,16 +37,16 @@ fn consume(addr: &str, topic: &str) -> String {
     stdout_of(&["consume", topic, "-b", addr, "-o", "start", "-e"])
 }
 
-/// Waits until `holds` answers true.
+/// Waits until `holds` returns true.
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < LIMIT, "{what} does not come");
+        assert!(began.elapsed() < LIMIT, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// The leader of partition 0; waits while there is none.
+/// Returns the leader of partition 0, waiting until there is one.
 fn leader(addr: &str, topic: &str) -> i64 {
     let mut found = None;
     eventually("a leader", || {
@@ -59,7 +60,7 @@ fn leader(addr: &str, topic: &str) -> i64 {
 
 #[test]
 fn three_brokers_in_one_process_hold_every_record() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let (broker, all) = three(folder.path());
     produce(&broker.all[1], "greetings", "hello\nworld\n");
     let described = json_of(&["topic", "describe", "greetings", "-b", &broker.all[2]]);
@@ -90,15 +91,15 @@ fn three_brokers_in_one_process_hold_every_record() {
 }
 
 #[test]
-fn leaderships_and_replicas_move_as_the_operator_says() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn operator_commands_transfer_leadership_and_reassign_replicas() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let (_broker, all) = three(folder.path());
     produce(&all, "t", "1\n2\n");
     let before = leader(&all, "t");
     let (next, number) = (before % 3 + 1, before.to_string());
     let b = ["-b", &all];
 
-    for (to, why) in [("1,2,9", "no broker 9"), ("1,2,2", "broker 2 twice")] {
+    for (to, why) in [("1,2,9", "broker 9 is not"), ("1,2,2", "broker 2 twice")] {
         let reassign = ["cluster", "reassign", "t", "--dry-run", "--to", to];
         let (_, message) = harness::failure_of(&[&reassign[..], &b].concat());
         assert!(message.contains(why), "{message}");
@@ -152,11 +153,11 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
     );
     assert_eq!(
         stdout_of(&[&["cluster", "elect"][..], &b].concat()),
-        "nothing to do: the first replica of each partition leads it\n"
+        "nothing to do: every partition is led by its preferred replica\n"
     );
     assert_eq!(
         stdout_of(&[&["cluster", "reassign", "t", "--cancel"][..], &b].concat()),
-        "nothing to cancel: no replicas of t are on their way\n"
+        "nothing to cancel: no reassignment of t is in progress\n"
     );
 
     let two = format!("{next},{before}");
@@ -180,47 +181,47 @@ fn leaderships_and_replicas_move_as_the_operator_says() {
     assert_eq!(run(&wrong).status.code(), Some(1));
     let (code, message) = failure_of(&[&["cluster", "drain", "9"][..], &b].concat());
     assert_eq!(code, Some(1));
-    assert!(message.contains("there is no broker 9"), "{message}");
+    assert!(message.contains("broker 9 does not exist"), "{message}");
 
     stdout_of(&[&["cluster", "drain", &to][..], &b].concat());
     let said = stdout_of(&drain);
     assert!(
         said.ends_with(&format!(
-            "broker {before} is drained: it leads only 1 partition that no other live, undrained \
-             broker has in sync: t-0\n"
+            "broker {before} is drained: it leads only 1 partition with no other live, undrained \
+             broker in the ISR: t-0\n"
         )),
         "{said}"
     );
 }
 
 #[test]
-fn a_topic_that_cannot_be_made_for_want_of_brokers_says_so() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn auto_creation_with_too_few_brokers_names_the_replication_factor() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &["-c", "default.replication.factor=2"]);
     let produced = run_with_input(&["produce", "t", "-b", &broker.all[0]], "a\n");
     let said = String::from_utf8_lossy(&produced.stderr);
     assert!(said.contains("default.replication.factor"), "{said}");
 }
 
-/// A terminal: what is written to the first end is typed at the second. `None` where the system has
-/// none to give, as in a bare chroot.
+/// Opens a pseudoterminal: bytes written to the first end are input at the second. Returns `None`
+/// if the system has none, as in a bare chroot.
 fn terminal() -> Option<(File, Stdio)> {
     let (mut ours, mut theirs) = (0, 0);
     let none = std::ptr::null_mut();
-    // SAFETY: the call fills two numbers that live through it; the rest may be null.
+    // SAFETY: both descriptor pointers are valid during the call; the other arguments may be null.
     let made = unsafe { libc::openpty(&mut ours, &mut theirs, none, none.cast(), none.cast()) };
     if made != 0 {
         return None;
     }
-    // SAFETY: both descriptors are new, open, and owned by nobody else.
+    // SAFETY: both descriptors are new and open, and have no other owner.
     Some(unsafe { (File::from_raw_fd(ours), Stdio::from_raw_fd(theirs)) })
 }
 
 #[test]
-fn a_broker_is_killed_and_started_by_its_number() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_broker_is_killed_and_restarted_by_typing_its_id() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let Some((mut keys, typed)) = terminal() else {
-        eprintln!("skipped: the system has no terminal to give");
+        eprintln!("skipped: no pseudoterminal is available");
         return;
     };
     let log = Stdio::inherit();
@@ -231,19 +232,19 @@ fn a_broker_is_killed_and_started_by_its_number() {
     let led = leader(&all, "t");
     let mut lines = "1\n".to_owned();
     let state = || {
-        // It fails while there is no controller.
+        // The command fails while there is no controller.
         let status = run(&["cluster", "status", "-b", &all, "-o", "json"]);
         let status: Value = serde_json::from_slice(&status.stdout).unwrap_or_default();
         let index = usize::try_from(led - 1).expect("from 1 on");
         status["brokers"][index]["state"].clone()
     };
     for round in 2..4 {
-        writeln!(keys, "{led}").expect("somebody reads");
+        writeln!(keys, "{led}").expect("stdin is open");
         eventually("another leader", || leader(&all, "t") != led);
         produce(&all, "t", &format!("{round}\n"));
         lines.push_str(&format!("{round}\n"));
         assert_eq!(consume(&all, "t"), lines);
-        writeln!(keys, "{led}").expect("somebody reads");
+        writeln!(keys, "{led}").expect("stdin is open");
         eventually("the killed broker", || state() == "live");
         stdout_of(&["cluster", "status", "--wait", "60", "-b", &all]);
         stdout_of(&["cluster", "elect", "-b", &all]);
@@ -252,35 +253,35 @@ fn a_broker_is_killed_and_started_by_its_number() {
     let (code, said) = broker.stop();
     assert_eq!(code, Some(0), "{said}");
     let (dead, back) = (
-        format!("Broker {led} is dead."),
-        format!("Broker {led} is back."),
+        format!("Broker {led} was killed."),
+        format!("Broker {led} restarted."),
     );
     assert!(said.contains(&dead) && said.contains(&back), "{said}");
 }
 
 #[test]
-fn a_cluster_that_lost_its_majority_is_named_as_the_reason() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn errors_name_the_lost_quorum_as_their_cause() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let (typed, mut keys) = std::io::pipe().expect("the system gives a pipe");
     let log = Stdio::inherit();
     let args = ["--nodes", "3"];
     let broker = Broker::start_at_terminal(folder.path(), "127.0.0.1:0", &args, log, typed.into());
     let all = broker.all.join(",");
-    // With acks=1 the producer asks for no producer id. So no broker keeps a block of ids, and the
-    // survivor has none to give to the last producer below.
+    // With acks=1 the producer requests no producer id. No broker therefore holds a block of ids,
+    // and the surviving broker has none for the last producer below.
     let args = ["produce", "t", "-b", &all, "-a", "1"];
     succeeded(&args, run_with_input(&args, "1\n"));
-    // Looking for a group makes the topic that keeps groups.
+    // Describing a group creates `__consumer_offsets`.
     let (code, message) = failure_of(&["group", "describe", "g", "-b", &all]);
     assert_eq!(code, Some(1), "{message}");
     let first = leader(&all, "t");
-    writeln!(keys, "{first}").expect("somebody reads");
+    writeln!(keys, "{first}").expect("stdin is open");
     eventually("another leader", || leader(&all, "t") != first);
     let second = leader(&all, "t");
-    writeln!(keys, "{second}").expect("somebody reads");
+    writeln!(keys, "{second}").expect("stdin is open");
     let mut status = String::new();
-    eventually("the loss", || {
-        // The command may ask the broker that is just dying.
+    eventually("the loss of the controller", || {
+        // The command may reach the broker that is being killed.
         let output = run(&["cluster", "status", "-b", &all]);
         status = String::from_utf8_lossy(&output.stdout).into_owned();
         status.contains("NO CONTROLLER")
@@ -298,14 +299,14 @@ fn a_cluster_that_lost_its_majority_is_named_as_the_reason() {
     assert_eq!(code, Some(3), "{message}");
     let leader = format!("the leader of t-0, broker {second} at ");
     assert!(message.contains(&leader), "{message}");
-    // Some group of many had its coordinator there.
+    // At least one of these groups had its coordinator on that broker.
     let is_told = (0..30).any(|number| {
         let group = format!("g{number}");
         let (code, message) = failure_of(&["group", "describe", &group, "-b", &all]);
         let away = format!("the coordinator of group \"{group}\", broker {second} at ");
         code == Some(3) && message.contains(&away)
     });
-    assert!(is_told, "no group's coordinator is said to be away");
+    assert!(is_told, "no group's coordinator is reported as unreachable");
     let args = ["produce", "t", "-b", &all];
     let output = run_with_input(&args, "2\n");
     let message = String::from_utf8_lossy(&output.stderr);
@@ -316,8 +317,8 @@ fn a_cluster_that_lost_its_majority_is_named_as_the_reason() {
 }
 
 #[test]
-fn a_broker_that_is_gone_is_forgotten_once_it_holds_nothing() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_dead_broker_can_be_removed_once_it_has_no_replicas() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let (typed, mut keys) = std::io::pipe().expect("the system gives a pipe");
     let (log, args) = (Stdio::inherit(), ["--nodes", "3"]);
     let broker = Broker::start_at_terminal(folder.path(), "127.0.0.1:0", &args, log, typed.into());
@@ -328,9 +329,12 @@ fn a_broker_that_is_gone_is_forgotten_once_it_holds_nothing() {
     let remove = ["cluster", "remove", &number, "-b", &all];
     let (code, message) = failure_of(&remove);
     assert_eq!(code, Some(1), "{message}");
-    assert!(message.contains("holds replicas of t: move"), "{message}");
+    assert!(
+        message.contains("holds replicas of t: reassign"),
+        "{message}"
+    );
 
-    writeln!(keys, "{gone}").expect("somebody reads");
+    writeln!(keys, "{gone}").expect("stdin is open");
     eventually("another leader", || leader(&all, "t") != gone);
     let waited = run(&["cluster", "status", "--wait", "1", "-b", &all]);
     assert_eq!(waited.status.code(), Some(5), "a replica is missing");
@@ -360,11 +364,11 @@ fn a_broker_that_is_gone_is_forgotten_once_it_holds_nothing() {
 }
 
 #[test]
-fn a_node_that_is_started_without_the_others_is_refused() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_cluster_node_started_without_its_peers_is_rejected() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     three(folder.path()).0.stop();
     let moved = folder.path().join("moved");
-    fs::rename(folder.path().join("data/node-1"), &moved).expect("nobody uses it");
+    fs::rename(folder.path().join("data/node-1"), &moved).expect("it is not in use");
     let moved = harness::text(&moved);
     let (code, message) = failure_of(&["start", "--kafka", "127.0.0.1:0", "--data-dir", &moved]);
     assert_eq!(code, Some(1), "{message}");
@@ -375,10 +379,10 @@ fn a_node_that_is_started_without_the_others_is_refused() {
 }
 
 #[test]
-fn a_node_without_a_majority_says_for_whom_it_waits_and_ends_at_a_signal() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_node_without_a_quorum_logs_the_missing_nodes_and_exits_on_a_signal() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("log");
-    let log = File::create(&path).expect("it can be made");
+    let log = File::create(&path).expect("it can be created");
     let nodes = nodes_at(&free_addresses::<3>());
     let [addr] = free_addresses();
     let mut command = harness::highwater(&["start", "--ephemeral", "--kafka", &addr]);
@@ -392,9 +396,12 @@ fn a_node_without_a_majority_says_for_whom_it_waits_and_ends_at_a_signal() {
     });
     let (code, message) = failure_of(&["cluster", "status", "--wait", "1", "-b", &addr]);
     assert_eq!(code, Some(3), "{message}");
-    assert!(message.contains("closes connections at once"), "{message}");
-    let pid = libc::pid_t::try_from(child.id()).expect("a process number");
-    // SAFETY: a plain call; the process is our child and not waited for yet.
+    assert!(
+        message.contains("closes connections immediately"),
+        "{message}"
+    );
+    let pid = libc::pid_t::try_from(child.id()).expect("a valid pid");
+    // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
     assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
     assert!(child.wait().expect("it is our child").success());
 }
@@ -404,7 +411,7 @@ fn free_addresses<const N: usize>() -> [String; N] {
     free.map(|port| port.local_addr().expect("it is bound").to_string())
 }
 
-/// Nodes from 1 on, as --cluster wants them.
+/// Formats `addresses` as the value of `--cluster`, with node ids from 1.
 fn nodes_at(addresses: &[String]) -> String {
     let nodes = addresses.iter().zip(1..);
     let nodes = nodes.map(|(addr, number)| format!("{number}@{addr}"));
@@ -413,13 +420,13 @@ fn nodes_at(addresses: &[String]) -> String {
 
 #[test]
 fn a_node_whose_disk_is_lost_comes_back_at_another_address() {
-    let root = tempfile::tempdir().expect("a temporary folder");
+    let root = tempfile::tempdir().expect("a temporary directory");
     let [one, two, three, other] = free_addresses();
     let old = nodes_at(&[one.clone(), two, three.clone()]);
     let new = nodes_at(&[one, other, three]);
     let start = |number: usize, nodes: &str| {
         let folder = root.path().join(number.to_string());
-        fs::create_dir_all(&folder).expect("a folder");
+        fs::create_dir_all(&folder).expect("a directory");
         let number = number.to_string();
         Broker::start(&folder, &["--node-id", &number, "--cluster", nodes])
     };
@@ -438,7 +445,7 @@ fn a_node_whose_disk_is_lost_comes_back_at_another_address() {
     settled(&nodes);
     produce(&all(&nodes), "t", "1\n2\n");
     nodes[1].take().expect("it runs").kill();
-    fs::remove_dir_all(root.path().join("2")).expect("nobody uses it");
+    fs::remove_dir_all(root.path().join("2")).expect("it is not in use");
     nodes[1] = Some(start(2, &new));
     settled(&nodes);
     // The other nodes restart with the old list, which has the wrong address for node 2.

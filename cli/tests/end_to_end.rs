@@ -1,4 +1,5 @@
-//! A broker and the client commands: what is written is read, also after a stop and a kill.
+//! A broker and the client commands: produced records can be consumed, also after a clean shutdown
+//! or a kill.
 
 mod harness;
 
@@ -19,8 +20,8 @@ fn consume(broker: &Broker, topic: &str, more: &[&str]) -> String {
 }
 
 #[test]
-fn what_is_written_is_read_after_a_clean_stop() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn records_survive_a_clean_shutdown() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let written = produce(&broker, "greetings", &[], "hello\nworld\n");
     assert_eq!(written["records"], 2);
@@ -40,8 +41,8 @@ fn what_is_written_is_read_after_a_clean_stop() {
 }
 
 #[test]
-fn what_is_written_is_read_after_a_kill() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn records_survive_a_kill() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let mut expected = String::new();
     for round in 0..3 {
         let broker = Broker::start(folder.path(), &[]);
@@ -62,8 +63,8 @@ fn what_is_written_is_read_after_a_kill() {
 }
 
 #[test]
-fn jsonl_carries_records_from_topic_to_topic_as_they_are() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn jsonl_copies_records_between_topics_unchanged() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let input = "{\"key\":null,\"value\":\"\"}\n\
          {\"key_base64\":\"/w==\",\"value\":null,\"timestamp\":5,\
@@ -80,8 +81,8 @@ fn jsonl_carries_records_from_topic_to_topic_as_they_are() {
 }
 
 #[test]
-fn topics_are_made_described_and_removed() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn topics_are_created_described_and_deleted() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let b = broker.addr.as_str();
     stdout_of(&[
@@ -125,8 +126,8 @@ fn topics_are_made_described_and_removed() {
 }
 
 #[test]
-fn consume_begins_where_it_is_told() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn consume_starts_at_the_requested_offset() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let input: String = (0..5)
         .map(|n| format!("{{\"value\":\"{n}\",\"timestamp\":{}}}\n", 1000 * n))
@@ -174,8 +175,8 @@ fn consume_begins_where_it_is_told() {
 }
 
 #[test]
-fn an_ephemeral_folder_is_gone_after_the_stop() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn an_ephemeral_data_directory_is_removed_at_shutdown() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let ready = harness::text(&folder.path().join("ready.json"));
     let mut command = harness::highwater(&[
         "start",
@@ -192,14 +193,18 @@ fn an_ephemeral_folder_is_gone_after_the_stop() {
     while !std::path::Path::new(&ready).exists() {
         assert!(
             child.try_wait().expect("our child").is_none(),
-            "the broker ended"
+            "the broker exited"
         );
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
-    let kept = || std::fs::read_dir(folder.path()).expect("a folder").count();
-    assert_eq!(kept(), 2, "the ready file and the data folder");
-    let pid = libc::pid_t::try_from(child.id()).expect("a process number");
-    // SAFETY: a plain call; the process is our child and not waited for yet.
+    let kept = || {
+        std::fs::read_dir(folder.path())
+            .expect("a directory")
+            .count()
+    };
+    assert_eq!(kept(), 2, "the ready file and the data directory");
+    let pid = libc::pid_t::try_from(child.id()).expect("a valid pid");
+    // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
     assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
     assert!(child.wait().expect("our child").success());
     assert_eq!(kept(), 0);
@@ -207,7 +212,7 @@ fn an_ephemeral_folder_is_gone_after_the_stop() {
 
 #[test]
 fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     produce(
         &broker,
@@ -224,7 +229,7 @@ fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
     assert!(dumped.contains("\"key\"  \"second\"  1 header"), "{dumped}");
     let verified = stdout_of(&["log", "verify", &harness::text(&folder.path().join("data"))]);
     assert!(
-        verified.contains("good") && !verified.contains("DAMAGED"),
+        verified.contains("good") && !verified.contains("CORRUPT"),
         "{verified}"
     );
 
@@ -245,8 +250,8 @@ fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
 }
 
 #[test]
-fn bytes_that_a_recovery_left_behind_a_sealed_segment_are_no_damage() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn trailing_bytes_that_recovery_left_in_a_sealed_segment_are_not_corruption() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &["-c", "log.segment.bytes=1048576"]);
     let lines: String = (0..3000).map(|n| format!("{n:01000}\n")).collect();
     produce(&broker, "orders", &[], &lines);
@@ -270,8 +275,8 @@ fn bytes_that_a_recovery_left_behind_a_sealed_segment_are_no_damage() {
 }
 
 #[test]
-fn folders_that_cannot_be_looked_into_as_asked_are_explained() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn log_commands_explain_mismatched_directories() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     stdout_of(&["topic", "create", "t", "-p", "2", "-b", &broker.addr]);
     for partition in ["0", "1"] {
@@ -284,7 +289,7 @@ fn folders_that_cannot_be_looked_into_as_asked_are_explained() {
     let of = |partition: &str| format!("{data}/{partition}");
 
     // A copy may have any name.
-    std::fs::create_dir_all(format!("{root}/copy/t-0")).expect("a new folder");
+    std::fs::create_dir_all(format!("{root}/copy/t-0")).expect("a new directory");
     std::fs::copy(of("u-0/0.msg"), format!("{root}/copy/t-0/0.msg")).expect("space");
     for (other, whose) in [
         (of("t-1"), "partitions 0 and 1 of a topic"),
@@ -297,12 +302,12 @@ fn folders_that_cannot_be_looked_into_as_asked_are_explained() {
     stdout_of(&["log", "diff", &of("t-0"), &of("t-0")]);
     let compared = stdout_of(&["log", "diff", &data, &format!("{root}/copy")]);
     assert_eq!(
-        compared.matches("another topic of this name").count(),
+        compared.matches("different topic of this name").count(),
         2,
         "{compared}"
     );
 
-    // A segment in the folder of another partition of its topic.
+    // A segment in the directory of another partition of the same topic.
     std::fs::copy(of("t-1/0.msg"), format!("{root}/copy/t-0/0.msg")).expect("space");
     let (code, message) = harness::failure_of(&["log", "verify", &format!("{root}/copy")]);
     assert_eq!(code, Some(6), "{message}");
@@ -313,8 +318,8 @@ fn folders_that_cannot_be_looked_into_as_asked_are_explained() {
     for command in ["dump", "verify", "scrub"] {
         let (code, message) = harness::failure_of(&["log", command, &root]);
         assert_eq!(code, Some(1), "{message}");
-        let named = format!("Name one of them, such as {data}.");
+        let named = format!("Specify one of them, such as {data}.");
         assert!(message.contains(&named), "{command}: {message}");
     }
-    insta::assert_snapshot!(stdout_of(&["log", "scrub", &data]), @"No segment is sealed yet, so nothing was compared; `highwater log verify` checks the others.");
+    insta::assert_snapshot!(stdout_of(&["log", "scrub", &data]), @"No segment is sealed yet, so nothing was compared; `highwater log verify` checks active segments.");
 }

@@ -1,4 +1,4 @@
-//! What `--help` says of every command, word by word.
+//! Snapshots of the `--help` output of every command.
 
 mod harness;
 
@@ -43,7 +43,7 @@ const COMMANDS: [&[&str]; 35] = [
 ];
 
 #[test]
-fn help_is_what_the_snapshots_say() {
+fn help_matches_the_snapshots() {
     for command in COMMANDS {
         let mut args = command.to_vec();
         args.push("--help");

@@ -1,7 +1,7 @@
-//! A broker under the limits that the system sets for a process.
+//! A broker under process resource limits.
 //!
-//! `ulimit`, systemd and containers set them. Whatever they are, the broker serves or says which one
-//! to raise, and keeps what it acknowledged.
+//! `ulimit`, systemd and containers set these limits. Under any of them, the broker either runs or
+//! reports which limit to raise, and it keeps all acknowledged records.
 
 mod harness;
 
@@ -12,24 +12,24 @@ use std::process::Command;
 
 use harness::{Broker, run_with_input, stdout_of};
 
-/// The command of a broker whose standard error goes to the file `log` in `folder`.
+/// Returns the command for a broker whose standard error goes to the file `log` in `folder`.
 fn command(folder: &Path) -> Command {
     let mut command = Broker::command(folder, "127.0.0.1:0", &[]);
-    command.stderr(File::create(folder.join("log")).expect("it can be made"));
+    command.stderr(File::create(folder.join("log")).expect("it can be created"));
     command
 }
 
 fn log_of(folder: &Path) -> String {
-    fs::read_to_string(folder.join("log")).expect("it was made")
+    fs::read_to_string(folder.join("log")).expect("it was created")
 }
 
-/// Sets a limit of the process that `command` starts, which cannot raise it.
+/// Sets the soft and hard limit of `resource` for the process that `command` starts.
 fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, to: u64) {
     let limit = libc::rlimit {
         rlim_cur: to,
         rlim_max: to,
     };
-    // SAFETY: one system call, which is allowed between fork and exec.
+    // SAFETY: a single system call, which is safe between fork and exec.
     unsafe {
         command.pre_exec(move || match libc::setrlimit(resource, &raw const limit) {
             0 => Ok(()),
@@ -39,12 +39,12 @@ fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, to: u64) {
 }
 
 #[test]
-fn with_too_few_files_a_start_says_what_to_raise() {
+fn startup_with_too_few_file_descriptors_names_the_limit_to_raise() {
     let mut refused = 0;
-    // The smallest limit with which the dynamic linker finds its libraries, to one that is enough
-    // for a machine with few cores.
+    // From the lowest limit at which the dynamic linker can load its libraries, up to one that
+    // suffices on a machine with few cores.
     for files in (6..48).step_by(2) {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let mut command = command(folder.path());
         limit(&mut command, libc::RLIMIT_NOFILE, files);
         match Broker::launch(command, folder.path()) {
@@ -65,8 +65,8 @@ fn with_too_few_files_a_start_says_what_to_raise() {
 }
 
 #[test]
-fn a_file_that_may_grow_no_further_costs_nothing_acknowledged() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn hitting_the_file_size_limit_loses_no_acknowledged_record() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let mut limited = command(folder.path());
     limit(&mut limited, libc::RLIMIT_FSIZE, 64 << 10);
     let broker = Broker::launch(limited, folder.path()).expect("it serves");
@@ -76,8 +76,11 @@ fn a_file_that_may_grow_no_further_costs_nothing_acknowledged() {
         run_with_input(&args, line).status.success()
     };
     assert!(produce("before", b, "60"));
-    assert!(!produce(&large, b, "1"), "a batch over the limit was taken");
-    // The partition recovers by itself, and takes smaller batches again.
+    assert!(
+        !produce(&large, b, "1"),
+        "a batch over the limit was accepted"
+    );
+    // The partition recovers automatically, and accepts smaller batches again.
     assert!(produce("after", b, "60"));
     assert_eq!(broker.stop().0, Some(0));
     let said = log_of(folder.path());

@@ -1,4 +1,4 @@
-//! What the operator of a broker sees and does: signals and the lines that a broker writes.
+//! The operator's view of a broker: signals and log lines.
 
 mod harness;
 
@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use harness::{Broker, run, stdout_of};
 
 #[test]
-fn a_hangup_stops_cleanly() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn sighup_causes_a_clean_shutdown() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let (code, said) = broker.signal(libc::SIGHUP);
     assert_eq!(code, Some(0), "{said}");
@@ -19,10 +19,10 @@ fn a_hangup_stops_cleanly() {
 }
 
 #[test]
-fn several_brokers_tell_of_a_change_once() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn brokers_in_one_process_log_a_change_once() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("log");
-    let log = File::create(&path).expect("it can be made");
+    let log = File::create(&path).expect("it can be created");
     let broker =
         Broker::start_with_log(folder.path(), "127.0.0.1:0", &["--nodes", "3"], log.into());
     stdout_of(&["topic", "create", "orders", "-b", &broker.addr]);
@@ -33,9 +33,9 @@ fn several_brokers_tell_of_a_change_once() {
 
 #[test]
 fn changes_are_logged_and_requests_are_not() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("log");
-    let log = File::create(&path).expect("it can be made");
+    let log = File::create(&path).expect("it can be created");
     let broker = Broker::start_with_log(folder.path(), "127.0.0.1:0", &[], log.into());
     let b = broker.addr.as_str();
     stdout_of(&["topic", "create", "orders", "-p", "3", "-b", b]);
@@ -68,7 +68,7 @@ fn changes_are_logged_and_requests_are_not() {
     stdout_of(&["topic", "delete", "orders", "--yes", "-b", b]);
     broker.stop();
     let log = fs::read_to_string(&path).expect("it was written");
-    // Without the time and the id, which differ from run to run.
+    // Strip the timestamp and the id, which differ between runs.
     let lines: Vec<&str> = log
         .lines()
         .map(|line| line.split_once(' ').expect("a time is first").1)
@@ -77,7 +77,7 @@ fn changes_are_logged_and_requests_are_not() {
     insta::assert_snapshot!(lines.join("\n"), @r#"
 topic orders created: 3 partitions
 settings of topic orders changed: retention.ms=60000
-topic orders grown: 4 partitions
+topic orders expanded to 4 partitions
 settings of topic orders changed: retention.ms back to its default
 settings of all brokers changed: num.partitions=2
 topic orders deleted: 4 partitions

@@ -1,4 +1,4 @@
-//! What `produce` says and does when the broker goes away or the input is wrong.
+//! The output and behaviour of `produce` when the broker is unavailable or the input is invalid.
 
 mod harness;
 
@@ -14,7 +14,7 @@ fn consumed(broker: &Broker, topic: &str) -> String {
     stdout_of(&["consume", topic, "-b", &broker.addr, "-o", "start", "-e"])
 }
 
-/// Exit code, standard output and standard error of `produce`.
+/// Returns the exit code, standard output and standard error of `produce`.
 fn parts(output: Output) -> (Option<i32>, String, String) {
     let text = |bytes| String::from_utf8(bytes).expect("it writes text");
     (
@@ -25,8 +25,8 @@ fn parts(output: Output) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn a_restart_of_the_broker_loses_and_doubles_nothing() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_broker_restart_neither_loses_nor_duplicates_records() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let mut broker = Broker::start(folder.path(), &[]);
     let addr = broker.addr.clone();
     let mut command = highwater(&["produce", "t", "-b", &addr, "-o", "json"]);
@@ -50,7 +50,7 @@ fn a_restart_of_the_broker_loses_and_doubles_nothing() {
             } else {
                 assert_eq!(broker.stop().0, Some(0));
             }
-            // The next line comes while no broker serves: `produce` tries in vain at least once.
+            // The next line arrives while the broker is down, so at least one attempt fails.
             let nobody = TcpListener::bind(&addr).expect("the port is free");
             let line = format!("while it is away {n}\n");
             stdin
@@ -70,15 +70,15 @@ fn a_restart_of_the_broker_loses_and_doubles_nothing() {
     assert_eq!(consumed(&broker, "t"), expected);
 }
 
-/// The records of `t`; nothing if no broker answers.
+/// Returns the records of `t`, or an empty string if no broker responds.
 fn consumed_or_nothing(addr: &str) -> String {
     let output = harness::run(&["consume", "t", "-b", addr, "-o", "start", "-e"]);
     String::from_utf8(output.stdout).expect("it writes text")
 }
 
 #[test]
-fn a_broker_that_stays_away_leaves_a_summary_and_the_line_to_go_on_from() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_delivery_timeout_prints_a_summary_and_the_line_to_resume_from() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let addr = broker.addr.clone();
     let args = ["produce", "t", "-b", &addr, "--delivery-timeout", "1"];
@@ -101,10 +101,10 @@ fn a_broker_that_stays_away_leaves_a_summary_and_the_line_to_go_on_from() {
     assert_eq!(code, Some(3), "{message}");
     assert!(message.contains("cannot connect"), "{message}");
     assert!(
-        message.contains("1 record acknowledged. Go on from line 2 of the input (`tail -n +2`)."),
+        message.contains("1 record acknowledged. Resume from line 2 of the input (`tail -n +2`)."),
         "{message}"
     );
-    // The first try used the connection to the dead broker: whether the batch got there is unknown.
+    // The first attempt used the connection to the dead broker, so the batch's outcome is unknown.
     assert!(message.contains("is unknown"), "{message}");
     assert_eq!(
         summary,
@@ -114,7 +114,7 @@ fn a_broker_that_stays_away_leaves_a_summary_and_the_line_to_go_on_from() {
 
 #[test]
 fn everything_before_a_bad_line_is_written_and_counted() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     stdout_of(&["topic", "create", "t", "-p", "3", "-b", &broker.addr]);
     let mut input: String = (0..25_000).map(|n| format!("k{n}:v{n}\n")).collect();
@@ -124,8 +124,8 @@ fn everything_before_a_bad_line_is_written_and_counted() {
     assert_eq!(code, Some(1), "{message}");
     assert_eq!(
         message,
-        "highwater: line 25001 of the input: it has no \":\" between key and value\n\
-         25000 records acknowledged. Go on from line 25001 of the input (`tail -n +25001`).\n"
+        "highwater: line 25001 of the input: missing separator \":\" between key and value\n\
+         25000 records acknowledged. Resume from line 25001 of the input (`tail -n +25001`).\n"
     );
     let summary: Value = serde_json::from_str(&summary).expect("it is JSON");
     assert_eq!(
@@ -136,53 +136,56 @@ fn everything_before_a_bad_line_is_written_and_counted() {
 }
 
 #[test]
-fn a_mistyped_field_is_refused_with_the_nearest_one() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_mistyped_field_is_rejected_with_a_suggestion() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let args = ["produce", "t", "-b", &broker.addr, "-i", "jsonl"];
     let input = "{\"value\":\"a\"}\n{\"valeu\":\"v\"}\n";
     let (code, _, message) = parts(run_with_input(&args, input));
     assert_eq!(code, Some(1), "{message}");
     insta::assert_snapshot!(message, @r#"
-There was no topic "t", so it was made, with 1 partition. If that is a slip: `highwater topic delete t`.
+Topic "t" did not exist and was created with 1 partition. If this was a mistake, run `highwater topic delete t`.
 highwater: line 2 of the input: unknown field "valeu"; did you mean "value"?
-A line is such as {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}.
-1 record acknowledged. Go on from line 2 of the input (`tail -n +2`).
+Example line: {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}.
+1 record acknowledged. Resume from line 2 of the input (`tail -n +2`).
 "#);
     assert_eq!(consumed(&broker, "t"), "a\n");
 }
 
 #[test]
-fn a_partition_that_is_not_there_is_said_at_once() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn an_unknown_partition_is_reported_at_once() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let began = Instant::now();
     let args = ["produce", "t", "-p", "5", "-b", &broker.addr];
     let (code, _, message) = parts(run_with_input(&args, "x\n"));
     assert_eq!(code, Some(1), "{message}");
     insta::assert_snapshot!(message, @r#"
-There was no topic "t", so it was made, with 1 partition. If that is a slip: `highwater topic delete t`.
+Topic "t" did not exist and was created with 1 partition. If this was a mistake, run `highwater topic delete t`.
 highwater: cannot write to t-5: UNKNOWN_TOPIC_OR_PARTITION (3): the topic has 1 partition, 0
-0 records acknowledged. Go on from line 1 of the input (`tail -n +1`).
+0 records acknowledged. Resume from line 1 of the input (`tail -n +1`).
 "#);
-    assert!(began.elapsed().as_secs() < 20, "it waited for nothing");
+    assert!(
+        began.elapsed().as_secs() < 20,
+        "the command did not fail fast"
+    );
 }
 
 #[test]
-fn a_topic_that_was_not_there_is_named_once() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn an_auto_created_topic_is_reported_once() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &["-c", "num.partitions=3"]);
     let args = ["produce", "oders", "-b", &broker.addr];
     let (code, _, message) = parts(run_with_input(&args, "x\n"));
     assert_eq!(code, Some(0), "{message}");
-    insta::assert_snapshot!(message, @r#"There was no topic "oders", so it was made, with 3 partitions. If that is a slip: `highwater topic delete oders`."#);
+    insta::assert_snapshot!(message, @r#"Topic "oders" did not exist and was created with 3 partitions. If this was a mistake, run `highwater topic delete oders`."#);
     let (_, _, message) = parts(run_with_input(&args, "x\n"));
     assert_eq!(message, "");
 }
 
 #[test]
-fn an_empty_input_makes_no_topic() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn an_empty_input_creates_no_topic() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     stdout_of(&["produce", "t", "-b", &broker.addr]);
     assert_eq!(
@@ -192,8 +195,8 @@ fn an_empty_input_makes_no_topic() {
 }
 
 #[test]
-fn lines_that_fit_one_by_one_are_written_in_batches_that_fit() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn batches_are_split_to_fit_max_message_bytes() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let small = [
         "topic",

@@ -1,4 +1,4 @@
-//! `log scrub` and `log repair` on folders of brokers that are stopped.
+//! `log scrub` and `log repair` on the data directories of stopped brokers.
 
 mod harness;
 
@@ -21,10 +21,10 @@ use tempfile::TempDir;
 
 const NOW_MS: i64 = 1_000_000;
 
-/// The data folders of two replicas of a partition with four segments. Three of them are sealed,
-/// and the metadata has them on record.
+/// Creates the data directories of two replicas of a partition with four segments. Three segments
+/// are sealed and recorded in the metadata.
 fn two_replicas() -> (TempDir, String, String) {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let (one, two) = (root.path().join("one"), root.path().join("two"));
     fill(&one, None);
     copy_folder(&one, &two);
@@ -32,24 +32,24 @@ fn two_replicas() -> (TempDir, String, String) {
     (root, one, two)
 }
 
-/// As [`two_replicas`], but the first one's metadata has no record of a segment yet.
+/// Like [`two_replicas`], but the first replica's metadata records no sealed segment yet.
 fn two_replicas_of_which_one_knows_less() -> (TempDir, String, String) {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let (one, two) = (root.path().join("one"), root.path().join("two"));
     fill(&two, Some(&one));
     let (one, two) = (text(&one), text(&two));
     (root, one, two)
 }
 
-/// Fills `folder`. Copies it to `before` at the moment when only the records of its sealed segments
-/// are missing in the metadata.
+/// Fills `folder`, and copies it to `before` just before the sealed segments are recorded in the
+/// metadata.
 fn fill(folder: &Path, before: Option<&Path>) {
-    let disk = RealDisk::open(folder).expect("a new folder");
+    let disk = RealDisk::open(folder).expect("a new directory");
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let filled = async {
         let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
         let opened = Metadata::open(runtime.clone(), statics, options).await;
-        let metadata = opened.expect("a good folder").0;
+        let metadata = opened.expect("a good directory").0;
         for id in [1, 2] {
             let mut broker = BrokerState::started(BrokerId(id), 1);
             broker.fenced = false;
@@ -127,7 +127,7 @@ fn fill(folder: &Path, before: Option<&Path>) {
     on_core(filled).expect("a core");
 }
 
-/// Deletes the records before `offset`, and the files that hold no others.
+/// Deletes the records before `offset`, and the segments that hold only such records.
 fn delete_before(folder: &str, offset: Offset) {
     with_log(folder, async |_, _, mut log| {
         log.delete_before(offset).expect("it is in the log");
@@ -140,7 +140,7 @@ fn delete_before(folder: &str, offset: Offset) {
     });
 }
 
-/// Publishes a checkpoint of what is on the platter, as a broker does while it runs.
+/// Publishes a checkpoint of the durable data, as a running broker does.
 fn publish_checkpoint(folder: &str) {
     let entries = fs::read_dir(folder).expect("it is there");
     let name = |entry: std::io::Result<fs::DirEntry>| {
@@ -159,14 +159,14 @@ fn publish_checkpoint(folder: &str) {
         };
         let opened = DataDir::open(runtime, options).await;
         let logs = [(topic, 0, log.checkpoint())];
-        let published = opened.expect("a folder").publish_checkpoint(logs).await;
+        let published = opened.expect("a directory").publish_checkpoint(logs).await;
         published.expect("space");
     });
 }
 
 /// Opens the log in `folder` and runs `change` on it.
 fn with_log(folder: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<RealRuntime>)) {
-    let disk = RealDisk::open(Path::new(folder)).expect("nobody has it");
+    let disk = RealDisk::open(Path::new(folder)).expect("it is not in use");
     let state = read_state(&disk).expect("it reads").expect("it is there");
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let topic = state.topics().next().expect("there is one");
@@ -189,8 +189,8 @@ fn with_log(folder: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<Re
 }
 
 fn copy_folder(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("a new folder");
-    for entry in fs::read_dir(from).expect("a folder") {
+    fs::create_dir(to).expect("a new directory");
+    for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
@@ -201,12 +201,12 @@ fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// Every file below `folder` but the lock, with its content.
+/// Returns the path and content of every file under `folder`, except the lock file.
 fn content(folder: &str) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
     let mut folders = vec![Path::new(folder).to_owned()];
     while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("a folder") {
+        for entry in fs::read_dir(folder).expect("a directory") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 folders.push(path);
@@ -227,12 +227,12 @@ fn flip(folder: &str, no: SegmentNo, at: usize) {
 }
 
 #[test]
-fn scrub_names_what_is_damaged_and_repair_makes_it_what_it_was() {
+fn scrub_reports_corrupt_segments_and_repair_restores_them() {
     let (_root, one, two) = two_replicas();
     let healthy = content(&one);
     let good = stdout_of(&["log", "scrub", &one]);
     assert_eq!(good.matches(" good\n").count(), 3, "{good}");
-    // A record, a header, and a whole file.
+    // Corrupt a record and a header, and delete a whole file.
     flip(&one, SegmentNo(0), 200);
     flip(&one, SegmentNo(1), 30);
     fs::remove_file(format!("{one}/orders-0/2.msg")).expect("it is there");
@@ -241,7 +241,7 @@ fn scrub_names_what_is_damaged_and_repair_makes_it_what_it_was() {
     assert_eq!(code, Some(6), "{message}");
     for no in 0..3 {
         assert!(
-            message.contains(&format!("orders-0/{no}.msg: damaged from")),
+            message.contains(&format!("orders-0/{no}.msg: corrupt from")),
             "{message}"
         );
     }
@@ -253,12 +253,12 @@ fn scrub_names_what_is_damaged_and_repair_makes_it_what_it_was() {
     let again = stdout_of(&["log", "repair", &one, "--from", &two]);
     assert_eq!(
         again,
-        "3 sealed segments checked, none is damaged. `highwater log verify` looks at the last one of each partition, too.\n"
+        "3 sealed segments checked, no corruption found. Use `highwater log verify` to also check the last segment of each partition.\n"
     );
 }
 
 #[test]
-fn what_the_other_folder_has_damaged_too_stays_as_it_is() {
+fn a_segment_that_is_also_corrupt_in_the_source_is_left_unchanged() {
     let (_root, one, two) = two_replicas();
     for folder in [&one, &two] {
         flip(folder, SegmentNo(1), 200);
@@ -275,14 +275,14 @@ fn what_the_other_folder_has_damaged_too_stays_as_it_is() {
 }
 
 #[test]
-fn a_folder_with_a_broker_on_it_is_not_repaired_from_outside() {
+fn repair_rejects_a_directory_that_a_broker_has_locked() {
     let (_root, one, two) = two_replicas();
     flip(&one, SegmentNo(1), 200);
     let before = content(&one);
-    let lock = RealDisk::open(Path::new(&one)).expect("nobody has it");
+    let lock = RealDisk::open(Path::new(&one)).expect("it is not in use");
     let (code, message) = failure_of(&["log", "repair", &one, "--from", &two]);
     assert_eq!(code, Some(1));
-    assert!(message.contains("a broker runs on"), "{message}");
+    assert!(message.contains("a broker is running on"), "{message}");
     assert_eq!(content(&one), before);
     drop(lock);
     let repaired = run(&["log", "repair", &one, "--from", &two]);
@@ -290,18 +290,18 @@ fn a_folder_with_a_broker_on_it_is_not_repaired_from_outside() {
     let same = failure_of(&["log", "repair", &one, "--from", &one]);
     assert_eq!(same.0, Some(2), "{}", same.1);
     let none = failure_of(&["log", "scrub", &format!("{one}/orders-0")]);
-    assert!(none.1.contains("holds no metadata"), "{}", none.1);
+    assert!(none.1.contains("contains no metadata"), "{}", none.1);
 }
 
 #[test]
-fn a_first_segment_that_is_gone_is_named_and_copied_back() {
+fn a_missing_first_segment_is_reported_and_restored() {
     let (_root, one, two) = two_replicas();
     let healthy = content(&one);
     fs::remove_file(format!("{one}/orders-0/0.msg")).expect("it is there");
     let (code, message) = failure_of(&["log", "scrub", &one]);
     assert_eq!(code, Some(6), "{message}");
     let missing =
-        "orders-0/0.msg: damaged from offset 0 on, byte 0: records are missing up to offset 3";
+        "orders-0/0.msg: corrupt from offset 0 on, byte 0: records are missing up to offset 3";
     assert!(message.contains(missing), "{message}");
     for folder in [one.clone(), format!("{one}/orders-0")] {
         let (code, message) = failure_of(&["log", "verify", &folder]);
@@ -314,7 +314,7 @@ fn a_first_segment_that_is_gone_is_named_and_copied_back() {
     for (left, right, place) in [(&one, &two, "first"), (&two, &one, "second")] {
         let (code, message) = failure_of(&["log", "diff", left, right]);
         assert_eq!(code, Some(6), "{message}");
-        let missing = format!("orders-0: offset 0: missing in the {place} folder");
+        let missing = format!("orders-0: offset 0: missing in the {place} directory");
         assert!(message.contains(&missing), "{message}");
     }
     let repaired = stdout_of(&["log", "repair", &one, "--from", &two]);
@@ -323,7 +323,7 @@ fn a_first_segment_that_is_gone_is_named_and_copied_back() {
 }
 
 #[test]
-fn a_partition_whose_folder_is_gone_is_named_and_copied_back() {
+fn a_missing_partition_directory_is_reported_and_restored() {
     let (_root, one, two) = two_replicas();
     publish_checkpoint(&one);
     fs::remove_dir_all(format!("{one}/orders-0")).expect("it is there");
@@ -331,17 +331,20 @@ fn a_partition_whose_folder_is_gone_is_named_and_copied_back() {
     assert_eq!(code, Some(6), "{message}");
     assert!(message.contains("orders-0/0.msg"), "{message}");
     let compared = stdout_of(&["log", "diff", &one, &two]);
-    assert!(compared.contains("only in the second folder"), "{compared}");
+    assert!(
+        compared.contains("only in the second directory"),
+        "{compared}"
+    );
     let (_, message) = failure_of(&["log", "repair", &one, "--from", &two]);
-    // The metadata has no record of the active segment, so repair cannot bring it back. A broker
-    // that starts copies those records from the other replicas.
+    // The metadata does not record the active segment, so repair cannot restore it. After startup,
+    // the broker fetches those records from the other replicas.
     assert!(message.contains("are missing"), "{message}");
     let sealed = Path::new(&one).join("orders-0/0.msg");
     assert!(sealed.exists(), "{message}");
 }
 
 #[test]
-fn a_front_that_was_deleted_on_purpose_is_no_damage() {
+fn deliberately_deleted_records_are_not_corruption() {
     let (_root, one, two) = two_replicas();
     delete_before(&one, Offset(4));
     let first = format!("{one}/orders-0/0.msg");
@@ -356,7 +359,7 @@ fn a_front_that_was_deleted_on_purpose_is_no_damage() {
 }
 
 #[test]
-fn repair_goes_by_the_other_folders_metadata_where_its_own_has_no_record() {
+fn repair_uses_the_sources_metadata_for_segments_that_its_own_lacks() {
     let (_root, one, two) = two_replicas_of_which_one_knows_less();
     let healthy = content(&one);
     fs::remove_file(format!("{one}/orders-0/0.msg")).expect("it is there");
@@ -374,7 +377,7 @@ fn repair_goes_by_the_other_folders_metadata_where_its_own_has_no_record() {
 }
 
 #[test]
-fn a_segment_that_nobody_has_on_record_is_left_to_the_broker() {
+fn a_segment_recorded_in_neither_directory_is_left_to_the_broker() {
     let (root, one, _) = two_replicas_of_which_one_knows_less();
     let other = root.path().join("other");
     copy_folder(Path::new(&one), &other);

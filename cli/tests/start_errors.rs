@@ -1,4 +1,4 @@
-//! The messages of a start that fails: what happened, why, and what to do.
+//! Error messages of a failed startup: what happened, why, and what to do.
 
 mod harness;
 
@@ -7,8 +7,8 @@ use std::net::TcpListener;
 
 use harness::{Broker, failure_of, text};
 
-/// Standard error of `start` with `args`, which must fail with `code`. The values in `hidden`
-/// differ from run to run, so their names replace them.
+/// Runs `start` with `args`, which must fail with `code`, and returns its standard error. The
+/// values in `hidden` differ between runs, so they are replaced by their names.
 fn refusal(args: &[&str], code: i32, hidden: &[(&str, &str)]) -> String {
     let mut all = vec!["start"];
     all.extend(args);
@@ -25,22 +25,22 @@ fn a_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let addr = taken.local_addr().expect("it is bound");
     let port = addr.port().to_string();
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let new = folder.path().join("new");
     let message = refusal(
         &["--data-dir", &text(&new), "--kafka", &addr.to_string()],
         1,
         &[(&port, "PORT")],
     );
-    assert!(!new.exists(), "a folder was left");
+    assert!(!new.exists(), "a directory was left behind");
     insta::assert_snapshot!(message, @r#"
-highwater: cannot serve Kafka clients on 127.0.0.1:PORT: the port is in use by another process. Stop that process (`ss -ltnp 'sport = :PORT'` names it), or choose another port with --kafka HOST:PORT (port 0 picks a free one).
+highwater: cannot serve Kafka clients on 127.0.0.1:PORT: the port is in use by another process. Stop that process (`ss -ltnp 'sport = :PORT'` identifies it), or choose another port with --kafka HOST:PORT (port 0 picks a free one).
 "#);
 }
 
 #[test]
-fn a_folder_that_may_not_be_written_is_named() {
-    // Nobody may make folders there, not even root.
+fn an_unwritable_data_directory_is_named() {
+    // Not even root can create directories there.
     let message = refusal(
         &["--kafka", "127.0.0.1:0", "--data-dir", "/sys/highwater"],
         1,
@@ -51,25 +51,25 @@ fn a_folder_that_may_not_be_written_is_named() {
         ],
     );
     insta::assert_snapshot!(message, @r#"
-highwater: data folder /sys/highwater cannot be written: WHY. Give this user the right to write it, or choose another folder with --data-dir.
+highwater: data directory /sys/highwater is not writable: WHY. Grant this user write access, or choose another directory with --data-dir.
 "#);
 }
 
 #[test]
-fn a_locked_folder_is_named_with_the_process_that_has_it() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_locked_data_directory_is_named_with_the_pid_that_holds_it() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(folder.path(), &[]);
     let (data, pid) = (text(&folder.path().join("data")), broker.pid().to_string());
     let args = ["--kafka", "127.0.0.1:0", "--data-dir", &data];
     let message = refusal(&args, 1, &[(&data, "FOLDER"), (&pid, "PID")]);
     insta::assert_snapshot!(message, @r#"
-highwater: data folder FOLDER is locked by pid PID. Another broker uses it. Stop that broker, or choose another folder with --data-dir.
+highwater: data directory FOLDER is locked by another broker (pid PID). Stop that broker, or choose another directory with --data-dir.
 "#);
 }
 
 #[test]
-fn a_wrong_key_is_named_with_its_place_and_the_nearest_one() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn an_invalid_setting_is_reported_with_its_location_and_a_suggestion() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("highwater.toml");
     fs::write(&file, "num.partitions = 3\n\n[log]\nretenion.ms = 5\n").expect("it can be written");
     let file = text(&file);
@@ -90,40 +90,40 @@ highwater: FILE:4: Unknown broker setting "log.retenion.ms"; did you mean "log.r
 }
 
 #[test]
-fn a_folder_of_something_else_is_named() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_directory_with_foreign_files_is_rejected() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     fs::write(folder.path().join("thesis.tex"), "years of work").expect("it can be written");
     let data = text(folder.path());
     let args = ["--kafka", "127.0.0.1:0", "--data-dir", &data];
     insta::assert_snapshot!(refusal(&args, 1, &[(&data, "FOLDER")]), @r#"
-highwater: cannot start in FOLDER: the data folder has "thesis.tex" in it and no file "highwater.meta": it is not ours. Choose an empty folder, or a folder of Highwater, with --data-dir.
+highwater: cannot start in FOLDER: the data directory contains "thesis.tex" but no "highwater.meta": use an empty directory or an existing Highwater data directory. Select it with --data-dir.
 "#);
     let names = fs::read_dir(folder.path()).expect("it is there").count();
     assert_eq!(names, 1, "something was left beside the thesis");
 }
 
 #[test]
-fn a_file_is_no_data_folder() {
+fn a_file_is_rejected_as_a_data_directory() {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     let file = text(file.path());
     let args = ["--kafka", "127.0.0.1:0", "--data-dir", &file];
     insta::assert_snapshot!(refusal(&args, 1, &[(&file, "FILE")]), @r#"
-highwater: FILE is a file, not a folder. Choose a folder for the data with --data-dir.
+highwater: FILE is a file, not a directory. Choose a directory for the data with --data-dir.
 "#);
 }
 
 #[test]
-fn what_belongs_to_several_brokers_is_not_started_as_one() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_local_clusters_directory_is_not_started_as_a_single_broker() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let nodes = "1@127.0.0.1:7001,2@127.0.0.1:7002,3@127.0.0.1:7003\n";
     fs::write(folder.path().join("cluster.nodes"), nodes).expect("it can be written");
     let all = text(folder.path());
     let one = text(&folder.path().join("node-2"));
     insta::assert_snapshot!(refusal(&["--data-dir", &all], 1, &[(&all, "FOLDER")]), @r#"
-highwater: FOLDER belongs to a cluster of 3 brokers that --nodes made. Start them together with `highwater start --nodes 3 --data-dir FOLDER`, or choose another folder with --data-dir.
+highwater: FOLDER belongs to a cluster of 3 brokers created by --nodes. Start them together with `highwater start --nodes 3 --data-dir FOLDER`, or choose another directory with --data-dir.
 "#);
     insta::assert_snapshot!(refusal(&["--data-dir", &one], 1, &[(&all, "FOLDER")]), @r#"
-highwater: FOLDER/node-2 belongs to a cluster of 3 brokers that --nodes made. Start them together with `highwater start --nodes 3 --data-dir FOLDER`, or choose another folder with --data-dir.
+highwater: FOLDER/node-2 belongs to a cluster of 3 brokers created by --nodes. Start them together with `highwater start --nodes 3 --data-dir FOLDER`, or choose another directory with --data-dir.
 "#);
 }
 
@@ -136,13 +136,13 @@ highwater: --kafka 9099: "9099" is not an address such as PLAINTEXT://127.0.0.1:
 }
 
 #[test]
-fn a_node_that_is_none_of_its_cluster_is_told_who_is() {
+fn a_missing_or_unlisted_node_id_is_reported_with_the_clusters_ids() {
     let three = "1@127.0.0.1:7001,2@127.0.0.1:7002,3@127.0.0.1:7003";
     insta::assert_snapshot!(refusal(&["--cluster", three], 2, &[]), @r#"
-highwater: the cluster has the nodes 1, 2, 3, and nobody said which one this is. Add --node-id N.
+highwater: the cluster has nodes 1, 2, 3, but this node's id is not set. Add --node-id N.
 "#);
     insta::assert_snapshot!(refusal(&["--cluster", three, "--node-id", "4"], 2, &[]), @r#"
-highwater: this is node 4, and the cluster has the nodes 1, 2, 3. Start it with its own number (--node-id N), or add it to --cluster: 4@HOST:PORT.
+highwater: this is node 4, but the cluster has nodes 1, 2, 3. Start it with the correct id (--node-id N), or add it to --cluster: 4@HOST:PORT.
 "#);
 }
 
@@ -155,20 +155,20 @@ fn nodes_on_a_network_need_a_secret() {
         "1@10.0.0.1:7001,2@10.0.0.2:7001",
     ];
     insta::assert_snapshot!(refusal(&args, 2, &[]), @r#"
-highwater: the nodes of this cluster talk over a network (10.0.0.1:7001) and have no secret by which they know each other. Make one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
+highwater: the nodes of this cluster use a non-loopback address (10.0.0.1:7001) but have no secret to authenticate each other. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
 "#);
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("secret");
     fs::write(&file, "hunter2\n").expect("it can be written");
     let file = text(&file);
     let args = [&args[..], &["--secret-file", &file]].concat();
     insta::assert_snapshot!(refusal(&args, 2, &[(&file, "FILE")]), @r#"
-highwater: the secret in FILE has 7 characters, and fewer than 16 can be guessed. Make one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
+highwater: the secret in FILE has 7 characters; at least 16 are required to resist guessing. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
 "#);
 }
 
 #[test]
-fn a_port_for_nodes_in_use_is_named() {
+fn an_internal_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = taken.local_addr().expect("it is bound").port().to_string();
     let internal = format!("127.0.0.1:{port}");
@@ -180,32 +180,32 @@ fn a_port_for_nodes_in_use_is_named() {
         &internal,
     ];
     insta::assert_snapshot!(refusal(&args, 1, &[(&port, "PORT")]), @r#"
-highwater: cannot listen for the other nodes on 127.0.0.1:PORT: the port is in use by another process. Stop that process (`ss -ltnp 'sport = :PORT'` names it), or choose another port with --internal HOST:PORT and in --cluster of every node.
+highwater: cannot listen for the other nodes on 127.0.0.1:PORT: the port is in use by another process. Stop that process (`ss -ltnp 'sport = :PORT'` identifies it), or choose another port with --internal HOST:PORT and in --cluster of every node.
 "#);
 }
 
 #[test]
-fn a_desk_of_brokers_is_a_cluster_of_its_own() {
+fn a_local_cluster_rejects_a_node_id_and_a_single_node_directory() {
     insta::assert_snapshot!(refusal(&["--nodes", "3", "--node-id", "1"], 2, &[]), @r#"
-highwater: --nodes makes a cluster of its own: leave node.id out, or start every node by itself with --node-id and --cluster.
+highwater: --nodes configures its own cluster: remove node.id, or start each node separately with --node-id and --cluster.
 "#);
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     Broker::start(folder.path(), &[]).stop();
     let data = text(&folder.path().join("data"));
     let args = ["--nodes", "3", "--data-dir", &data];
     insta::assert_snapshot!(refusal(&args, 1, &[(&data, "FOLDER")]), @r#"
-highwater: FOLDER holds the data of one broker. Start that one without --nodes, or choose another folder for several with --data-dir.
+highwater: FOLDER is the data directory of a single broker. Start that broker without --nodes, or choose another directory for the cluster with --data-dir.
 "#);
 }
 
 #[test]
-fn no_broker_is_an_exit_code_of_its_own() {
+fn an_unreachable_broker_has_its_own_exit_code() {
     let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let addr = free.local_addr().expect("it is bound").to_string();
     drop(free);
     let (code, message) = failure_of(&["topic", "list", "--bootstrap", &addr]);
     assert_eq!(code, Some(3));
     insta::assert_snapshot!(message.replace(&addr, "ADDR"), @r#"
-highwater: cannot connect to ADDR: connection refused. Is the broker running there? Start one with `highwater start`, or name another with --bootstrap HOST:PORT.
+highwater: cannot connect to ADDR: connection refused. Is a broker running there? Start one with `highwater start`, or specify another with --bootstrap HOST:PORT.
 "#);
 }

@@ -1,4 +1,4 @@
-//! Seeded numbers and counted memory for tests.
+//! Test utilities: a seeded random number generator and an allocation counter.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -51,18 +51,18 @@ unsafe impl GlobalAlloc for Counting {
             live.get()
         });
         PEAK.with(|peak| peak.set(peak.get().max(live)));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller's guarantees are passed on.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         LIVE.with(|live| live.set(live.get().saturating_sub(layout.size())));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller's guarantees are passed on.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
-/// Runs `step`; answers with the most bytes that this thread had allocated at once in it.
+/// Runs `step`, and returns its result with this thread's peak allocation during it, in bytes.
 pub(crate) fn peak_bytes<T>(step: impl FnOnce() -> T) -> (T, usize) {
     LIVE.with(|live| live.set(0));
     PEAK.with(|peak| peak.set(0));

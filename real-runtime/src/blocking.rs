@@ -1,5 +1,5 @@
-//! Threads for calls that wait for the device: syncs, publishes and prefetches. Cores never wait
-//! for them.
+//! A thread pool for blocking disk calls: fsyncs, atomic file replacements and prefetches. Cores
+//! never block on these calls.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::thread;
 
 use highwater_runtime::task::oneshot;
 
-/// How many syncs run at the same time; a disk gains nothing from more.
+/// Maximum number of concurrent fsyncs; more gain nothing on one disk.
 const THREADS_MAX: usize = 8;
 
 /// A job needs little stack; idle threads should cost little memory.
@@ -17,13 +17,13 @@ const STACK_BYTES: usize = 256 * 1024;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A pool that starts threads as they are needed. Clones share it.
+/// A thread pool that spawns threads on demand. Clones share the pool.
 #[derive(Clone)]
 pub struct Blocking {
     owner: Arc<Owner>,
 }
 
-/// Ends the threads when the last clone of the pool is dropped, once the queue is empty.
+/// Stops the threads once the last clone of the pool is dropped and the queue is empty.
 struct Owner {
     shared: Arc<Shared>,
 }
@@ -41,16 +41,16 @@ struct State {
     closed: bool,
 }
 
-/// The pool ended before the job did, or the job panicked: the process is on its way out. Or the
-/// system gives no thread.
+/// A job did not complete. Either the process is exiting (the pool was dropped or the job
+/// panicked), or no thread could be spawned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobLost;
 
 impl fmt::Display for JobLost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "no thread waits for the disk; raise this user's limit (`ulimit -u`, TasksMax) if it \
-             is reached",
+            "no thread is available for disk I/O; check this user's thread limit (`ulimit -u`, \
+             TasksMax)",
         )
     }
 }
@@ -62,13 +62,13 @@ impl Default for Blocking {
 }
 
 impl Blocking {
-    /// A pool for syncs, without threads yet.
+    /// Creates a pool for fsyncs. No thread is spawned yet.
     #[must_use]
     pub fn new() -> Self {
         Self::with_threads(THREADS_MAX)
     }
 
-    /// A pool of at most `threads_max` threads, without any yet.
+    /// Creates a pool of at most `threads_max` threads. No thread is spawned yet.
     ///
     /// # Panics
     /// When `threads_max` is 0.
@@ -91,8 +91,8 @@ impl Blocking {
         }
     }
 
-    /// Queues `job` at once, in call order; the future answers its result. Dropping the future
-    /// does not stop the job: a step on a file that was begun is finished.
+    /// Queues `job` immediately, in call order, and returns a future of its result. Dropping the
+    /// future does not cancel the job: a file operation that has started always finishes.
     pub fn run<T: Send + 'static, J: FnOnce() -> T + Send + 'static>(
         &self,
         job: J,
@@ -122,7 +122,7 @@ impl Blocking {
                 state.threads -= 1;
             }
             if state.threads == 0 {
-                // Nobody is there to run the jobs: their callers learn that they are lost.
+                // No thread can run the jobs. Dropping them fails their futures with `JobLost`.
                 let lost = std::mem::take(&mut state.queue);
                 drop(state);
                 drop(lost);
@@ -142,7 +142,8 @@ impl Drop for Owner {
 }
 
 impl Shared {
-    /// Ignores poisoning: jobs run outside the lock, so one that panics leaves no half-made state.
+    /// Ignores poisoning: jobs run outside the lock, so a panic cannot leave the state
+    /// inconsistent.
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -176,7 +177,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn eight_jobs_run_beside_each_other() {
+    async fn eight_jobs_run_concurrently() {
         let (pool, barrier) = (Blocking::new(), Arc::new(Barrier::new(THREADS_MAX)));
         let waits: Vec<_> = (0..THREADS_MAX)
             .map(|_| {
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_runs_though_its_future_was_dropped() {
+    async fn a_job_runs_even_if_its_future_is_dropped() {
         let pool = Blocking::new();
         let (tell, told) = oneshot::channel();
         drop(pool.run(move || tell.send(7)));

@@ -1,11 +1,11 @@
-//! A clock that goes on while the machine is suspended.
+//! A monotonic clock that keeps running while the machine is suspended.
 
 use std::time::Duration;
 
-/// Counts up from its start and never goes back.
+/// A monotonic clock based on `CLOCK_BOOTTIME`.
 ///
-/// `Instant` stops while the machine is suspended. A leader that wakes up would believe that its
-/// session still holds, although another broker leads by now.
+/// `Instant` stops during suspend. A leader that resumes would then consider its lease valid,
+/// although another broker has taken over.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Duration,
@@ -23,7 +23,7 @@ impl Clock {
     }
 }
 
-/// The time since the machine booted, suspended or not.
+/// The time since boot, including time spent suspended.
 fn boot_time() -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
@@ -32,7 +32,7 @@ fn boot_time() -> Duration {
     // SAFETY: `time` lives for the whole call, which writes nothing else.
     let failed = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
     assert_eq!(failed, 0, "every Linux since 2.6.39 has this clock");
-    let seconds = u64::try_from(time.tv_sec).expect("it counts from 0");
+    let seconds = u64::try_from(time.tv_sec).expect("boot time is not negative");
     let nanos = u32::try_from(time.tv_nsec).expect("below one second");
     Duration::new(seconds, nanos)
 }
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_on_as_fast_as_time_does() {
+    fn the_clock_is_monotonic_and_keeps_up_with_instant() {
         let (clock, instant) = (Clock::start(), std::time::Instant::now());
         while instant.elapsed() < Duration::from_millis(1) {
             std::hint::spin_loop();

@@ -1,8 +1,9 @@
-//! Ordered keys in RocksDB, through its C interface, which only this file and `kv/` call.
+//! The index store: an ordered key-value store in RocksDB. Only this file and `kv/` call RocksDB's
+//! C API.
 //!
-//! RocksDB's write-ahead log is off, because the store can be rebuilt from the partitions' logs. A
-//! flush writes the whole store to synced files. A crash keeps all writes up to some flush and none
-//! after it, since one column family flushes its tables in order.
+//! RocksDB's write-ahead log is disabled, because the store can be rebuilt from the partition logs.
+//! A flush writes the whole store to fsynced files. A crash keeps all writes up to some flush and
+//! none after it, since a single column family flushes its memtables in order.
 
 mod objects;
 
@@ -22,14 +23,14 @@ use crate::rlimit::limit_of;
 
 use objects::{Batch, Options, Settings, made, taken};
 
-/// Space that must be free before RocksDB may write: two full write buffers, a compaction of them,
-/// and room for other writers meanwhile. Debian's RocksDB is built with its assertions on, and one
-/// of them ends the process when RocksDB uses a file again after a failed write. An index is not
-/// worth that: on a nearly full disk RocksDB is not asked to write.
+/// Free space required before RocksDB may write: two full write buffers, their compaction, and
+/// headroom for other writers. Debian builds RocksDB with assertions enabled, and one of them
+/// aborts the process when RocksDB reuses a file after a failed write. An index is not worth a
+/// crash, so RocksDB is never asked to write to a nearly full disk.
 const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// How large RocksDB's files must be allowed to grow, for the same reason: its tables get 64 MiB
-/// and a little more.
+/// The minimum file size limit (`RLIMIT_FSIZE`), for the same reason: RocksDB's tables grow to a
+/// little over 64 MiB.
 const FILE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 
 /// An open RocksDB. Clones share it; the last one closes it.
@@ -44,7 +45,7 @@ pub struct RealKv {
 ///
 /// # Errors
 /// [`KvError::Corrupt`] when its files are not what this RocksDB wrote; [`KvError::Disk`] when
-/// the disk refuses or another process has it open.
+/// a disk operation fails or another process has the store open.
 pub fn open(disk: &RealDisk, folder: &str) -> Result<RealKv, KvError> {
     let store = Store {
         keep: Keep {
@@ -72,7 +73,7 @@ struct Store {
 }
 
 impl Store {
-    /// The open store; creates it if it is missing.
+    /// Returns the open store, creating it if it is missing.
     fn made(&self, op: &'static str) -> Result<&Db, KvError> {
         self.keep.may_write(op)?;
         if let Some(db) = self.db.get() {
@@ -90,7 +91,7 @@ impl Store {
 /// Removes the store in `folder` of `disk`, if there is one.
 ///
 /// # Errors
-/// [`KvError::Disk`] when the folder cannot be removed.
+/// [`KvError::Disk`] when the directory cannot be removed.
 pub fn destroy(disk: &RealDisk, folder: &str) -> Result<(), KvError> {
     match disk.remove_dir(folder) {
         Ok(()) => Ok(()),
@@ -104,13 +105,13 @@ struct Db {
     raw: NonNull<ffi::rocksdb_t>,
     options: Options,
     /// The block cache and table settings, which the store refers to.
-    #[expect(dead_code, reason = "kept for its drop, after the store's")]
+    #[expect(dead_code, reason = "must be dropped after the store")]
     settings: Settings,
     keep: Keep,
 }
 
 // SAFETY: `rocksdb_t` may be used from any thread, several at once; the options are never changed
-// after they were made, and RocksDB only reads them. Source: RocksDB wiki, "Basic Operations",
+// after they were created, and RocksDB only reads them. Source: RocksDB wiki, "Basic Operations",
 // section Concurrency.
 unsafe impl Send for Db {}
 // SAFETY: as above.
@@ -137,16 +138,16 @@ impl Db {
 impl Drop for Db {
     fn drop(&mut self) {
         if self.keep.may_write("close_kv").is_err() {
-            // Closing would write RocksDB's memory to the full disk. The store is leaked instead,
-            // which is harmless: the process is about to end, or goes on without an index.
+            // Closing would flush the memtables to the full disk. Leak the store instead, which is
+            // harmless: the process is about to exit, or continues without an index.
             return;
         }
-        // SAFETY: the last reference: no call runs, no iterator lives.
+        // SAFETY: this is the last reference, so no call is running and no iterator is alive.
         unsafe { ffi::rocksdb_close(self.raw.as_ptr()) };
     }
 }
 
-/// Where the store is. `disk` keeps the data folder locked.
+/// The store's location. `disk` keeps the data directory locked.
 #[derive(Clone)]
 struct Keep {
     folder: String,
@@ -154,7 +155,7 @@ struct Keep {
 }
 
 impl Keep {
-    /// Refuses calls that might write while a write may fail: see [`FREE_BYTES_MIN`] and
+    /// Rejects calls that might write while a write could fail: see [`FREE_BYTES_MIN`] and
     /// [`FILE_BYTES_MIN`].
     fn may_write(&self, op: &'static str) -> Result<(), KvError> {
         let limit = limit_of(libc::RLIMIT_FSIZE);
@@ -169,8 +170,9 @@ impl Keep {
         Err(KvError::Disk(DiskError { op, path, kind }))
     }
 
-    /// An IO error is the disk's, unless a file is missing. Any other error means that the files
-    /// are no store of this RocksDB version; all that they held can be rebuilt.
+    /// Classifies an open error. An I/O error is a disk error, unless a file is missing. Anything
+    /// else means that the files are not a valid store for this RocksDB version; their content can
+    /// be rebuilt.
     fn open_error(&self, why: String) -> KvError {
         let missing_file = why.contains("No such file or directory");
         if why.starts_with("IO error") && !missing_file {
@@ -229,7 +231,7 @@ impl Kv for RealKv {
             return Ok(None);
         };
         let (mut error, mut len) = (ptr::null_mut(), 0);
-        // SAFETY: the key lives through the call; the answer is ours to free.
+        // SAFETY: the key outlives the call; the caller must free the returned value.
         let value = unsafe {
             let (raw, options) = (db.raw.as_ptr(), db.options.read.as_ptr());
             ffi::rocksdb_get(
@@ -245,7 +247,7 @@ impl Kv for RealKv {
         let Some(value) = NonNull::new(value) else {
             return Ok(None);
         };
-        // SAFETY: RocksDB gave `len` bytes at `value`; they are freed once, after the copy.
+        // SAFETY: RocksDB returned `len` bytes at `value`; they are freed once, after the copy.
         let copy = unsafe {
             let copy = Bytes::copy_from_slice(slice(value.as_ptr(), len));
             ffi::rocksdb_free(value.as_ptr().cast());
@@ -265,7 +267,7 @@ impl Kv for RealKv {
         }
         let found = cursor.entry();
         cursor.check()?;
-        // The bound is a hint to RocksDB; the answer is checked here all the same.
+        // The bound is only a hint to RocksDB, so check the result here too.
         Ok(found.filter(|(found, _)| &found[..] >= low && &found[..] <= key))
     }
 
@@ -283,7 +285,7 @@ impl Kv for RealKv {
             && let Some(entry) = cursor.entry()
         {
             entries.push(entry);
-            // SAFETY: the iterator is live and stands on an entry.
+            // SAFETY: the iterator is live and positioned on an entry.
             unsafe { ffi::rocksdb_iter_next(cursor.raw.as_ptr()) };
         }
         cursor.check()?;
@@ -317,12 +319,12 @@ impl Kv for RealKv {
 }
 
 /// # Safety
-/// `data` points to `len` bytes that live as long as the answer is used, or `len` is 0.
+/// `data` points to `len` bytes that outlive the returned slice, or `len` is 0.
 unsafe fn slice<'a>(data: *const c_char, len: usize) -> &'a [u8] {
     if len == 0 {
         return &[];
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { std::slice::from_raw_parts(data.cast(), len) }
 }
 
@@ -354,7 +356,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A copy of the entry under the cursor, if it stands on one.
+    /// A copy of the current entry, if the iterator is valid.
     fn entry(&self) -> Option<(Bytes, Bytes)> {
         // SAFETY: the iterator is live; key and value are copied before it moves.
         unsafe {
@@ -370,8 +372,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The damage that the iterator met, if any: it is on no entry then, as at the end of the
-    /// range.
+    /// Returns the iterator's error, if any. After an error the iterator is invalid, just as at the
+    /// end of the range.
     fn check(&self) -> Result<(), KvError> {
         let mut error = ptr::null_mut();
         // SAFETY: the iterator is live.
@@ -382,7 +384,7 @@ impl<'a> Cursor<'a> {
 
 impl Drop for Cursor<'_> {
     fn drop(&mut self) {
-        // SAFETY: made in `new`, each freed once, the iterator before its options.
+        // SAFETY: created in `new`, each freed once, the iterator before its options.
         unsafe {
             ffi::rocksdb_iter_destroy(self.raw.as_ptr());
             ffi::rocksdb_readoptions_destroy(self.options.as_ptr());

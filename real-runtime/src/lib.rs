@@ -1,4 +1,5 @@
-//! The production world: tokio, files, memory maps and RocksDB behind the engine's traits.
+//! The production runtime: implements the engine's traits with tokio, files, memory maps and
+//! RocksDB.
 //!
 //! [`process`] runs brokers on them: listeners, threads, signals and the startup banner.
 

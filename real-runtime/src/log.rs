@@ -1,7 +1,7 @@
-//! The broker's log: lines on standard error, written by a thread of their own.
+//! The broker's diagnostic log: lines on standard error, written by a dedicated thread.
 //!
-//! Their reader may stop reading, such as a paused terminal or a log collector with a slow disk. No
-//! core waits for it: lines that do not fit the queue are dropped and counted.
+//! The reader may stall, for example a paused terminal or a log collector on a slow disk. Cores
+//! never block on it: lines that do not fit in the queue are dropped and counted.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -10,15 +10,15 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, channel, sync_channel}
 use std::thread;
 use std::time::Duration;
 
-/// Lines that may wait in the queue.
+/// The queue's capacity, in lines.
 const LINES_MAX: usize = 4_096;
 
-/// How long the end of the process waits for lines to be written.
+/// How long process exit waits for queued lines to be written.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
 enum Entry {
     Line(String),
-    /// Answered when everything before it was written.
+    /// Acknowledged once all earlier entries are written.
     Flush(std::sync::mpsc::Sender<()>),
 }
 
@@ -38,14 +38,14 @@ pub fn write(line: String) {
     }
 }
 
-/// Waits until everything that was logged is written, for a second at most.
+/// Waits up to one second for all queued lines to be written.
 pub fn flush() {
     let Some(Some(writer)) = WRITER.get() else {
         return;
     };
     let (written, wait) = channel();
     if writer.try_send(Entry::Flush(written)).is_ok() {
-        // If the limit passes, nobody reads the log, and the rest may be lost.
+        // A timeout means that the reader has stalled; the remaining lines may be lost.
         let _ = wait.recv_timeout(FLUSH_LIMIT);
     }
 }
@@ -61,7 +61,7 @@ fn run(entries: &Receiver<Entry>) {
     while let Ok(entry) = entries.recv() {
         match entry {
             Entry::Line(line) => {
-                // Standard error may be closed; the process goes on without a log.
+                // Standard error may be closed; the process continues without a log.
                 let _ = io::stderr().write_all(line.as_bytes());
             }
             Entry::Flush(written) => drop(written.send(())),
@@ -70,7 +70,7 @@ fn run(entries: &Receiver<Entry>) {
         if left_out > 0 {
             let _ = writeln!(
                 io::stderr(),
-                "{left_out} lines were left out: nobody read them in time"
+                "dropped {left_out} log lines: standard error was not read fast enough"
             );
         }
     }

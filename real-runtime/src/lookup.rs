@@ -1,4 +1,4 @@
-//! Names of machines, looked up without a core that waits.
+//! Host name resolution that does not block a core.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -6,8 +6,8 @@ use std::thread;
 
 use tokio::sync::oneshot;
 
-/// The addresses that `addr`, a name or address with a port, stands for. Each lookup has a thread of
-/// its own: Tokio's pool for such calls panics when the system gives it no thread.
+/// Resolves `addr`, a host name or IP address with a port. Each lookup spawns its own thread,
+/// because tokio's blocking pool panics when it cannot spawn one.
 pub(crate) async fn lookup(addr: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = addr.parse() {
         return Ok(vec![addr]);
@@ -20,8 +20,8 @@ pub(crate) async fn lookup(addr: &str) -> io::Result<Vec<SocketAddr>> {
         let _ = tell.send(found);
     };
     let thread = thread::Builder::new().name("highwater-lookup".to_owned());
-    // A limit was reached, as when memory runs out. The system's own word for it, "would block",
-    // means something else where sockets are.
+    // Spawning fails when a resource limit is reached. Report that as ENOMEM, because the original
+    // EAGAIN ("would block") means something else for sockets.
     let started = thread.spawn(find);
     started.map_err(|_| io::Error::from_raw_os_error(libc::ENOMEM))?;
     told.await

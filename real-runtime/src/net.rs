@@ -1,7 +1,4 @@
-//! TCP by tokio, and one bound port shared by several cores.
-//!
-//! One core accepts all connections of a port and hands each to the core that has the fewest, where
-//! it stays. (With `SO_REUSEPORT` the kernel may put every busy connection on one core.)
+//! TCP on tokio, with one listening port shared by several cores.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -23,17 +20,17 @@ use tokio::sync::mpsc;
 use crate::lookup::lookup;
 use crate::rlimit::limit_of;
 
-/// Connections that the kernel keeps for us while the accepting core is busy.
+/// The listen backlog: connections that the kernel queues while the accepting core is busy.
 const BACKLOG: u32 = 4096;
 
-/// File descriptors that clients' connections leave free: this many, or an eighth of the process's
-/// limit if that is less.
+/// File descriptors that client connections must leave free: this many, or an eighth of the
+/// process's limit if that is less.
 const RESERVE_MAX: u64 = 1_000;
 
-/// Parts of one vectored write. The kernel takes up to 1,024, but more than 64 gain nothing.
+/// Maximum buffers in one vectored write. The kernel allows 1,024, but more than 64 gain nothing.
 const PARTS_MAX: usize = 64;
 
-/// The network of this machine.
+/// The host's network.
 #[derive(Clone, Copy, Debug)]
 pub struct RealNet;
 
@@ -42,10 +39,10 @@ impl Net for RealNet {
     type Reader = RealReader;
     type Writer = RealWriter;
 
-    /// Listens at every address that `addr` stands for, such as both of `localhost`: if another
-    /// broker had one of them, it would get some of the clients.
+    /// Listens on every address that `addr` resolves to, such as both addresses of `localhost`.
+    /// Otherwise another broker could bind one of them and receive some of the clients.
     async fn listen(&self, addr: &str) -> Result<RealListener, NetError> {
-        let mut refused = NetError::Failed(format!("{addr:?} names no address"));
+        let mut refused = NetError::Failed(format!("{addr:?} resolves to no address"));
         let named = lookup(addr).await.map_err(|error| net_error(&error))?;
         let (mut listeners, mut first): (Vec<TcpListener>, Option<SocketAddr>) = (Vec::new(), None);
         for mut addr in named.into_iter().collect::<BTreeSet<_>>() {
@@ -85,9 +82,9 @@ impl Net for RealNet {
         let named = tokio::time::timeout(limit, lookup(addr)).await;
         let named = named.map_err(|_| NetError::TimedOut)?;
         let named = named.map_err(|error| net_error(&error))?;
-        // An address that never answers must not use up the time of the others.
+        // An unresponsive address must not consume the time of the others.
         let share = limit / u32::try_from(named.len().max(1)).unwrap_or(u32::MAX);
-        let mut failed = NetError::Failed(format!("{addr:?} names no address"));
+        let mut failed = NetError::Failed(format!("{addr:?} resolves to no address"));
         for addr in named {
             match tokio::time::timeout(share, TcpStream::connect(addr)).await {
                 Ok(Ok(stream)) => return halves(stream, None),
@@ -118,17 +115,17 @@ pub struct RealListener {
     source: Source,
 }
 
-/// Live connections of one core.
+/// The number of open connections on one core.
 type Load = Arc<AtomicUsize>;
 
 enum Source {
-    /// This core accepts, for the others too.
+    /// This core accepts connections for all cores.
     Port {
-        /// One for each address; all have one port.
+        /// One listener per address, all on the same port.
         listeners: Vec<TcpListener>,
         others: Vec<Share>,
-        /// Whether this port is for clients, whose connections leave some file descriptors to logs
-        /// and other brokers.
+        /// Whether this is a client port, whose connections must leave a reserve of file
+        /// descriptors for logs and inter-broker connections.
         leaves_reserve: bool,
     },
     /// Another core accepts for this one.
@@ -207,7 +204,8 @@ impl Listener for RealListener {
             };
             let counted = Counted(Arc::clone(&self.load));
             let Ok(stream) = stream else {
-                // This core's event loop has no room for it; the peer sees a closed connection.
+                // This core's event loop cannot register the socket; the peer sees a closed
+                // connection.
                 return Err(NetError::Exhausted);
             };
             // If the connection broke meanwhile, take the next one.
@@ -236,16 +234,16 @@ async fn accept_one(
                 return Err(NetError::Exhausted);
             }
             Ok(accepted) => return Ok(accepted),
-            // The peer hung up before we looked; the port is fine.
+            // The peer disconnected before the accept; the listener is unaffected.
             Err(error) if is_peers_fault(&error) => {}
             Err(error) => return Err(net_error(&error)),
         }
     }
 }
 
-/// Whether `stream` has one of the last file descriptors that this process may open. Logs need
-/// those: a partition that gets none goes offline. The system gives the lowest free number, so a
-/// high number means that few are left.
+/// Whether `stream` uses one of the reserved file descriptors. Logs need those: a partition that
+/// cannot open a file goes offline. The kernel assigns the lowest free number, so a high number
+/// means that few are left.
 fn takes_reserve(stream: &TcpStream) -> bool {
     static FIRST: OnceLock<u64> = OnceLock::new();
     let first = FIRST.get_or_init(|| {
@@ -258,7 +256,7 @@ fn takes_reserve(stream: &TcpStream) -> bool {
 
 /// The core with the fewest connections, if it has fewer than this one.
 fn lighter<'a>(others: &'a mut Vec<Share>, own: &Load) -> Option<&'a Share> {
-    // A core that has ended takes no more connections.
+    // A core that has exited takes no more connections.
     others.retain(|share| !share.sender.is_closed());
     let least = others
         .iter()
@@ -267,8 +265,8 @@ fn lighter<'a>(others: &'a mut Vec<Share>, own: &Load) -> Option<&'a Share> {
 }
 
 impl Share {
-    /// Hands the connection to this share's core. If that core is just ending, the connection is
-    /// dropped, and the peer sees it closed, as it would a moment later.
+    /// Hands the connection to this share's core. If that core is exiting, the connection is
+    /// dropped and the peer sees it closed, as it would a moment later anyway.
     fn hand(&self, stream: TcpStream, peer: SocketAddr) {
         let Ok(stream) = stream.into_std() else {
             return;
@@ -386,7 +384,7 @@ impl RealWriter {
     }
 }
 
-/// Takes `written` bytes off the front of `parts`; answers how many parts are done.
+/// Advances `parts` by `written` bytes and returns the number of fully written parts.
 fn advance(parts: &mut [Bytes], mut written: usize) -> usize {
     let mut done = 0;
     for part in parts {
@@ -395,7 +393,7 @@ fn advance(parts: &mut [Bytes], mut written: usize) -> usize {
             break;
         }
         written -= part.len();
-        // Give its memory back now: the rest may wait long for a slow peer.
+        // Release the buffer now: a slow peer may delay the remaining parts for a long time.
         *part = Bytes::new();
         done += 1;
     }
@@ -420,7 +418,7 @@ fn is_peers_fault(error: &io::Error) -> bool {
     )
 }
 
-/// The engine's word for a socket error.
+/// Converts a socket error into a [`NetError`].
 fn net_error(error: &io::Error) -> NetError {
     // ENOSPC: the user's processes have reached the limit of sockets that epoll may watch.
     if let Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM | libc::ENOSPC) =
@@ -446,7 +444,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_name_is_taken_when_one_of_its_addresses_is() {
+    async fn listening_on_a_name_fails_if_one_of_its_addresses_is_in_use() {
         let taken = RealNet.listen("127.0.0.1:0").await.expect("a free port");
         let port = taken.local_addr().port();
         let refused = RealNet.listen(&format!("localhost:{port}")).await;
@@ -454,12 +452,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_address_of_a_name_is_answered() {
+    async fn every_address_of_a_name_accepts_connections() {
         let mut listener = RealNet.listen("localhost:0").await.expect("a free port");
         let port = listener.local_addr().port();
         let named = lookup(&format!("localhost:{port}")).await;
         for addr in named.expect("a known name") {
-            // `localhost` may stand for an address that this machine does not have.
+            // `localhost` may resolve to an address that this machine does not have.
             let Ok(client) = TcpStream::connect(addr).await else {
                 continue;
             };
@@ -469,7 +467,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_are_spread_evenly_and_refilled_where_they_end() {
+    async fn new_connections_go_to_the_least_loaded_core() {
         let listener = RealNet.listen("127.0.0.1:0").await.expect("a free port");
         let addr = listener.local_addr();
         let shares = listener.split(3);
@@ -493,13 +491,13 @@ mod tests {
         let check = async {
             let (mut clients, mut served) = (Vec::new(), Vec::new());
             for _ in 0..9 {
-                clients.push(TcpStream::connect(addr).await.expect("somebody listens"));
+                clients.push(TcpStream::connect(addr).await.expect("the port is bound"));
                 served.push(told.recv().await.expect("the cores accept"));
             }
             assert_eq!(now(), [3, 3, 3]);
             served.retain(|(core, ..)| *core != 1);
             assert_eq!(now(), [3, 0, 3]);
-            clients.push(TcpStream::connect(addr).await.expect("somebody listens"));
+            clients.push(TcpStream::connect(addr).await.expect("the port is bound"));
             let (core, ..) = told.recv().await.expect("the cores accept");
             assert_eq!(core, 1, "the next one goes to the core with the fewest");
         };

@@ -1,4 +1,4 @@
-//! The production implementation of the engine's world: one for each broker, a clone for each core.
+//! The production [`Runtime`]: one instance per broker, cloned for each core.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,20 +18,20 @@ use crate::disk::RealDisk;
 use crate::kv::{self, RealKv};
 use crate::net::RealNet;
 
-/// Pairs of sockets that are as many descriptors as an event loop takes, and a few more.
+/// The number of socket pairs that covers the file descriptors of an event loop, with a margin.
 const LOOP_PAIRS: usize = 4;
 
-/// The production world. Clones share it and may go to other cores.
+/// The production runtime. Clones share it and may be sent to other cores.
 ///
-/// Tasks need a core: call the engine inside [`on_core`].
+/// Tasks need an event loop: call the engine inside [`on_core`].
 #[derive(Clone)]
 pub struct RealRuntime {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// Stands after the time in every log line, with a space behind it; empty for a process with
-    /// one broker.
+    /// Follows the timestamp in every log line, and includes a trailing space. Empty if the process
+    /// runs one broker.
     label: String,
     net: RealNet,
     disk: RealDisk,
@@ -40,24 +40,24 @@ struct Shared {
     streams: Mutex<Streams>,
 }
 
-/// Random numbers, a stream for each use. Seeded once: later the system may have no descriptor left
-/// to give random bytes.
+/// Random number generators, one per named stream. Seeded once at startup, because later there may
+/// be no file descriptor left to read random bytes.
 struct Streams {
     seeds: ChaCha8Rng,
     of: BTreeMap<&'static str, ChaCha8Rng>,
 }
 
 impl RealRuntime {
-    /// A world over the data folder `disk`.
+    /// Creates a runtime on the data directory `disk`.
     ///
     /// # Errors
-    /// When the system gives no random bytes; nothing can be started then.
+    /// If the OS random source cannot be read; the broker cannot start.
     pub fn new(disk: RealDisk) -> io::Result<Self> {
         Self::labelled(disk, "")
     }
 
-    /// As [`RealRuntime::new`], for one of several brokers in this process: `label` marks its log
-    /// lines.
+    /// Like [`RealRuntime::new`], for one of several brokers in this process: `label` prefixes its
+    /// log lines.
     ///
     /// # Errors
     /// As [`RealRuntime::new`].
@@ -82,19 +82,19 @@ impl RealRuntime {
     }
 }
 
-/// What one core waits with. It may be made on another thread, which then learns of a refusal before
-/// the core's own thread starts.
+/// The event loop of one core. It may be created on another thread, which then sees any failure
+/// before the core's thread starts.
 pub struct EventLoop {
-    /// `None` once it has ended.
+    /// `None` after shutdown.
     tokio: Option<tokio::runtime::Runtime>,
 }
 
 impl EventLoop {
     /// # Errors
-    /// When the system refuses the descriptors that an event loop needs.
+    /// If the file descriptors that an event loop needs are not available.
     pub fn new() -> io::Result<Self> {
-        // Tokio panics when it gets no sockets for signals. So the descriptors are asked for here
-        // first, where a refusal is an error, and given back.
+        // Tokio panics if it cannot create its signal sockets. Probe for free descriptors first,
+        // where a failure is an ordinary error, and release them again.
         let room: io::Result<Vec<_>> = (0..LOOP_PAIRS).map(|_| UnixStream::pair()).collect();
         drop(room?);
         let mut tokio = tokio::runtime::Builder::new_current_thread();
@@ -102,17 +102,17 @@ impl EventLoop {
         Ok(Self { tokio })
     }
 
-    /// Runs `main` to its end on this thread, as one core: its spawned tasks run here too, and are
-    /// dropped when `main` ends.
+    /// Runs `main` to completion on this thread, as one core. Tasks that it spawns also run here,
+    /// and are dropped when `main` returns.
     pub fn run<T>(self, main: impl Future<Output = T>) -> T {
-        let tokio = self.tokio.as_ref().expect("only a drop ends it");
+        let tokio = self.tokio.as_ref().expect("taken only on drop");
         tokio::task::LocalSet::new().block_on(tokio, main)
     }
 }
 
 impl Drop for EventLoop {
-    /// Waits for nothing. A plain drop may wait, and panics where that is not allowed: on a core,
-    /// which drops the loops of others when one cannot be had.
+    /// Shuts down without blocking. A plain drop may block, and panics inside an event loop. That
+    /// would happen when a core drops the other cores' loops after failing to create one.
     fn drop(&mut self) {
         if let Some(tokio) = self.tokio.take() {
             tokio.shutdown_background();
@@ -120,7 +120,7 @@ impl Drop for EventLoop {
     }
 }
 
-/// Runs `main` in an event loop of its own: see [`EventLoop::run`].
+/// Runs `main` in a new event loop: see [`EventLoop::run`].
 ///
 /// # Errors
 /// As [`EventLoop::new`].
@@ -128,7 +128,7 @@ pub fn on_core<T>(main: impl Future<Output = T>) -> io::Result<T> {
     Ok(EventLoop::new()?.run(main))
 }
 
-/// How many cores to run: those of the machine that this process may use.
+/// The number of cores available to this process.
 #[must_use]
 pub fn core_count() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
@@ -212,10 +212,10 @@ mod tests {
     }
 
     #[test]
-    fn two_starts_differ_in_their_incarnation() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+    fn each_startup_has_a_new_incarnation() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let start = || {
-            let disk = RealDisk::open(folder.path()).expect("the folder is free");
+            let disk = RealDisk::open(folder.path()).expect("the directory is free");
             RealRuntime::new(disk).expect("random bytes").incarnation()
         };
         assert_ne!(start(), start());

@@ -1,8 +1,8 @@
-//! Moments as people write them: RFC 3339, UTC, milliseconds.
+//! Formatting and parsing of RFC 3339 timestamps, in UTC with millisecond precision.
 
 const DAY_MS: i64 = 86_400_000;
 
-/// `2026-11-30T20:17:27.123Z` for a number of milliseconds since 1970.
+/// Formats milliseconds since 1970 as `2026-11-30T20:17:27.123Z`.
 #[must_use]
 pub fn rfc3339(ms: i64) -> String {
     let (days, rest) = (ms.div_euclid(DAY_MS), ms.rem_euclid(DAY_MS));
@@ -12,8 +12,9 @@ pub fn rfc3339(ms: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
 }
 
-/// Milliseconds since 1970 of `2026-11-30`, `2026-11-30T20:17`, with `:27`, with `.123`, with
-/// `Z`; `None` when it is not such a moment. All are UTC.
+/// Parses a UTC timestamp into milliseconds since 1970. Accepts `2026-11-30` and
+/// `2026-11-30T20:17`, optionally with seconds, milliseconds and `Z`. Returns `None` for anything
+/// else.
 #[must_use]
 pub fn parse(text: &str) -> Option<i64> {
     let text = text.strip_suffix('Z').unwrap_or(text);
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn timestamps_round_trip() {
         for ms in [
             0,
             951_827_696_789,
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn shorter_moments_are_read_and_others_refused() {
+    fn short_forms_are_parsed_and_invalid_ones_rejected() {
         assert_eq!(parse("2026-11-30"), parse("2026-11-30T00:00:00.000Z"));
         assert_eq!(parse("2026-11-30T10:00Z"), parse("2026-11-30 10:00:00"));
         for bad in [

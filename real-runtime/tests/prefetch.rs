@@ -1,4 +1,4 @@
-//! Bytes that the page cache lacks come in before they are viewed.
+//! Prefetching loads uncached bytes into the page cache before they are read through a view.
 
 use std::fs;
 use std::os::fd::AsRawFd;
@@ -16,9 +16,8 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        // Not in the system's folder for temporary files: that may be a tmpfs, which is nothing but
-        // page cache.
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        // Avoid the system's temporary directory: it may be a tmpfs, whose pages cannot be dropped.
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let content: Vec<u8> = (0..LEN as u32).map(|at| (at * 7 / 3) as u8).collect();
         fs::write(folder.path().join("f"), &content).expect("space");
         Self { folder, content }
@@ -35,14 +34,14 @@ impl World {
 }
 
 #[test]
-fn what_was_thrown_out_comes_back_and_what_is_there_costs_no_wait() {
+fn evicted_pages_are_prefetched_and_cached_pages_need_no_wait() {
     let world = World::new();
-    let disk = RealDisk::open(world.folder.path()).expect("nobody else uses it");
+    let disk = RealDisk::open(world.folder.path()).expect("it is not in use");
     let file = disk.open("f").expect("it is there");
     assert!(file.prefetch(0, LEN).is_none(), "it was just written");
     assert!(file.prefetch(10, 0).is_none());
     drop(file);
-    // Mapped pages cannot be thrown out, so each range has a map of its own.
+    // Mapped pages cannot be evicted, so each range uses its own mapping.
     for (position, len) in [(0, 4096), (1, 1), (4097, 700_000), (2 << 20, 4 << 20)] {
         world.drop_page_cache();
         let file = disk.open("f").expect("it is there");
@@ -59,9 +58,9 @@ fn what_was_thrown_out_comes_back_and_what_is_there_costs_no_wait() {
 }
 
 #[test]
-fn what_follows_is_brought_in_behind_what_was_asked_for() {
+fn prefetch_reads_ahead_of_the_requested_range() {
     let world = World::new();
-    let disk = RealDisk::open(world.folder.path()).expect("nobody else uses it");
+    let disk = RealDisk::open(world.folder.path()).expect("it is not in use");
     let file = disk.open("f").expect("it is there");
     world.drop_page_cache();
     let fetching = file
@@ -86,10 +85,10 @@ fn what_follows_is_brought_in_behind_what_was_asked_for() {
 fn a_reader_may_lag_by_any_distance_while_the_file_outgrows_its_maps() {
     const STEP: usize = 300_000;
     for lag in [0, 1, 3, 4, 20] {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk = RealDisk::open(folder.path()).expect("nobody else uses it");
-        let file = disk.create("f").expect("an empty folder");
-        // The first map has 16 MiB, the second twice as much.
+        let folder = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(folder.path()).expect("it is not in use");
+        let file = disk.create("f").expect("an empty directory");
+        // The first mapping is 16 MiB, and the second twice that.
         for step in 0..140_usize {
             file.append(&[&vec![step as u8; STEP]]).expect("space");
             let Some(read) = step.checked_sub(lag) else {

@@ -1,4 +1,4 @@
-//! Space that was reserved for a growing file.
+//! Disk space that is preallocated for a growing file.
 
 use std::fs;
 use std::os::fd::AsRawFd;
@@ -10,8 +10,8 @@ use highwater_runtime::{Disk, File};
 const RESERVED: i64 = 8 << 20;
 
 #[test]
-fn what_a_killed_process_had_reserved_is_given_back() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+fn sealing_releases_space_that_a_killed_process_preallocated() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let path = folder.path().join("f");
     fs::write(&path, "some bytes").expect("space");
     let file = fs::File::options().write(true).open(&path);
@@ -22,7 +22,7 @@ fn what_a_killed_process_had_reserved_is_given_back() {
     let taken = || fs::metadata(&path).expect("it is there").blocks() * 512;
     assert!(taken() >= RESERVED.unsigned_abs());
 
-    let disk = RealDisk::open(folder.path()).expect("nobody else uses it");
+    let disk = RealDisk::open(folder.path()).expect("it is not in use");
     let file = disk.open("f").expect("it is there");
     file.seal().expect("a healthy disk");
     assert!(taken() < 1 << 20, "{} bytes are taken", taken());

@@ -1,6 +1,6 @@
-//! The checkers: they compare what the clients were told with what is there at the end.
+//! End-of-run checkers, which compare the client history with the final state of the cluster.
 //!
-//! A checker draws no randomness and changes nothing. Each has its own file.
+//! A checker draws no random numbers and has no side effects. Each has its own file.
 
 mod availability;
 mod commits;
@@ -20,15 +20,15 @@ use crate::workload::{Finals, may_lose};
 
 /// The input of every checker.
 pub struct Evidence<'a> {
-    /// The run's plan.
+    /// The plan of the run.
     pub plan: &'a Plan,
-    /// What the clients did and learned.
+    /// The requests and responses that the clients recorded.
     pub history: &'a History,
-    /// What is there at the end.
+    /// The final state, as read back by new clients.
     pub finals: &'a Finals,
 }
 
-/// Every broken property, in the order of the checkers.
+/// Runs all checkers and returns the violations, in checker order.
 pub fn all(evidence: &Evidence<'_>) -> Vec<Failure> {
     [
         offsets::check,
@@ -49,13 +49,13 @@ pub fn all(evidence: &Evidence<'_>) -> Vec<Failure> {
 }
 
 impl Evidence<'_> {
-    /// Whether a fault may have taken records that `place` acknowledged: then a loss is no bug.
+    /// Whether a fault may legitimately have lost acknowledged records of `place`.
     fn may_lose(&self, place: Place) -> bool {
         may_lose(self.plan, self.history, place)
     }
 
-    /// Whether `place` may have lost acknowledged records and the loss was reported: by metadata,
-    /// or by a disk whose syncs failed. Where there is only one replica no report is required.
+    /// Whether `place` may have lost acknowledged records and the loss was reported, either in the
+    /// metadata or by a failed fsync. No report is required if there is only one replica.
     fn is_lost_as_told(&self, place: Place) -> bool {
         let topic = &self.plan.topics[usize::from(place.topic)];
         let is_told =
@@ -63,7 +63,7 @@ impl Evidence<'_> {
         self.may_lose(place) && (is_told || self.history.declared.contains(&place))
     }
 
-    /// Whether everything that `place` showed to clients must still be there, unchanged.
+    /// Whether every record of `place` that was visible to clients must still exist, unchanged.
     fn is_durable(&self, place: Place) -> bool {
         let topic = &self.plan.topics[usize::from(place.topic)];
         let is_kept = topic.durability == Durability::Fsync || self.plan.brokers > 1;

@@ -9,26 +9,26 @@ use crate::run::Options;
 use crate::{doctor, hunt, report, run, swarm};
 
 const HELP: &str = "\
-highwater-sim: brokers in simulated worlds, seed by seed
+highwater-sim: deterministic simulation testing of the Highwater broker
 
   highwater-sim swarm --seeds N [--cluster] [--first S] [--jobs J] [--mutant NAME]
-      Runs N seeds from S on (default 1, with --cluster 1000000), J at a time (default: one a CPU).
-      Seeds below 1000000 draw a broker of its own, the others a cluster.
+      Runs N seeds starting at S (default 1, or 1000000 with --cluster), J in parallel (default:
+      one per CPU). Seeds below 1000000 simulate a single-node broker, the others a cluster.
   highwater-sim replay --seed S [--mutant NAME] [--quiet]
-      Repeats one seed and prints every event.
+      Replays one seed and prints every event.
   highwater-sim run FILE... [--schedule N] [--mutant NAME] [--trace]
-      Runs scenarios under each of their schedules, or under one; --trace prints every event.
+      Runs scenarios under all their schedules, or only schedule N. --trace prints every event.
   highwater-sim doctor [--seed S]
-      Checks that this build simulates, and that a lone broker and a cluster repeat, here and in another
-      process. Where they do not, it prints the first event that differs.
+      Checks that single-node and cluster runs of this build are deterministic, within one process
+      and across processes. If they are not, prints the first event that differs.
   highwater-sim mutants [--quick] [--jobs J]
-      Plants one bug after the other; each must be found by one schedule of its scenario, which must be
-      clean without it. --quick takes the latter for granted.
+      Enables each planted bug in turn. A schedule of the bug's scenario must detect it, and must
+      pass without it. --quick skips the second check.
 
-Exit codes: 0 clean, 1 a property broke, 2 wrong usage, 3 a seed does not repeat,
-5 a rare event never happened in a large batch, or in a scenario that is about it.";
+Exit codes: 0 success, 1 a property was violated, 2 usage error, 3 a seed is not deterministic,
+5 an expected coverage event never occurred in a large batch or in a scenario.";
 
-/// Runs the command line; `args` without the program's name.
+/// Runs the command line and returns the exit code. `args` excludes the program name.
 pub fn main(args: Vec<String>) -> ExitCode {
     match dispatch(&args) {
         Ok(code) => ExitCode::from(code),
@@ -40,7 +40,7 @@ pub fn main(args: Vec<String>) -> ExitCode {
 }
 
 fn dispatch(args: &[String]) -> Result<u8, String> {
-    let (command, rest) = args.split_first().ok_or("What shall it do?")?;
+    let (command, rest) = args.split_first().ok_or("No command given.")?;
     if args.iter().any(|arg| arg == "--help" || arg == "-h") {
         line(HELP);
         return Ok(0);
@@ -55,7 +55,7 @@ fn dispatch(args: &[String]) -> Result<u8, String> {
             let asked = flags.number("first")?.unwrap_or(first);
             if first == CLUSTER_SEEDS && asked < first {
                 return Err(format!(
-                    "Seeds of clusters begin at {first}: --first {asked} is a lone broker's."
+                    "Cluster seeds start at {first}; --first {asked} is a single-node seed."
                 ));
             }
             Ok(swarm::swarm(swarm::Batch {
@@ -96,7 +96,7 @@ fn dispatch(args: &[String]) -> Result<u8, String> {
             if outcome.failure.is_none() {
                 line(&format!("seed {seed}: all properties held"));
             }
-            // Must be the last line: runs of one seed in different processes are compared by it.
+            // Must be the last line: it is used to compare runs of one seed across processes.
             line(&doctor::fingerprint(&outcome));
             Ok(u8::from(outcome.failure.is_some()))
         }
@@ -113,7 +113,7 @@ fn dispatch(args: &[String]) -> Result<u8, String> {
             line(HELP);
             Ok(0)
         }
-        other => Err(format!("There is no command {other:?}.")),
+        other => Err(format!("Unknown command {other:?}.")),
     }
 }
 
@@ -150,12 +150,12 @@ impl Flags {
         let parse = |value: &str| {
             value
                 .parse()
-                .map_err(|_| format!("--{name} {value:?}: no number."))
+                .map_err(|_| format!("--{name} {value:?} is not a number."))
         };
         self.value(name).map(parse).transpose()
     }
 
-    /// How many runs at a time.
+    /// The number of parallel runs: `--jobs`, or one per CPU.
     fn jobs(&self) -> Result<u64, String> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from) as u64;
         Ok(self.number("jobs")?.unwrap_or(cpus).max(1))
@@ -168,7 +168,7 @@ impl Flags {
         let names: Vec<&str> = Mutant::all().map(Mutant::name).collect();
         let known = || {
             format!(
-                "There is no mutant {name:?}; there are {}.",
+                "Unknown mutant {name:?}. Known mutants: {}.",
                 names.join(", ")
             )
         };
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn help_is_no_wrong_usage_wherever_it_is_asked() {
+    fn help_exits_with_zero_in_any_position() {
         for args in [
             &["--help"][..],
             &["help"],

@@ -1,4 +1,4 @@
-//! A raw Kafka client: frames over the simulated network, pipelined, with limits on waiting.
+//! A low-level Kafka client for the simulated network, with pipelining and timeouts.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use kafka_protocol::protocol::{
 
 use crate::exec;
 
-/// Longest frame that this client takes.
+/// Maximum size of a response frame, in bytes.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// A failed exchange: whether the request took effect is unknown.
+/// A failed request. Whether it took effect is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
     /// The connection failed.
     Net(NetError),
     /// The broker closed the connection.
     Ended,
-    /// No answer within the limit.
+    /// No response arrived within the timeout.
     TimedOut,
-    /// The answer does not fit the request: a bug of the broker.
+    /// The response is invalid or does not match the request, which is a broker bug.
     Malformed(String),
-    /// The brokers know no leader or coordinator at present: ask again.
+    /// No leader or coordinator is currently known. The caller should retry.
     Nobody,
 }
 
-/// One connection. Answers come in the order of the requests.
+/// One connection to a broker. Responses arrive in request order.
 pub struct Client {
     reader: SimReader,
     writer: SimWriter,
@@ -62,10 +62,10 @@ impl Client {
         })
     }
 
-    /// Sends a request; returns the correlation id of its answer.
+    /// Sends a request and returns its correlation id.
     ///
     /// # Errors
-    /// [`ClientError::Net`]; how much arrived is unknown.
+    /// [`ClientError::Net`] or [`ClientError::TimedOut`]; the request may have been partly sent.
     pub async fn send<R: Request>(
         &mut self,
         version: i16,
@@ -80,10 +80,11 @@ impl Client {
             .with_client_id(Some(self.name.clone()));
         let mut frame = BytesMut::new();
         frame.put_u32(0);
-        encode_request_header_into_buffer(&mut frame, &header).expect("our headers encode");
+        encode_request_header_into_buffer(&mut frame, &header)
+            .expect("the request header is valid");
         request
             .encode(&mut frame, version)
-            .expect("our requests encode");
+            .expect("the request is valid");
         let len = (frame.len() - 4) as u32;
         frame[..4].copy_from_slice(&len.to_be_bytes());
         let mut parts = vec![frame.freeze()];
@@ -94,10 +95,10 @@ impl Client {
         Ok(self.correlation)
     }
 
-    /// Receives the next answer, whose correlation id must be `correlation`.
+    /// Receives the next response, whose correlation id must be `correlation`.
     ///
     /// # Errors
-    /// See [`ClientError`]; the connection is of no more use.
+    /// See [`ClientError`]. The connection must not be used again.
     pub async fn receive<R: Request>(
         &mut self,
         version: i16,
@@ -115,7 +116,7 @@ impl Client {
         if header.correlation_id != correlation {
             let got = header.correlation_id;
             return Err(malformed(format!(
-                "answer {got} came where {correlation} was due"
+                "got correlation id {got}, expected {correlation}"
             )));
         }
         let response = R::Response::decode(&mut frame, version)
@@ -129,10 +130,10 @@ impl Client {
         Ok(response)
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
-    /// See [`ClientError`]; the connection is of no more use.
+    /// See [`ClientError`]. The connection must not be used again.
     pub async fn call<R: Request>(
         &mut self,
         version: i16,

@@ -1,4 +1,5 @@
-//! After the faults a cluster must recover soon: all replicas in sync, then all of them equal.
+//! Convergence checks after the faults end: all replicas must rejoin the ISR and then become
+//! identical.
 
 use std::time::Duration;
 
@@ -11,34 +12,34 @@ use crate::watch::{Batch, Cursor, read_batches};
 use crate::workload::Workload;
 use crate::world::id_of;
 
-/// Longest time until every partition has a leader and all its replicas in sync.
+/// Timeout for every partition to have a leader and a full ISR.
 const WHOLE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Longest time until replicas are equal once nobody writes.
+/// Timeout for the replicas to become identical once writes have stopped.
 const EQUAL_LIMIT: Duration = Duration::from_secs(10);
 
-/// Waits until no broker is fenced, every partition has a leader, and every replica is in sync.
+/// Waits until no broker is fenced and every partition has a leader and a full ISR.
 ///
 /// # Errors
-/// A liveness failure that says what is missing.
+/// A liveness failure that names the broker or partition that has not recovered.
 pub async fn whole(workload: &Workload) -> Result<(), Failure> {
     let lacks = exec::wait(WHOLE_LIMIT, || missing(workload)).await;
     lacks.map_or(Ok(()), |lacks| {
         let property =
-            "every partition has a leader and all replicas in sync once the faults are over";
+            "ISR recovery: every partition has a leader and a full ISR after the faults end";
         let what = format!("{lacks}, {WHOLE_LIMIT:?} after the last fault");
         Err(Failure::liveness(property, what))
     })
 }
 
-/// Waits until the replicas of each partition are equal on their disks, batch by batch.
+/// Waits until the replicas of each partition hold identical batches on disk.
 ///
 /// # Errors
 /// A liveness failure with the first difference.
 pub async fn equal(workload: &Workload) -> Result<(), Failure> {
     let differs = exec::wait(EQUAL_LIMIT, || difference(workload)).await;
     differs.map_or(Ok(()), |differs| {
-        let property = "replicas are equal, record by record, once nobody writes";
+        let property = "replica convergence: all replicas are identical once writes stop";
         let what = format!("{differs}, {EQUAL_LIMIT:?} after the last fault");
         Err(Failure::liveness(property, what))
     })
@@ -50,10 +51,10 @@ fn missing(workload: &Workload) -> Option<String> {
         return None;
     }
     let Some(truth) = world.truth() else {
-        return Some("no broker serves".to_owned());
+        return Some("no broker is up".to_owned());
     };
     if world.controller().is_none() {
-        return Some("nobody leads the metadata quorum".to_owned());
+        return Some("the metadata quorum has no leader".to_owned());
     }
     for node in world
         .nodes()
@@ -62,7 +63,10 @@ fn missing(workload: &Workload) -> Option<String> {
     {
         let known = truth.broker(id_of(node.number()));
         if known.is_none_or(|known| known.fenced || known.leaving) {
-            return Some(format!("broker {} is not let in: {known:?}", node.number()));
+            return Some(format!(
+                "broker {} is unregistered, fenced or shutting down: {known:?}",
+                node.number()
+            ));
         }
     }
     partitions_missing(workload, &truth)
@@ -105,7 +109,8 @@ fn stand(workload: &Workload, key: (TopicId, u32)) -> String {
         };
         let (node, status) = (node.number(), partition.status());
         all.push(format!(
-            "broker {node} {role} in epoch {epoch}, {status:?}, high watermark {high_watermark}, synced {synced}, end {end}"
+            "broker {node} {role} in epoch {epoch}, {status:?}, \
+             high watermark {high_watermark}, synced {synced}, end {end}"
         ));
     }
     all.join("; ")
@@ -133,7 +138,7 @@ fn difference(workload: &Workload) -> Option<String> {
             }
             let mut whole = logs.iter().filter(|(_, log)| log.can_be_whole(&logs));
             let Some((one, expected)) = whole.next() else {
-                return Some(format!("{name} is whole nowhere"));
+                return Some(format!("{name} has no intact replica"));
             };
             for (other, log) in whole {
                 if let Some(what) = expected.difference(log) {
@@ -148,40 +153,43 @@ fn difference(workload: &Workload) -> Option<String> {
 /// Whether anything in this run deletes old records of the partition.
 fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool {
     if &*topic.name == OFFSETS_TOPIC {
-        // A coordinator deletes what it has written anew. Other checks see a commit that is lost.
+        // The coordinator deletes old records after rewriting its state. Other checkers detect lost
+        // commits.
         return workload.marks.counts().contains_key("group.log-rewritten");
     }
     Place::named(&topic.name, partition).is_some_and(|place| workload.shortens(place))
 }
 
-/// A whole log.
+/// The content of one replica's log.
 struct Log {
     start: u64,
     end: u64,
     high_watermark: u64,
     batches: Vec<Batch>,
-    /// Where its first segment starts.
+    /// Base offset of the first segment.
     first: u64,
-    /// Where the first segment starts that was damaged at rest and is not repaired.
+    /// Base offset of the first segment with injected corruption that is not yet repaired.
     damaged: Option<u64>,
 }
 
 impl Log {
-    /// False if this log has a damaged segment that starts before the first segment of every other
-    /// replica: records were deleted since, so no replica can repair it.
+    /// Whether this log is intact or repairable. False if a corrupt segment starts before the first
+    /// segment of every other replica: they have deleted those records and cannot repair it.
     fn can_be_whole(&self, all: &[(u8, Self)]) -> bool {
         let has = |other: &Self, from| !std::ptr::eq(self, other) && other.first <= from;
         let damaged = self.damaged.as_ref();
         damaged.is_none_or(|from| all.iter().any(|(_, other)| has(other, *from)))
     }
 
-    /// How the two logs differ, if they do. Their starts may differ: a deletion of records that was
-    /// never acknowledged may have reached only one of them.
+    /// Describes how the two logs differ, if they do. Log start offsets may differ, because an
+    /// unacknowledged DeleteRecords may have reached only one replica.
     fn difference(&self, other: &Self) -> Option<String> {
         let ends = |log: &Self| (log.high_watermark, log.end);
         if ends(self) != ends(other) {
             let (one, other) = (ends(self), ends(other));
-            return Some(format!("high watermark and end {one:?} and {other:?}"));
+            return Some(format!(
+                "(high watermark, log end) {one:?} versus {other:?}"
+            ));
         }
         let start = self.start.max(other.start);
         let common = |log: &Self| -> Vec<Batch> {

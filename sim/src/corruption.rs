@@ -1,7 +1,7 @@
-//! Damage at rest: a sealed segment changes while its broker is down.
+//! Injects corruption at rest: a sealed segment is modified while its broker is down.
 //!
-//! The [`Atlas`] lists the segments that may still be damaged. A segment is only damaged if another
-//! replica has an intact copy: so everything can be repaired, and any loss is a bug.
+//! [`Atlas`] tracks the segments that may still be corrupt. A segment is corrupted only if another
+//! replica has an intact copy, so repair is always possible and any data loss is a bug.
 
 use std::collections::BTreeMap;
 
@@ -11,34 +11,34 @@ use highwater_runtime::Disk;
 use highwater_sim_disk::SimDisk;
 use highwater_types::{Position, SegmentNo};
 
-/// What happens to a segment.
+/// A kind of segment corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// One bit changes.
+    /// One bit is flipped.
     Bit,
-    /// A batch of another segment overwrites one of its own: complete, with a valid checksum, and
-    /// wrong.
+    /// A misdirected write: a complete batch from another segment, with a valid checksum,
+    /// overwrites a batch of this one.
     Misplaced,
-    /// A sector cannot be read until it is written again.
+    /// A sector is unreadable until it is rewritten.
     Unreadable,
-    /// The first read of a sector returns what was there before the segment was written.
+    /// The first read of a sector returns its content from before the segment was written.
     Stale,
 }
 
-/// Files that a broker reads when it starts.
+/// A set of files that a broker reads at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Files {
-    /// Files that can be rebuilt from the segments: checkpoints, producer states, `partition.meta`
-    /// and the key store. `partition.meta` is spared where clients delete records: only it knows
-    /// the log start.
+    /// Files that can be rebuilt from the segments: checkpoints, producer snapshots,
+    /// `partition.meta` and the index store. `partition.meta` is excluded if clients call
+    /// DeleteRecords, because it holds the only copy of the log start offset.
     Index,
-    /// The newest journal of the metadata quorum. Only it knows this broker's votes: without it the
-    /// broker needs an empty disk.
+    /// The newest journal of the metadata quorum. It holds the only copy of this broker's votes;
+    /// without it the broker needs an empty disk.
     Quorum,
 }
 
-/// Makes the first sector of each of `files` on `disk` unreadable; returns their paths. `trims`
-/// tells whether clients delete records in the partition of a folder.
+/// Makes the first sector of each of `files` on `disk` unreadable and returns their paths. `trims`
+/// returns whether clients call DeleteRecords on the partition in a given directory.
 pub fn spoil(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> bool) -> Vec<String> {
     let in_folder = |folder: &str, is_meant: &dyn Fn(&str) -> bool| {
         let entries = disk.list(folder).unwrap_or_default().into_iter();
@@ -75,7 +75,7 @@ pub fn spoil(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> bool) -> Vec<
         .collect()
 }
 
-/// The numbers of the segments in `folder`, rising.
+/// The segment numbers in the directory `folder`, in ascending order.
 pub fn segments(disk: &SimDisk, folder: &str) -> Vec<u64> {
     let entries = disk.list(folder).unwrap_or_default().into_iter();
     let numbers = entries.filter_map(|entry| entry.name.strip_suffix(".msg")?.parse().ok());
@@ -84,8 +84,8 @@ pub fn segments(disk: &SimDisk, folder: &str) -> Vec<u64> {
     numbers
 }
 
-/// Flips a bit of the first batch behind `checkpoint` in `folder`, where a start takes it for a torn
-/// write; returns a description of the damage.
+/// Flips a bit in the first batch after `checkpoint` in `folder`, where recovery mistakes it for a
+/// torn write. Returns a description of the corruption.
 pub fn rot_end(disk: &SimDisk, folder: &str, checkpoint: &LogCheckpoint) -> Option<String> {
     let mut segments = segments(disk, folder).into_iter();
     segments.find_map(|no| {
@@ -94,22 +94,22 @@ pub fn rot_end(disk: &SimDisk, folder: &str, checkpoint: &LogCheckpoint) -> Opti
         let synced = (checkpoint.segment.0, checkpoint.position);
         let (at, len) = batches.find(|(at, _)| (no, *at) >= synced)?;
         let at = at + len as u64 / 2;
-        let what = format!("{path} has rotted at byte {at}");
+        let what = format!("flipped a bit in {path} at byte {at}");
         disk.corrupt(&path, at, 3).then_some(what)
     })
 }
 
-/// Bytes that a device reads as one.
+/// Sector size in bytes: the unit in which a device reads.
 const SECTOR: u64 = 512;
 
-/// Files that were damaged, each with the checksum that it had before.
+/// The corrupted files, each with its original checksum.
 #[derive(Debug, Default)]
 pub struct Atlas(BTreeMap<(u8, String), u32>);
 
 impl Atlas {
-    /// Damages a segment in `folder` on `disk` of the broker `node`; returns a description of the
-    /// damage. `turn` picks one of the segments before `synced`, where the next start begins to
-    /// scan: the scan would cut the log at the damage.
+    /// Corrupts a segment in `folder` on the `disk` of broker `node` and returns a description.
+    /// `turn` selects one of the segments before `synced`. Recovery scans from `synced` on, and
+    /// would truncate the log at any corruption there.
     pub fn strike(
         &mut self,
         node: u8,
@@ -130,33 +130,33 @@ impl Atlas {
             Damage::Bit => {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2;
                 disk.corrupt(&path, at, 3);
-                format!("{path} has rotted at byte {at}")
+                format!("flipped a bit in {path} at byte {at}")
             }
             Damage::Misplaced => {
                 let other = format!("{folder}/{next}.msg");
                 let stray = disk.peek(&other, last_batch)??;
                 let (at, _) = disk.peek(&path, |bytes| place_for(bytes, stray.len()))??;
                 disk.misplace(&path, at, &stray);
-                format!("{path} has a batch of {other} at byte {at}")
+                format!("wrote a batch of {other} into {path} at byte {at}")
             }
             Damage::Unreadable => {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2 / SECTOR * SECTOR;
                 disk.spoil(&path, at, SECTOR);
-                format!("{path} cannot be read at byte {at}")
+                format!("made {path} unreadable at byte {at}")
             }
             Damage::Stale => {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2 / SECTOR * SECTOR;
                 disk.read_old(&path, at, SECTOR);
-                // The next read returns the right bytes: there is nothing to repair.
-                return Some(format!("{path} is read once as it was, at byte {at}"));
+                // The second read returns the correct bytes, so there is nothing to repair.
+                return Some(format!("the next read of {path} at byte {at} is stale"));
             }
         };
-        // If the file was damaged before, the checksum from before the first damage counts.
+        // If the file was already corrupt, keep the checksum from before the first corruption.
         self.0.entry((node, path)).or_insert(before);
         Some(what)
     }
 
-    /// Forgets files that were repaired or deleted.
+    /// Stops tracking files that were repaired or deleted.
     fn look(&mut self, disk_of: impl Fn(u8) -> SimDisk) {
         self.0.retain(|(node, path), before| {
             let disk = disk_of(*node);
@@ -165,7 +165,7 @@ impl Atlas {
         });
     }
 
-    /// The first damaged segment in `folder` on the disk of `node`.
+    /// The first corrupt segment in `folder` on the disk of `node`.
     pub fn damaged(
         &mut self,
         node: u8,
@@ -181,7 +181,8 @@ impl Atlas {
         numbers.min().map(SegmentNo)
     }
 
-    /// Whether a broker other than `node` may have damage, in `folder` or (`None`) anywhere.
+    /// Whether a broker other than `node` may have corruption in `folder`, or anywhere if `folder`
+    /// is `None`.
     pub fn has_others(
         &mut self,
         node: u8,
@@ -195,7 +196,7 @@ impl Atlas {
     }
 }
 
-/// Where each batch of records lies in a segment, and how long it is.
+/// The position and length of each record batch in a segment.
 fn batches(bytes: &[u8]) -> Vec<(u64, usize)> {
     let (mut found, mut at) = (Vec::new(), 0);
     while let Some(rest) = bytes.get(at..) {
@@ -215,8 +216,8 @@ fn last_batch(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(bytes[at as usize..at as usize + len].to_vec())
 }
 
-/// Where a misplaced batch of `len` bytes does most harm: over the first batch of equal length, or
-/// else over the first that is followed by enough bytes.
+/// Chooses the batch that a misdirected write of `len` bytes overwrites, for the most harm: the
+/// first batch of equal length, or else the first one with enough bytes after its start.
 fn place_for(bytes: &[u8], len: usize) -> Option<(u64, usize)> {
     let all = batches(bytes);
     let fits = |(at, _): &&(u64, usize)| *at as usize + len <= bytes.len();

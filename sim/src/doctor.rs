@@ -1,5 +1,5 @@
-//! Checks that this build simulates and that its runs repeat; if not, shows the first event that
-//! differs.
+//! The `doctor` command: checks that runs of this build are deterministic, and otherwise shows the
+//! first event that differs.
 
 use crate::mutant::Mutant;
 use crate::plan::{CLUSTER_SEEDS, Plan};
@@ -8,10 +8,10 @@ use crate::run::{self, Outcome};
 use crate::swarm;
 use crate::trace::Trace;
 
-/// Lines that are shown before the first one that differs.
+/// Number of context lines shown before the first difference.
 const CONTEXT: usize = 8;
 
-/// One line that is equal for equal runs.
+/// A one-line summary that is equal for identical runs.
 pub fn fingerprint(outcome: &Outcome) -> String {
     format!(
         "seed {} trace {:016x} events {} virtual {:?}",
@@ -19,10 +19,10 @@ pub fn fingerprint(outcome: &Outcome) -> String {
     )
 }
 
-/// A run, event by event.
+/// The full trace of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// Every line of its trace.
+    /// Every line of the trace.
     trace: Vec<String>,
     /// See [`fingerprint`].
     fingerprint: String,
@@ -44,7 +44,7 @@ impl Told {
     fn elsewhere(seed: u64, mutant: Option<Mutant>) -> Self {
         let printed = swarm::replay_elsewhere(seed, mutant, &[]).unwrap_or_else(|why| why);
         let lines = printed.lines().map(str::to_owned);
-        // After the trace come the verdict and, as the last line, the fingerprint.
+        // The trace is followed by the result and, on the last line, the fingerprint.
         let trace = lines.take_while(|line| !line.starts_with("seed "));
         Self {
             trace: trace.collect(),
@@ -78,26 +78,26 @@ impl Told {
     }
 }
 
-/// Runs `seed` here and in another process, and prints the first difference.
+/// Runs `seed` in this process and in a subprocess, and prints the first difference.
 pub fn tell_leak(seed: u64, mutant: Option<Mutant>) {
     let leak = Told::here(seed, mutant).leak(&Told::elsewhere(seed, mutant));
-    line(&leak.unwrap_or_else(|| "run once more, both were equal: it is rare".to_owned()));
+    line(&leak.unwrap_or_else(|| "the difference did not reproduce on a rerun".to_owned()));
 }
 
-/// Checks the seed `only`, or else a lone broker and a cluster, and prints the results; returns the
-/// exit code.
+/// Checks the seed `only`, or else one single-node and one cluster seed. Prints the results and
+/// returns the exit code.
 pub fn doctor(only: Option<u64>) -> u8 {
     let mut holds = true;
     let mut row = |what: &str, yes: bool| {
         holds &= yes;
-        line(&format!("{what:<52} {}", if yes { "yes" } else { "NO" }));
+        line(&format!("{what:<58} {}", if yes { "yes" } else { "NO" }));
     };
     row("built with --cfg madsim", true);
     let seeds = only.map_or(vec![1, CLUSTER_SEEDS], |seed| vec![seed]);
     for seed in seeds {
         let kind = match seed {
             CLUSTER_SEEDS.. => "a cluster",
-            _ => "a lone broker",
+            _ => "a single-node broker",
         };
         let first = Told::here(seed, None);
         let again = Told::here(seed, None);
@@ -107,13 +107,13 @@ pub fn doctor(only: Option<u64>) -> u8 {
             ("in this process", again),
             ("in another process", elsewhere),
         ] {
-            row(&format!("{kind} repeats {what}"), first == twin);
+            row(&format!("{kind} is deterministic {what}"), first == twin);
             if first != twin {
                 line(&format!("{}\n{}", first.fingerprint, twin.fingerprint));
                 line(&first.leak(&twin).unwrap_or_default());
             }
         }
-        // The first line names the version, the second one the plan.
+        // Skip the first two lines: the trace version and the plan.
         let events = |told: &Told| told.trace.get(2..).map(<[String]>::to_vec);
         row(
             &format!("{kind} differs under another seed"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_event_that_differs_is_named_with_what_was_before() {
+    fn the_first_difference_is_reported_with_context() {
         let one = told(&["trace version 1", "a", "b", "c", "d"]);
         assert_eq!(one.leak(&one), None);
         let leak = one.leak(&told(&["trace version 1", "a", "b", "x", "d"]));
@@ -144,12 +144,12 @@ mod tests {
                         both  trace version 1\n  both  a\n  both  b\n  one   c\n  other x";
         assert_eq!(leak.as_deref(), Some(expected));
         let leak = one.leak(&told(&["trace version 1", "a", "b", "c"]));
-        let leak = leak.expect("one goes on");
+        let leak = leak.expect("one trace is longer");
         assert!(leak.ends_with("  one   d\n  other (ends here)"), "{leak}");
     }
 
     #[test]
-    fn two_seeds_part_at_their_plans() {
+    fn two_seeds_first_differ_in_their_plans() {
         let [one, other] = [1, 2].map(|seed| Told::here(seed, None));
         let leak = one.leak(&other).expect("they differ");
         assert!(leak.starts_with("line 2 of the trace"), "{leak}");

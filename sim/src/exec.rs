@@ -1,4 +1,4 @@
-//! The only file that uses madsim: virtual time, tasks, machines that can be killed.
+//! The executor: virtual time, tasks and killable machines. This is the only file that uses madsim.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -11,14 +11,14 @@ use highwater_sim_disk::Pace;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 
-/// How often [`wait`] checks.
+/// Polling interval of [`wait`].
 const WAIT_TICK: Duration = Duration::from_millis(100);
 
-/// Runs `world` under the schedule that `seed` picks. Call it on a fresh thread: thread-local state
-/// must not leak from one seed into the next.
+/// Runs the future `world` under the schedule that `seed` selects. Call it on a fresh thread:
+/// thread-local state must not leak from one seed into the next.
 ///
 /// # Panics
-/// When a task panics, when virtual time passes `limit`, or when every task waits for ever.
+/// If a task panics, virtual time exceeds `limit`, or all tasks are deadlocked.
 pub fn run<F: Future>(seed: u64, limit: Duration, world: F) -> F::Output {
     let mut runtime =
         madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
@@ -31,16 +31,17 @@ pub fn run<F: Future>(seed: u64, limit: Duration, world: F) -> F::Output {
 }
 
 thread_local! {
-    /// The clock of the world that runs on this thread: reading it here costs less than asking
-    /// madsim for it.
+    /// The clock of the simulation on this thread, cached because looking it up in madsim is
+    /// slower.
     static CLOCK: RefCell<Option<TimeHandle>> = const { RefCell::new(None) };
 }
 
 fn with_clock<T>(read: impl FnOnce(&TimeHandle) -> T) -> T {
-    CLOCK.with_borrow(|clock| read(clock.as_ref().expect("a world runs on this thread")))
+    CLOCK.with_borrow(|clock| read(clock.as_ref().expect("a simulation runs on this thread")))
 }
 
-/// Removes the clock when the world ends, also by a panic: the clock must not outlive the tasks.
+/// Clears the cached clock when the simulation ends or panics. The clock must not outlive the
+/// tasks.
 struct World;
 
 impl Drop for World {
@@ -49,12 +50,12 @@ impl Drop for World {
     }
 }
 
-/// Virtual time since the world began.
+/// Virtual time since the simulation began.
 pub fn now() -> Duration {
     with_clock(TimeHandle::elapsed)
 }
 
-/// Ready after `duration` of virtual time; never before one millisecond.
+/// Sleeps for `duration` of virtual time, and for at least one millisecond.
 pub fn sleep(duration: Duration) -> Sleep {
     Sleep {
         timer: with_clock(|clock| clock.sleep(duration)),
@@ -62,7 +63,7 @@ pub fn sleep(duration: Duration) -> Sleep {
     }
 }
 
-/// Calls `wrong` until it returns `None`, for at most `limit`; returns what is still wrong then.
+/// Polls `wrong` until it returns `None`, for at most `limit`. On timeout, returns its last result.
 pub async fn wait<T>(limit: Duration, wrong: impl Fn() -> Option<T>) -> Option<T> {
     let until = now() + limit;
     loop {
@@ -74,8 +75,8 @@ pub async fn wait<T>(limit: Duration, wrong: impl Fn() -> Option<T>) -> Option<T
     }
 }
 
-/// A sleep with one timer. madsim's own sleep sets another timer at each poll, and all of them wake
-/// the task, even long after the sleep was dropped.
+/// A sleep that registers a single timer. madsim's own sleep registers a new timer on each poll,
+/// and all of them wake the task, even long after the sleep was dropped.
 pub struct Sleep {
     timer: madsim::time::Sleep,
     alarm: Option<Arc<Alarm>>,
@@ -130,12 +131,12 @@ impl Drop for Sleep {
     }
 }
 
-/// Runs `task` on the machine of the caller.
+/// Spawns `task` on the caller's machine.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
     drop(madsim::task::spawn_local(task));
 }
 
-/// Virtual time for the devices.
+/// The virtual clock for simulated devices.
 pub struct VirtualTime;
 
 impl Pace for VirtualTime {
@@ -151,7 +152,7 @@ impl Pace for VirtualTime {
     }
 }
 
-/// A machine whose process runs `init` at each start.
+/// A simulated machine, whose process runs `init` at each startup.
 pub struct Machine {
     node: NodeHandle,
 }
@@ -171,20 +172,20 @@ impl Machine {
         }
     }
 
-    /// Ends the process: no task of it runs on.
+    /// Kills the process and all its tasks.
     pub fn kill(&self) {
-        // Resumes first: madsim drops the ready tasks of a paused process while it holds its own
+        // Resume first: madsim drops the ready tasks of a paused process while holding its own
         // lock.
         self.resume();
         Handle::current().kill(self.node.id());
     }
 
-    /// Stops every task of the process where it is, as SIGSTOP does.
+    /// Pauses all tasks of the process, like SIGSTOP.
     pub fn pause(&self) {
         Handle::current().pause(self.node.id());
     }
 
-    /// Lets a paused process go on.
+    /// Resumes a paused process.
     pub fn resume(&self) {
         Handle::current().resume(self.node.id());
     }

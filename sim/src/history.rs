@@ -1,4 +1,4 @@
-//! What the clients did and learned: the input of the checkers.
+//! The client history: the requests and responses of a run, which are the input of the checkers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// One partition of one topic of the plan.
+/// A partition of one of the plan's topics. Kafka: TopicPartition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The topic's number in the plan.
+    /// The topic's index in the plan.
     pub topic: u16,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
 }
 
 impl Place {
-    /// The only partition of the topic that is deleted and created again; the plan does not list
-    /// it.
+    /// The only partition of the topic that is repeatedly deleted and recreated. The plan does not
+    /// list it.
     pub const AGAIN: Self = Self {
         topic: u16::MAX,
         partition: 0,
@@ -31,7 +31,7 @@ impl Place {
         format!("t{}", self.topic)
     }
 
-    /// The partition `partition` of the topic called `name`, if it is one of the plan.
+    /// The partition `partition` of the topic `name`, or `None` if that is not a topic of the plan.
     pub fn named(name: &str, partition: u32) -> Option<Self> {
         Some(Self {
             topic: name.strip_prefix('t')?.parse().ok()?,
@@ -39,7 +39,7 @@ impl Place {
         })
     }
 
-    /// The partition of the plan that `text` names, such as `t0-2`; none for other topics.
+    /// Parses a partition name such as `t0-2`. Returns `None` for topics outside the plan.
     pub fn parse(text: &str) -> Option<Self> {
         let (topic, partition) = text.rsplit_once('-')?;
         Self::named(topic, partition.parse().ok()?)
@@ -52,70 +52,72 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// There is no conclusive answer: the request may have taken effect, or may yet, or never will.
+    /// There was no conclusive response: the request may have taken effect, may still do so, or
+    /// never will.
     Unknown,
-    /// The broker said yes at this time.
+    /// The broker acknowledged the request at this time.
     Acked(Duration),
 }
 
-/// A record that was sent.
+/// A produced record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// Which producer.
+    /// The producer's number.
     pub producer: u16,
     /// Whether that producer is idempotent.
     pub idempotent: bool,
-    /// Whether all in-sync replicas must have it before it is acknowledged.
+    /// Whether the record was sent with acks=all.
     pub acks_all: bool,
     /// The record's number among this producer's records for the partition, from 0.
     pub number: u64,
     /// The record's key.
     pub key: Option<Bytes>,
-    /// The record's value; no two are equal.
+    /// The record's value, which is unique within the run.
     pub value: Bytes,
     /// The record's timestamp.
     pub timestamp: i64,
-    /// Its header, if it has one.
+    /// The record's header, if it has one.
     pub header: Option<Bytes>,
-    /// What became of it.
+    /// Whether the record was acknowledged.
     pub outcome: Outcome,
     /// The offset that the broker reported.
     pub offset: Option<i64>,
-    /// The producer took a new id before the record was acknowledged, and does not send it again.
+    /// The producer switched to a new producer id before the record was acknowledged, and does not
+    /// retry it.
     pub given_up: bool,
 }
 
 /// A record that a consumer read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Read {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its key.
+    /// The record's key.
     pub key: Option<Bytes>,
-    /// Its value.
+    /// The record's value.
     pub value: Option<Bytes>,
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: i64,
-    /// Its header, if it has one.
+    /// The record's header, if it has one.
     pub header: Option<Bytes>,
 }
 
-/// A broken property.
+/// A property violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The property, as a sentence that should be true.
+    /// The violated property: its name and the statement that should hold.
     pub property: String,
-    /// Where and what: partition, offset, both values.
+    /// Details of the violation: partition, offset, expected and actual values.
     pub place: String,
-    /// True if something required did not happen; false if something forbidden did.
+    /// True for a liveness violation, false for a safety violation.
     pub liveness: bool,
 }
 
 impl Failure {
-    /// Something wrong happened.
+    /// A safety violation: something forbidden happened.
     pub fn safety(property: &str, place: String) -> Self {
         Self {
             property: property.to_owned(),
@@ -124,7 +126,7 @@ impl Failure {
         }
     }
 
-    /// Something that must happen did not.
+    /// A liveness violation: something required did not happen.
     pub fn liveness(property: &str, place: String) -> Self {
         Self {
             property: property.to_owned(),
@@ -134,59 +136,59 @@ impl Failure {
     }
 }
 
-/// A change of a topic that clients create and delete during the run.
+/// An operation on a topic that clients create and delete during the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicChange {
-    /// It was made.
+    /// CreateTopics.
     Create,
-    /// It was deleted.
+    /// DeleteTopics.
     Delete,
 }
 
-/// An offset commit by a member of the group with several members.
+/// An offset commit by a member of the multi-member group.
 #[derive(Clone, Debug)]
 pub struct GroupCommit {
-    /// The committed offset; no two commits of a run are equal.
+    /// The committed offset, which is unique within the run.
     pub offset: i64,
-    /// When it was sent.
+    /// When the request was sent.
     pub sent: Duration,
-    /// What became of it.
+    /// Whether the commit was acknowledged.
     pub outcome: Outcome,
-    /// The broker refused the commit.
+    /// The coordinator rejected the commit.
     pub refused: bool,
 }
 
-/// A read of an offset that the group with several members committed.
+/// An OffsetFetch result for the multi-member group.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupRead {
     /// The committed offset; -1 for none.
     pub offset: i64,
     /// When the request was sent.
     pub began: Duration,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub ended: Duration,
 }
 
-/// What the members of the group with several members did and learned.
+/// The history of the multi-member group.
 #[derive(Debug, Default)]
 pub struct GroupHistory {
-    /// Commits, in the order of sending.
+    /// Offset commits, in send order.
     pub commits: BTreeMap<Place, Vec<GroupCommit>>,
-    /// Reads of committed offsets.
+    /// OffsetFetch results.
     pub reads: BTreeMap<Place, Vec<GroupRead>>,
-    /// Generations in which a member got its partitions, each with the number of its assignment.
+    /// The assignment number of each generation in which a member completed SyncGroup.
     pub generations: BTreeMap<i32, u64>,
     numbers: u64,
 }
 
 impl GroupHistory {
-    /// A number that was not used before.
+    /// Returns a new unique number.
     pub fn next_number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
     }
 
-    /// A member got its partitions by the assignment `number` in `generation`.
+    /// Records that a member received the assignment `number` in `generation`.
     ///
     /// # Errors
     /// The number of another assignment that was seen in the same generation.
@@ -195,72 +197,71 @@ impl GroupHistory {
         if first == number { Ok(()) } else { Err(first) }
     }
 
-    /// The newest generation in which a member got its partitions: it is on disk.
+    /// The newest generation in which a member completed SyncGroup. That generation is durable.
     pub fn newest(&self) -> i32 {
         self.generations.keys().next_back().copied().unwrap_or(-1)
     }
 }
 
-/// Everything that the clients of one run did and learned.
+/// Everything that the clients of one run sent and observed.
 #[derive(Debug, Default)]
 pub struct History {
     /// Records by partition, in the order in which they were first sent.
     pub sent: BTreeMap<Place, Vec<Sent>>,
-    /// What consumers read during the run, by offset.
+    /// The records that consumers read during the run, by offset.
     pub read: BTreeMap<Place, BTreeMap<i64, Read>>,
-    /// Offsets committed by each group, in order, one after the other.
+    /// The sequential offset commits of each group, in send order.
     pub commits: BTreeMap<(String, Place), Vec<(i64, Outcome)>>,
-    /// The group of several members.
+    /// The history of the multi-member group.
     pub group: GroupHistory,
-    /// Creations and deletions of each such topic, in order.
+    /// The creations and deletions of each short-lived topic, in order.
     pub topics: BTreeMap<String, Vec<(TopicChange, Outcome)>>,
-    /// The largest log start in an answer to a deletion of records: it is durable.
+    /// The largest log start offset in a DeleteRecords response. That offset is durable.
     pub starts: BTreeMap<Place, i64>,
-    /// The largest offset up to which clients asked to delete records.
+    /// The largest offset in a DeleteRecords request.
     pub asked_starts: BTreeMap<Place, i64>,
-    /// How many requests to delete all records had no successful answer: how far these delete is
-    /// unknown.
+    /// The number of DeleteRecords requests with offset -1 that got no successful response. How far
+    /// they deleted is unknown.
     pub asked_for_all: BTreeMap<Place, u32>,
-    /// Partitions of a cluster that may have lost records acknowledged from memory: all replicas
-    /// that had them may have lost their memory.
+    /// Partitions of a cluster that may have lost records acknowledged before fsync, because all
+    /// replicas that had them may have lost their page cache.
     pub forgotten: std::collections::BTreeSet<Place>,
-    /// Partitions with a replica whose checkpoint may be useless: its broker cannot prove that the
-    /// log is complete.
+    /// Partitions with a replica whose checkpoint may be unusable, so that its broker cannot prove
+    /// that the log is complete.
     pub doubted: std::collections::BTreeSet<Place>,
-    /// Brokers whose checkpoint was damaged: recovery there cannot tell the torn end of a log from
-    /// damage in its middle.
+    /// Brokers whose checkpoint was corrupted. Their recovery cannot distinguish a torn tail from
+    /// corruption in the middle of a log.
     pub blind: std::collections::BTreeSet<u8>,
-    /// Partitions for which metadata declares that a leader may have begun without committed
-    /// records.
+    /// Partitions for which the metadata records an unclean election: a leader may have started
+    /// without some committed records.
     pub declared: std::collections::BTreeSet<Place>,
-    /// The log end at which each observed leadership began, by leader epoch.
+    /// The start offset of each observed leader epoch.
     pub began: BTreeMap<Place, BTreeMap<u32, i64>>,
-    /// The offset below which each leadership has shown records as committed, by leader epoch.
+    /// The highest committed end offset that was observed in each leader epoch.
     pub confirmed: BTreeMap<Place, BTreeMap<u32, i64>>,
-    /// Producer ids that brokers gave out.
+    /// Producer ids that brokers allocated.
     pub producer_ids: std::collections::BTreeSet<i64>,
-    /// When a process ended, for whatever reason.
+    /// The times at which a broker process exited, for any reason.
     pub deaths: Vec<Duration>,
-    /// When power was lost.
+    /// The times of power losses.
     pub power_losses: Vec<Duration>,
-    /// When a sync failed.
+    /// The times of injected fsync failures.
     pub failed_syncs: Vec<Duration>,
-    /// Properties that were seen broken during the run.
+    /// Property violations detected during the run.
     pub failures: Vec<Failure>,
-    /// Records acknowledged.
+    /// Number of records acknowledged.
     pub acked: u64,
-    /// Records read.
+    /// Number of records read.
     pub records_read: u64,
 }
 
 impl History {
-    /// Whether a process ended after `at`.
+    /// Whether a broker process exited at or after `at`.
     pub fn died_since(&self, at: Duration) -> bool {
         self.deaths.iter().any(|died| *died >= at)
     }
 
-    /// A client asks to delete the records of `place` before `to`; -1 means all records at that
-    /// time.
+    /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.
     pub fn may_start_at(&mut self, place: Place, to: i64) {
         match to {
             ..0 => *self.asked_for_all.entry(place).or_default() += 1,
@@ -273,7 +274,7 @@ impl History {
         *asked = (*asked).max(to);
     }
 
-    /// The largest log start of `place` that the requested deletions allow.
+    /// The largest log start offset of `place` that the DeleteRecords requests allow.
     pub fn start_max(&self, place: Place) -> i64 {
         match self.asked_for_all.get(&place) {
             Some(1..) => i64::MAX,
@@ -281,13 +282,13 @@ impl History {
         }
     }
 
-    /// A request to delete all records of `place` was answered: the log now starts at `start`.
+    /// Records that a DeleteRecords request with offset -1 returned the log start offset `start`.
     pub fn deleted_all_up_to(&mut self, place: Place, start: i64) {
         *self.asked_for_all.entry(place).or_default() -= 1;
         self.asked_up_to(place, start);
     }
 
-    /// A broker leads `place` in `epoch`; the log ended at `at` when that leadership began.
+    /// Records that leader epoch `epoch` of `place` starts at offset `at`.
     pub fn leads_from(&mut self, place: Place, epoch: u32, at: i64) {
         self.began
             .entry(place)
@@ -296,27 +297,27 @@ impl History {
             .or_insert(at);
     }
 
-    /// The leader of `epoch` has shown that everything of `place` below `end` is committed.
+    /// Records that the leader of `epoch` exposed all offsets of `place` below `end` as committed.
     pub fn confirms(&mut self, place: Place, epoch: u32, end: i64) {
         let confirmed = self.confirmed.entry(place).or_default();
         let known = confirmed.entry(epoch).or_default();
         *known = (*known).max(end);
     }
 
-    /// A client was told that the log of `place` starts at `start` or later.
+    /// Records that a DeleteRecords response returned the log start offset `start` for `place`.
     pub fn starts_at(&mut self, place: Place, start: i64) {
         let told = self.starts.entry(place).or_default();
         *told = (*told).max(start);
     }
 
-    /// Notes a record that is about to be sent; returns its index.
+    /// Adds a record that is about to be sent and returns its index.
     pub fn send(&mut self, place: Place, sent: Sent) -> usize {
         let all = self.sent.entry(place).or_default();
         all.push(sent);
         all.len() - 1
     }
 
-    /// The broker acknowledged the record `index` of `place`.
+    /// Marks the record `index` of `place` as acknowledged.
     pub fn ack(&mut self, place: Place, index: usize, offset: Option<i64>, at: Duration) {
         let sent = &mut self.sent.get_mut(&place).expect("it was sent")[index];
         sent.outcome = Outcome::Acked(at);
@@ -324,7 +325,7 @@ impl History {
         self.acked += 1;
     }
 
-    /// The producer of these records of `place` does not send them again.
+    /// Marks `records` of `place` as abandoned: their producer does not retry them.
     pub fn give_up(&mut self, place: Place, records: Range<usize>) {
         let sent = self.sent.get_mut(&place).expect("they were sent");
         for record in &mut sent[records] {
@@ -332,16 +333,18 @@ impl History {
         }
     }
 
-    /// A consumer read `record`. If the partition is `durable`, it must equal what was read at that
-    /// offset before.
+    /// Records that a consumer read `record`. If the partition is `durable`, the record must equal
+    /// any earlier read of that offset.
     pub fn saw(&mut self, place: Place, durable: bool, record: Read) {
         self.records_read += 1;
         let seen = self.read.entry(place).or_default();
         match seen.get(&record.offset) {
             Some(before) if durable && *before != record => {
                 let what = format!("{place}: {before:?}, later {record:?}");
-                self.failures
-                    .push(Failure::safety("two reads of one offset agree", what));
+                self.failures.push(Failure::safety(
+                    "read stability: all reads of an offset agree",
+                    what,
+                ));
             }
             _ => {
                 seen.insert(record.offset, record);

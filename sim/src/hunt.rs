@@ -1,4 +1,4 @@
-//! Looks for each planted bug with the scenario that must find it.
+//! The `mutants` command: checks that each planted bug is detected by its scenario.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,16 +8,16 @@ use crate::report::line;
 use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
 
-/// How a planted bug was found.
+/// The detection of a planted bug.
 pub struct Catch {
-    /// How many schedules were run until then.
+    /// Number of schedules that were run, including the failing one.
     pub runs: usize,
-    /// The run that found it.
+    /// The run that detected the bug.
     pub outcome: Outcome,
 }
 
-/// Plants each bug in turn, `jobs` at a time; returns the exit code. A `quick` hunt does not check
-/// that the schedule passes without the bug.
+/// Tests every planted bug, `jobs` in parallel, and returns the exit code. `quick` skips the check
+/// that the failing schedule passes without the bug.
 pub fn mutants(quick: bool, jobs: u64) -> u8 {
     let all: Vec<Mutant> = Mutant::all().collect();
     let next = AtomicU64::new(0);
@@ -38,8 +38,8 @@ pub fn mutants(quick: bool, jobs: u64) -> u8 {
     u8::from(missed > 0)
 }
 
-/// One line of the report: after how many runs the bug was found, by which scenario, and as which
-/// broken property.
+/// Formats one report line: the number of runs until detection, the scenario and the violated
+/// property.
 fn told(mutant: Mutant, found: Result<Catch, String>) -> String {
     let (name, story) = (mutant.name(), mutant.story().name);
     let budget = plans(mutant).len();
@@ -47,16 +47,16 @@ fn told(mutant: Mutant, found: Result<Catch, String>) -> String {
         Ok(Catch { runs, outcome }) => {
             let property = outcome.failure.map(|failure| failure.property);
             let property = property.unwrap_or_default();
-            format!("{name:<28} run {runs:>2} of at most {budget}, {story}.toml: {property}")
+            format!("{name:<32} run {runs:>2} of at most {budget}, {story}.toml: {property}")
         }
-        Err(why) => format!("{name:<28} NOT FOUND by {story}.toml: {why}"),
+        Err(why) => format!("{name:<32} NOT FOUND by {story}.toml: {why}"),
     }
 }
 
-/// Runs the schedules of the scenario that must find `mutant`, until one does.
+/// Runs the schedules of the scenario for `mutant` until one detects the bug.
 ///
 /// # Errors
-/// No schedule finds it, or (unless `quick`) the schedule that fails also fails without the bug.
+/// No schedule detects it, or (unless `quick`) the failing schedule also fails without the bug.
 pub fn hunt(mutant: Mutant, quick: bool) -> Result<Catch, String> {
     let fails = |plan: &Plan, mutant| {
         let print = false;
@@ -69,16 +69,16 @@ pub fn hunt(mutant: Mutant, quick: bool) -> Result<Catch, String> {
             continue;
         };
         if !quick && fails(plan, None).is_some() {
-            return Err(format!("schedule {} fails without it, too", plan.seed));
+            return Err(format!("schedule {} also fails without the bug", plan.seed));
         }
         return Ok(Catch { runs, outcome });
     }
-    Err(format!("{} schedules are clean", plans.len()))
+    Err(format!("all {} schedules pass", plans.len()))
 }
 
-/// Every run that may find `mutant`.
+/// The plans of all schedules of the scenario for `mutant`.
 fn plans(mutant: Mutant) -> Vec<Plan> {
-    let scenario = Scenario::parse(mutant.story().text).expect("a test reads every scenario");
+    let scenario = Scenario::parse(mutant.story().text).expect("a test parses every scenario");
     let schedules = 1..=scenario.schedules;
     schedules.map(|seed| scenario.plan(seed)).collect()
 }

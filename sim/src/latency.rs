@@ -1,4 +1,5 @@
-//! How long a simulated device takes: an exponential tail, and stalls that hit all its files.
+//! The latency model of a simulated storage device: exponentially distributed, with device-wide
+//! stalls.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,20 +10,20 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
 
-/// How long a device takes at present. Clones share it.
+/// The current latency of one device. Clones share the same state.
 #[derive(Clone)]
 pub struct Device(Arc<Mutex<State>>);
 
 struct State {
     rng: ChaCha8Rng,
-    /// The mean of a sync.
+    /// Mean fsync latency.
     mean: Duration,
     /// No call completes before this time.
     stalled_until: Duration,
 }
 
 impl Device {
-    /// A device of the run `seed` whose syncs take `mean` on average.
+    /// Creates a device for the run `seed` with a mean fsync latency of `mean`.
     pub fn new(seed: u64, mean: Duration) -> Self {
         let rng = stream(seed, "disk.latency");
         Self(Arc::new(Mutex::new(State {
@@ -32,24 +33,24 @@ impl Device {
         })))
     }
 
-    /// Changes the mean time of a sync.
+    /// Sets the mean fsync latency.
     pub fn set_mean(&self, mean: Duration) {
         self.0.lock().expect("no step panics").mean = mean;
     }
 
-    /// Nothing completes for `duration` from now.
+    /// Stalls the device: no operation completes for `duration` from now.
     pub fn stall(&self, duration: Duration) {
         self.0.lock().expect("no step panics").stalled_until = exec::now() + duration;
     }
 
-    /// Ends a stall, and sets the mean time of a sync to `mean`.
+    /// Ends any stall and sets the mean fsync latency to `mean`.
     pub fn heal(&self, mean: Duration) {
         let mut state = self.0.lock().expect("no step panics");
         state.stalled_until = Duration::ZERO;
         state.mean = mean;
     }
 
-    /// The hook for a disk.
+    /// Returns the latency hook to install in a simulated disk.
     pub fn latency(&self) -> Latency {
         let device = self.clone();
         Arc::new(move |op: DiskOp| {
@@ -70,7 +71,7 @@ impl Device {
         })
     }
 
-    /// Draws how long `op` takes.
+    /// Draws the latency of `op`.
     fn time(&self, op: DiskOp) -> Duration {
         let mut state = self.0.lock().expect("no step panics");
         let bytes = match op {

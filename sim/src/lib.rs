@@ -1,5 +1,5 @@
-//! The broker in simulated worlds: virtual time, faults from a seed, clients that keep a ledger,
-//! checkers that compare it with what is there at the end. The binary is `highwater-sim`.
+//! The deterministic simulator, `highwater-sim`. It runs brokers in virtual time, injects faults
+//! generated from a seed, records the client history and checks it against the final state.
 
 #[cfg(not(madsim))]
 compile_error!(

@@ -1,4 +1,4 @@
-//! `highwater-sim`: runs the broker in simulated worlds, seed by seed.
+//! The `highwater-sim` binary: runs brokers in deterministic simulation, one run per seed.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! Faults on single messages: those between brokers are picked by kind, those of clients by the
-//! name of the request.
+//! Fault injection for individual messages. Peer messages are selected by kind, client messages by
+//! API key.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,13 +13,14 @@ use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
 use crate::world::CLIENTS;
 
-/// Bytes that the caller and the listener send before their first frame: `docs/format/peer.md`.
+/// Lengths in bytes of the handshakes that the connecting and the listening side send before their
+/// first frame. See `docs/format/peer.md`.
 const GREETINGS: (usize, usize) = (57 + 32, 57 + 33);
 
-/// Kinds of replies between brokers. Replies may arrive in any order.
+/// The message kinds of peer replies. Replies may arrive in any order.
 const REPLIES: std::ops::Range<u8> = 64..128;
 
-/// The message faults that are active. Clones share them.
+/// The active message faults. Clones share the same state.
 #[derive(Clone)]
 pub struct Strays(Arc<Mutex<State>>);
 
@@ -27,8 +28,8 @@ struct State {
     trace: Trace,
     marks: Marks,
     all: Vec<Stray>,
-    /// API keys of unanswered client requests, by connection and correlation id: an answer does not
-    /// carry its key.
+    /// API keys of in-flight client requests, by connection and correlation id. A response does not
+    /// carry its API key.
     asked: BTreeMap<(u16, i32), i16>,
 }
 
@@ -39,8 +40,8 @@ struct Stray {
 }
 
 impl Strays {
-    /// Judges messages on `net` only where `plan` has faults for them. Each fault that strikes is
-    /// added to `trace` and counted in `marks`.
+    /// Installs message filters on `net`, only on the ports for which `plan` has message faults.
+    /// Each injected fault is added to `trace` and counted in `marks`.
     pub fn new(plan: &Plan, net: &SimNet, trace: &Trace, marks: &Marks) -> Self {
         let strays = Self(Arc::new(Mutex::new(State {
             trace: trace.clone(),
@@ -77,11 +78,12 @@ impl Strays {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("judging never panics")
+        self.0.lock().expect("no panic holds this lock")
     }
 
-    /// From now on messages that match `message` go astray. `from` limits the fault to one sending
-    /// broker or, for client messages, to the broker that is asked or answers.
+    /// Activates a fault for the messages that match `message`. `from` limits it to one sending
+    /// broker or, for client messages, to the broker that receives the request or sends the
+    /// response.
     pub fn add(&self, message: Message, from: Option<u8>) {
         let seen = 0;
         self.lock().all.push(Stray {
@@ -111,13 +113,12 @@ impl State {
         }
     }
 
-    /// A client's connection delivers in order or breaks, so a lost message breaks it. A request
-    /// that arrives twice stands for one that the client sent again; only the first answer reaches
-    /// the client.
+    /// Decides what happens to a client request or response. A client connection delivers in order
+    /// or breaks, so a lost message resets it. A duplicated request models a client retry; only the
+    /// first response reaches the client.
     fn of_client(&mut self, passing: &Passing<'_>) -> Fate {
         let is_request = passing.from == CLIENTS;
-        // A request starts with its key and version, an answer with the correlation id of its
-        // request.
+        // A request starts with its API key and version, a response with its correlation id.
         let number_at = if is_request { 4 } else { 0 };
         let (key, number) = (
             passing.message.first_chunk::<2>(),
@@ -132,7 +133,7 @@ impl State {
             (Post::Request(i16::from_be_bytes(*key)), passing.to)
         } else {
             let Some(api) = self.asked.remove(&place) else {
-                // The second answer to a request that arrived twice.
+                // The second response to a duplicated request.
                 return Fate::Lost;
             };
             (Post::Answer(api), passing.from)
@@ -167,8 +168,8 @@ impl State {
         }
         self.marks.add(match fate {
             Astray::Lost => "message.lost",
-            Astray::Twice => "message.twice",
-            Astray::Late(_) => "message.late",
+            Astray::Twice => "message.duplicated",
+            Astray::Late(_) => "message.delayed",
         });
         let what = format!("{post:?} of broker {from}: {fate:?}");
         self.trace.add(exec::now(), Event::Fault(what.into()));

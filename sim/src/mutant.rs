@@ -1,40 +1,40 @@
-//! Planted bugs: each must be found, or the checkers are blind.
+//! Planted bugs (mutants), which test the checkers: the simulator must detect each of them.
 //!
-//! Some change what the device promises, what a client believes, or how a topic is configured, with
-//! the effect of a bug in the engine. The others are sites in the engine that ask the runtime
-//! whether to do the wrong thing (`Runtime::buggify`); in production the answer is always no.
+//! Some emulate an engine bug by changing the disk's guarantees, a client's behaviour or a topic's
+//! configuration. The others are sites in the engine that the runtime enables (`Runtime::buggify`);
+//! the production runtime never does.
 //!
-//! `docs/planted-bugs.md` names the known bugs of other brokers that they stand for.
+//! `docs/planted-bugs.md` lists the known bugs of other brokers that they model.
 
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// File syncs do nothing: as if the engine never called them.
+    /// File fsyncs do nothing, as if the engine never called them.
     NoFsync,
-    /// Folder syncs do nothing.
+    /// Directory fsyncs do nothing.
     NoDirSync,
-    /// A failed sync looks like one that worked: as if the engine ignored the error.
+    /// A failed fsync reports success, as if the engine ignored the error.
     IgnoreSyncError,
-    /// Topics that should be synced before the acknowledgement are not.
+    /// Topics with `durability=fsync` acknowledge before the fsync.
     AckBeforeSync,
-    /// Sequences of idempotent producers are ignored: what is sent again is stored again.
+    /// Sequence numbers of idempotent producers are ignored, so retries are stored as duplicates.
     NoDedup,
     /// Some offset commits are acknowledged and never stored.
     CommitLost,
-    /// Some acknowledgements tell an offset that is one too high.
+    /// Some acknowledgements report an offset that is too high by one.
     OffsetOff,
     /// A bit of a stored record flips.
     BitFlip,
-    /// The last segment of a partition is gone after a restart.
+    /// The last segment of a partition is missing after a restart.
     SegmentGone,
-    /// The site of that name in the engine does the wrong thing.
+    /// The planted bug with this name in the engine is enabled.
     Engine(&'static str),
 }
 
-/// A scenario of the repository.
+/// A scenario file, embedded at compile time.
 #[derive(Clone, Copy, Debug)]
 pub struct Story {
-    /// The file's name without its end.
+    /// The file name without its extension.
     pub name: &'static str,
     /// The file's content.
     pub text: &'static str,
@@ -49,52 +49,52 @@ macro_rules! planted {
     };
 }
 
-/// Every planted bug, and the scenario that must find it under at least one schedule. A single seed
-/// would not do: after any change of the random draws it may miss the bug.
+/// Every planted bug, with the scenario that must detect it under at least one schedule. A fixed
+/// seed would be too fragile: any change to the random draws could make it miss the bug.
 const PLANTED: &[(Mutant, Story)] = planted! {
-    Mutant::NoFsync => "all-lose-power",
-    Mutant::NoDirSync => "all-lose-power",
-    Mutant::IgnoreSyncError => "failed-syncs-everywhere",
-    Mutant::AckBeforeSync => "all-lose-power",
-    Mutant::NoDedup => "five-in-flight",
-    Mutant::CommitLost => "coordinator-cut-off",
-    Mutant::OffsetOff => "isolated-leader",
-    Mutant::BitFlip => "all-lose-power",
-    Mutant::SegmentGone => "all-lose-power",
-    Mutant::Engine("bug.ack-before-replicas") => "isolated-leader",
-    Mutant::Engine("bug.change-missed") => "topics-over-elections",
-    Mutant::Engine("bug.diverged-counts") => "longer-than-its-successor",
-    Mutant::Engine("bug.divergence-unseen") => "fast-double-failover",
-    Mutant::Engine("bug.elects-anybody") => "alone-in-sync",
-    Mutant::Engine("bug.ends-not-compared") => "rot-in-a-blackout",
-    Mutant::Engine("bug.epoch-unnoted") => "isolated-leader",
-    Mutant::Engine("bug.follower-commits-all") => "isolated-leader",
-    Mutant::Engine("bug.joins-too-early") => "one-stands-still",
-    Mutant::Engine("bug.leader-commits-alone") => "isolated-leader",
-    Mutant::Engine("bug.leads-on-after-restart") => "leader-back-in-its-session",
-    Mutant::Engine("bug.lost-front-untold") => "lost-front",
-    Mutant::Engine("bug.marker-stays") => "stopped-well-then-power",
-    Mutant::Engine("bug.min-in-sync-ignored") => "last-replica-standing",
-    Mutant::Engine("bug.old-copy-believed") => "old-disk-after-a-cold-start",
-    Mutant::Engine("bug.old-leader-heard") => "old-leaders-answer",
-    Mutant::Engine("bug.page-cache-trusted") => "failed-sync-of-the-only-replica",
-    Mutant::Engine("bug.pending-not-counted") => "answer-never-heard",
-    Mutant::Engine("bug.reads-uncommitted") => "isolated-leader",
-    Mutant::Engine("bug.recovery-unchecked") => "torn-batches",
-    Mutant::Engine("bug.restart-keeps-watermark") => "behind-the-log-start",
-    Mutant::Engine("bug.session-forgets-epoch") => "replicas-move",
-    Mutant::Engine("bug.silence-means-no") => "answer-never-heard",
-    Mutant::Engine("bug.start-read-late") => "starts-anew-while-asked-for",
-    Mutant::Engine("bug.trims-alone") => "deleted-records",
-    Mutant::Engine("bug.truncates-to-high-watermark") => "all-lose-power",
-    Mutant::Engine("bug.uncommitted-expires") => "retention-ahead-of-replicas",
-    Mutant::Engine("bug.unknown-epoch-passes") => "leader-of-a-moment",
-    Mutant::Engine("bug.unsynced-counts") => "all-lose-power",
-    Mutant::Engine("bug.unsynced-told-as-synced") => "all-lose-power",
+    Mutant::NoFsync => "power-loss/all-brokers",
+    Mutant::NoDirSync => "power-loss/all-brokers",
+    Mutant::IgnoreSyncError => "disk-faults/fsync-errors-on-all-brokers",
+    Mutant::AckBeforeSync => "power-loss/all-brokers",
+    Mutant::NoDedup => "clients/five-in-flight-batches",
+    Mutant::CommitLost => "groups/isolated-coordinator",
+    Mutant::OffsetOff => "replication/isolated-leader",
+    Mutant::BitFlip => "power-loss/all-brokers",
+    Mutant::SegmentGone => "power-loss/all-brokers",
+    Mutant::Engine("bug.ack-before-replicas") => "replication/isolated-leader",
+    Mutant::Engine("bug.metadata-change-missed") => "admin/topic-changes-across-controller-failovers",
+    Mutant::Engine("bug.diverged-replica-counted") => "replication/deposed-leader-with-longer-log",
+    Mutant::Engine("bug.divergence-ignored") => "elections/fast-double-failover",
+    Mutant::Engine("bug.elects-outside-isr") => "elections/last-isr-member-fails",
+    Mutant::Engine("bug.log-ends-not-compared") => "power-loss/all-brokers-with-bit-rot",
+    Mutant::Engine("bug.epoch-not-recorded") => "replication/isolated-leader",
+    Mutant::Engine("bug.follower-commits-all") => "replication/isolated-leader",
+    Mutant::Engine("bug.isr-expands-too-early") => "replication/high-watermark-after-restart",
+    Mutant::Engine("bug.leader-commits-alone") => "replication/isolated-leader",
+    Mutant::Engine("bug.keeps-leadership-after-restart") => "elections/leader-restarts-within-session",
+    Mutant::Engine("bug.lost-head-unreported") => "corruption/lost-log-head",
+    Mutant::Engine("bug.clean-marker-kept") => "power-loss/after-clean-shutdown",
+    Mutant::Engine("bug.min-isr-ignored") => "elections/last-replica-standing",
+    Mutant::Engine("bug.stale-copy-trusted") => "disk-faults/stale-disk-after-cold-start",
+    Mutant::Engine("bug.stale-fetch-accepted") => "replication/stale-fetch-response",
+    Mutant::Engine("bug.page-cache-trusted") => "disk-faults/fsync-error-on-only-replica",
+    Mutant::Engine("bug.pending-isr-ignored") => "replication/alter-isr-response-lost",
+    Mutant::Engine("bug.reads-uncommitted") => "replication/isolated-leader",
+    Mutant::Engine("bug.recovery-unchecked") => "power-loss/torn-batches",
+    Mutant::Engine("bug.restart-keeps-watermark") => "retention/follower-log-fully-expired",
+    Mutant::Engine("bug.session-forgets-epoch") => "admin/reassignment",
+    Mutant::Engine("bug.timeout-means-rejected") => "replication/alter-isr-response-lost",
+    Mutant::Engine("bug.incarnation-read-late") => "replication/alter-isr-with-stale-incarnation",
+    Mutant::Engine("bug.deletes-on-leader-only") => "retention/delete-records-across-failovers",
+    Mutant::Engine("bug.truncates-to-high-watermark") => "power-loss/all-brokers",
+    Mutant::Engine("bug.uncommitted-expires") => "retention/uncommitted-records",
+    Mutant::Engine("bug.unknown-epoch-passes") => "replication/short-lived-leader-epoch",
+    Mutant::Engine("bug.unsynced-counted") => "power-loss/all-brokers",
+    Mutant::Engine("bug.unsynced-reported-as-synced") => "power-loss/all-brokers",
 };
 
 impl Mutant {
-    /// All of them.
+    /// All planted bugs.
     pub fn all() -> impl Iterator<Item = Self> {
         PLANTED.iter().map(|(mutant, _)| *mutant)
     }
@@ -115,7 +115,7 @@ impl Mutant {
         }
     }
 
-    /// Its site in the engine, if it has one.
+    /// The name of the bug's site in the engine, if it has one.
     pub fn site(self) -> Option<&'static str> {
         match self {
             Self::Engine(site) => Some(site),
@@ -123,16 +123,16 @@ impl Mutant {
         }
     }
 
-    /// The scenario that must find it.
+    /// The scenario that must detect this bug.
     pub fn story(self) -> Story {
         let mut planted = PLANTED.iter();
         let (_, story) = planted
             .find(|(mutant, _)| *mutant == self)
-            .expect("each has one");
+            .expect("every mutant has a scenario");
         *story
     }
 
-    /// The mutant of that name.
+    /// Looks up a mutant by its command-line name.
     pub fn named(name: &str) -> Option<Self> {
         Self::all().find(|mutant| mutant.name() == name)
     }

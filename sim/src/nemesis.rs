@@ -1,4 +1,5 @@
-//! Carries out the faults of a lone broker, one after the other, and heals everything at the end.
+//! The nemesis (fault injector): applies faults to machines, sequentially in single-node runs, and
+//! heals all faults at the end.
 
 mod minority;
 mod storm;
@@ -19,22 +20,22 @@ use crate::plan::{Fault, Strike};
 use crate::trace::Event;
 use crate::workload::Workload;
 
-/// Longest time from the end of the faults until every broker serves.
+/// Timeout for all brokers to be up after the faults end.
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long [`heal`] waits for one broker before it turns to the next.
+/// How long [`heal`] waits for one broker before it checks the next.
 const START_TURN: Duration = Duration::from_secs(1);
 
-/// How long a fault waits until metadata changes are committed.
+/// How long a fault waits for pending metadata changes to commit.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1);
 
-/// How long a broker may take to say that it cannot start.
+/// Timeout for a broker that cannot start to exit with an error.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
 
-/// How often each kind of fault struck.
+/// The number of injected faults, by kind.
 pub type Strikes = BTreeMap<&'static str, u64>;
 
-/// Injects the plan's faults until the safety phase is over; returns how often each kind struck.
+/// Injects the plan's faults until the safety phase ends, and returns their counts by kind.
 pub async fn run(workload: &Rc<Workload>) -> Strikes {
     if !workload.world.is_lone() {
         return storm::run(workload).await;
@@ -59,7 +60,7 @@ fn tell(workload: &Workload, what: String) {
     workload.trace.add(exec::now(), Event::Fault(what.into()));
 }
 
-/// Lets `time` pass, but not beyond `until`; restarts the process if it ended on its own.
+/// Sleeps for `time`, but not beyond `until`. Restarts the process if it exits meanwhile.
 async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration) {
     let until = until.min(exec::now() + time);
     while exec::now() < until {
@@ -72,7 +73,7 @@ async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration)
     }
 }
 
-/// Starts the process again, and notes that the last one ended.
+/// Restarts the process and records the exit of the previous one in the history.
 fn start_again(workload: &Workload, node: &Node) {
     workload.history.borrow_mut().deaths.push(exec::now());
     node.start();
@@ -84,13 +85,13 @@ fn lose_power(workload: &Workload, node: &Node, tear: Tear) {
     workload.history.borrow_mut().power_losses.push(exec::now());
 }
 
-/// Waits until every metadata change is committed: only then may a disk be lost.
+/// Waits until all metadata changes are committed. Only then may a disk be lost.
 async fn settle(workload: &Workload) {
     let is_busy = || (!workload.world.has_settled()).then_some(());
     exec::wait(SETTLE_LIMIT, is_busy).await;
 }
 
-/// Asks the process to stop, and waits for a while until it has.
+/// Requests a clean shutdown and waits up to 10 s for the process to exit.
 async fn stop(node: &Node) {
     node.stop();
     let until = exec::now() + Duration::from_secs(10);
@@ -99,12 +100,13 @@ async fn stop(node: &Node) {
     }
 }
 
-/// Checks that a broker that cannot read its quorum log does not start, and gives it an empty disk.
+/// Checks that a broker with an unreadable quorum log fails to start, then replaces its disk with
+/// an empty one.
 async fn give_disk_up(workload: &Workload, node: &Node, spoilt: &[String]) {
     let has_not_ended = || (!matches!(node.status(), Status::Ended(_))).then(|| node.status());
     if let Some(status) = exec::wait(REFUSAL_LIMIT, has_not_ended).await {
         let what = format!("broker {}: {status:?} with {spoilt:?}", node.number());
-        let property = "a broker that cannot read its quorum log does not start";
+        let property = "fail-stop: a broker with an unreadable quorum log does not start";
         workload.fail(Failure::safety(property, what));
     }
     node.kill();
@@ -112,8 +114,8 @@ async fn give_disk_up(workload: &Workload, node: &Node, spoilt: &[String]) {
     start_again(workload, node);
 }
 
-/// Kills the process, does `change` to its machine, and starts the process again after `down`.
-/// Returns what `change` returned.
+/// Kills the process, calls `change`, and restarts the process after `down`. Returns the result of
+/// `change`.
 async fn while_down<T>(
     workload: &Workload,
     node: &Node,
@@ -127,7 +129,7 @@ async fn while_down<T>(
     changed
 }
 
-/// Whether a process that starts on the machine now believes its page cache.
+/// Whether a process that started on this machine now would trust its page cache.
 fn trusts_page_cache(node: &Node) -> bool {
     let disk = node.disk();
     let boot = disk.boot().map(u64::to_be_bytes);
@@ -137,11 +139,11 @@ fn trusts_page_cache(node: &Node) -> bool {
     noted == Some(true)
 }
 
-/// Does `fault` to `node`, from its beginning to its end.
+/// Injects `fault` into `node` and returns when the fault has ended.
 async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
     match fault {
         Fault::Kill { down } => {
-            // The page cache outlives the process, and the next one believes it unless a sync has
+            // The page cache outlives the process. The next process trusts it unless an fsync
             // failed or was slow.
             if !trusts_page_cache(node) {
                 workload.note_memory_lost(node.number());
@@ -216,13 +218,13 @@ async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
     }
 }
 
-/// Does a `fault` that changes what the disk holds while the process is down.
+/// Injects a `fault` that modifies the disk's content while the process is down.
 async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
     match fault {
         Fault::Wipe { down } => {
             workload.note_memory_lost(node.number());
-            // The broker may just have asked the controller to remove replicas from the in-sync
-            // set: that still takes effect when its disk is gone.
+            // The broker may just have sent an AlterIsr request that shrinks the ISR. It can still
+            // take effect after the disk is gone.
             workload.note_checkpoint_doubtful(node.number());
             while_down(workload, node, *down, || node.replace_disk()).await;
         }
@@ -244,7 +246,7 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
             exec::sleep(*down).await;
             start_again(workload, node);
         }
-        // No unreadable segment after a damaged checkpoint: see `Spoil` below.
+        // Skip unreadable segments after a checkpoint was corrupted: see `Fault::Spoil` below.
         Fault::Damage {
             how: Damage::Unreadable,
             ..
@@ -260,8 +262,8 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
             };
             while_down(workload, node, *down, damage).await;
         }
-        // Only checkpoints tell recovery whether damage is the torn end of a log or lies in its
-        // middle. So they are not damaged while a segment is.
+        // Recovery needs the checkpoint to distinguish a torn tail from corruption in the middle of
+        // a log, so checkpoints are not corrupted while a segment is.
         Fault::Spoil { .. } if workload.world.has_damage(node.number()) => {}
         Fault::Spoil { what, down } => {
             workload.note_memory_lost(node.number());
@@ -272,7 +274,7 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
             };
             let spoil = || {
                 let spoilt = corruption::spoil(&node.disk().reboot(), *what, &trims);
-                node.log(format!("cannot be read: {spoilt:?}"));
+                node.log(format!("made unreadable: {spoilt:?}"));
                 spoilt
             };
             let spoilt = while_down(workload, node, *down, spoil).await;
@@ -282,24 +284,24 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
         }
         Fault::CorruptKv => {
             workload.note_memory_lost(node.number());
-            // Until the broker has written a new checkpoint, it cannot tell whether records that a
-            // power loss cut off had been synced.
+            // Until the broker writes a new checkpoint, it cannot determine whether records lost in
+            // a power loss had been fsynced.
             workload.note_checkpoint_damaged(node.number());
             let corrupt = || {
                 node.disk().corrupt_kv(crate::process::KV_FOLDER);
                 if !workload.world.has_damage(node.number()) {
-                    // With damaged segments the checkpoint is spared: only it tells damage from
-                    // the torn end that a power loss leaves.
+                    // Keep the checkpoint intact if segments are corrupt: recovery needs it to
+                    // distinguish corruption from a torn tail.
                     node.disk().corrupt("checkpoint", 20, 3);
                 }
             };
             while_down(workload, node, Duration::from_millis(50), corrupt).await;
         }
-        other => unreachable!("{other:?} leaves what the disk holds"),
+        other => unreachable!("{other:?} does not modify the disk's content"),
     }
 }
 
-/// Does a `fault` that makes the disk fail, slow or full under the running process.
+/// Injects a `fault` that makes the disk fail, slow down or fill up while the process runs.
 async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
     match fault {
         Fault::FailSyncs { count } => {
@@ -318,7 +320,7 @@ async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
             node.disk().fail_dir_syncs(*count);
         }
         // A failed append or read may take a log offline. If the broker stops before the log has
-        // recovered, the log may count as incomplete at the next start.
+        // recovered, the next startup may consider the log incomplete.
         Fault::FailAppends { count } => {
             workload.note_checkpoint_doubtful(node.number());
             node.disk().fail_appends(*count);
@@ -351,16 +353,16 @@ async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
             wait(workload, node, *lasts / 2, Duration::MAX).await;
             node.disk().set_faults(|faults| faults.capacity = u64::MAX);
         }
-        other => unreachable!("{other:?} leaves the disk at work"),
+        other => unreachable!("{other:?} does not degrade the disk"),
     }
 }
 
-/// Ends every fault and waits for every broker to serve.
+/// Ends all faults and waits until every broker is up.
 ///
 /// # Errors
-/// A liveness failure when one does not.
+/// A liveness failure if a broker does not start in time.
 pub async fn heal(workload: &Workload) -> Result<(), Failure> {
-    tell(workload, "all faults end".to_owned());
+    tell(workload, "healing all faults".to_owned());
     workload.world.heal_net();
     for node in workload.world.nodes() {
         node.weather().calm_down();
@@ -371,7 +373,8 @@ pub async fn heal(workload: &Workload) -> Result<(), Failure> {
     }
     let until = exec::now() + START_LIMIT;
     loop {
-        // In turns: a broker may wait for another one that has to be started again first.
+        // Round robin, because a broker may be waiting for another one that must be restarted
+        // first.
         let mut late = None;
         for node in workload.world.nodes() {
             let turn = until.saturating_sub(exec::now()).min(START_TURN);
@@ -383,7 +386,7 @@ pub async fn heal(workload: &Workload) -> Result<(), Failure> {
         if exec::now() >= until {
             let (number, status) = (node.number(), node.status());
             let what = format!("broker {number}: {status:?} after {START_LIMIT:?} without faults");
-            let property = "a broker starts once the faults are over";
+            let property = "recovery: every broker starts after the faults end";
             return Err(Failure::liveness(property, what));
         }
     }

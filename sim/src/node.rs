@@ -1,4 +1,4 @@
-//! A broker's machine: its disk, its place on the network, its process, and its power switch.
+//! A simulated broker machine: its disk, network endpoint, process and power state.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,20 +20,20 @@ use crate::trace::{Event, Trace};
 /// The broker that runs in a simulated process.
 pub type SimBroker = Arc<Broker<SimRuntime>>;
 
-/// What the process is doing.
+/// The state of the broker process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// Killed, or without power.
+    /// Killed or powered off.
     Down,
     /// Recovering.
     Starting,
     /// Serving.
     Up,
-    /// It ended on its own, for this reason.
+    /// The process exited on its own, for this reason.
     Ended(String),
 }
 
-/// A broker's machine. Clones share it.
+/// A broker's machine. Clones share the same state.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
@@ -49,7 +49,7 @@ struct Inner {
     marks: Marks,
     disk: Mutex<SimDisk>,
     copy: Mutex<Option<Image>>,
-    /// Its disk was replaced, and the broker has not served since.
+    /// The disk was replaced, and the broker has not been up since.
     lacks_disk: Mutex<bool>,
     status: Mutex<Status>,
     broker: Mutex<Option<SimBroker>>,
@@ -57,7 +57,7 @@ struct Inner {
     machine: Mutex<Option<Machine>>,
 }
 
-/// Whether the process was asked to stop, and the task that waits for that.
+/// Whether a shutdown was requested, and the waker of the task that waits for the request.
 #[derive(Default)]
 struct Stop {
     asked: bool,
@@ -65,7 +65,7 @@ struct Stop {
 }
 
 impl Node {
-    /// The machine `number` with an empty disk; [`Node::start`] starts it.
+    /// Creates the machine `number` with an empty disk. [`Node::start`] starts it.
     pub fn new(number: u8, plan: Plan, net: &SimNet, trace: Trace, marks: Marks) -> Self {
         let seed = seed_of(plan.seed, number);
         let device = Device::new(seed, plan.sync_mean);
@@ -125,7 +125,7 @@ impl Node {
         self.inner.number
     }
 
-    /// The device below the disk.
+    /// The latency model of the disk.
     pub fn device(&self) -> &Device {
         &self.inner.device
     }
@@ -135,22 +135,22 @@ impl Node {
         &self.inner.weather
     }
 
-    /// The disk, as the last process sees it.
+    /// The disk handle of the latest process.
     pub fn disk(&self) -> SimDisk {
         lock(&self.inner.disk).clone()
     }
 
-    /// What the process is doing.
+    /// The state of the broker process.
     pub fn status(&self) -> Status {
         lock(&self.inner.status).clone()
     }
 
-    /// The network as this machine sees it.
+    /// This machine's handle to the network.
     pub fn net(&self) -> &SimNet {
         &self.inner.net
     }
 
-    /// The broker, while it serves: to read, never to change.
+    /// The broker, while it is up. Callers must only inspect it.
     pub fn broker(&self) -> Option<SimBroker> {
         lock(&self.inner.broker).clone()
     }
@@ -178,7 +178,7 @@ impl Node {
         if lock(&self.inner.machine).is_some() {
             self.plant();
         }
-        // Set at once, so that no other task starts the process, too.
+        // Set immediately, so that no other task also starts the process.
         *lock(&self.inner.status) = Status::Starting;
         let mut machine = lock(&self.inner.machine);
         if let Some(machine) = &*machine {
@@ -194,7 +194,7 @@ impl Node {
         }));
     }
 
-    /// Damages the disk between two runs of the process, if the plan's planted bug does so.
+    /// Corrupts the disk before a restart, if the plan's planted bug calls for it.
     fn plant(&self) {
         let gone = match self.inner.plan.mutant {
             Some(Mutant::BitFlip) => false,
@@ -214,7 +214,7 @@ impl Node {
                 (last.len > 300).then(|| (format!("{folder}/{}", last.name), last.len))
             });
         let Some((path, len)) = folder else { return };
-        self.say(format!("mutant: {path} is damaged"));
+        self.say(format!("mutant: corrupted {path}"));
         if gone {
             let _ = disk.remove(&path);
         } else {
@@ -222,7 +222,7 @@ impl Node {
         }
     }
 
-    /// One run of the process, from its start to its end.
+    /// Runs one incarnation of the process, from startup to exit.
     async fn run(self) {
         self.set(Status::Starting);
         *lock(&self.inner.stop) = Stop::default();
@@ -249,7 +249,7 @@ impl Node {
         self.set(Status::Ended(ended));
     }
 
-    /// The process serves now.
+    /// Marks the process as up.
     pub fn set_up(&self, broker: &SimBroker) {
         *lock(&self.inner.lacks_disk) = false;
         *lock(&self.inner.broker) = Some(Arc::clone(broker));
@@ -261,7 +261,7 @@ impl Node {
         self.say(line);
     }
 
-    /// Asks the process to stop cleanly.
+    /// Requests a clean shutdown.
     pub fn stop(&self) {
         let mut stop = lock(&self.inner.stop);
         stop.asked = true;
@@ -270,7 +270,7 @@ impl Node {
         }
     }
 
-    /// Ready when the process is asked to stop.
+    /// Completes when a shutdown is requested.
     pub async fn is_asked_to_stop(&self) {
         poll_fn(|cx| {
             let mut stop = lock(&self.inner.stop);
@@ -291,7 +291,7 @@ impl Node {
         self.set(Status::Down);
     }
 
-    /// The machine loses power; `tear` says what the disk keeps.
+    /// Powers off the machine. `tear` determines which unsynced data survives.
     pub fn power_loss(&self, tear: Tear) {
         self.machine(Machine::kill);
         self.disk().power_loss_with(tear);
@@ -299,14 +299,14 @@ impl Node {
         self.set(Status::Down);
     }
 
-    /// Puts an empty disk into the machine, which must be down.
+    /// Replaces the disk with an empty one. The machine must be down.
     pub fn replace_disk(&self) {
-        self.say("gets an empty disk".to_owned());
+        self.say("disk replaced with an empty one".to_owned());
         *lock(&self.inner.lacks_disk) = true;
         self.disk().wipe();
     }
 
-    /// Whether its disk was replaced and the other brokers may not know it yet.
+    /// Whether the disk was replaced and the other brokers may not know it yet.
     pub fn lacks_disk(&self) -> bool {
         *lock(&self.inner.lacks_disk)
     }
@@ -316,22 +316,22 @@ impl Node {
         *lock(&self.inner.copy) = Some(self.disk().image());
     }
 
-    /// Replaces the content of the disk by the copy, if there is one; the machine must be down.
+    /// Restores the disk from the copy, if there is one. The machine must be down.
     pub fn put_copy_back(&self) {
         if let Some(copy) = lock(&self.inner.copy).take() {
-            self.say("gets an old copy of its disk".to_owned());
+            self.say("disk restored from an old copy".to_owned());
             *lock(&self.inner.lacks_disk) = true;
             self.disk().restore(copy);
         }
     }
 
-    /// Stops the process until [`Node::resume`]; its machine still receives what is sent.
+    /// Pauses the process until [`Node::resume`]. The machine still receives network traffic.
     pub fn pause(&self) {
         self.say("paused".to_owned());
         self.machine(Machine::pause);
     }
 
-    /// Lets a paused process go on.
+    /// Resumes a paused process.
     pub fn resume(&self) {
         self.say("resumed".to_owned());
         self.machine(Machine::resume);
@@ -344,9 +344,9 @@ impl Node {
         self.machine(Machine::pause);
     }
 
-    /// Lets a suspended machine go on.
+    /// Resumes a suspended machine.
     pub fn wake_up(&self) {
-        self.say("wakes up".to_owned());
+        self.say("resumed from suspend".to_owned());
         self.inner.weather.suspend(false);
         self.machine(Machine::resume);
     }
@@ -357,8 +357,8 @@ impl Node {
         }
     }
 
-    /// Waits until the process serves, at most `limit`, and starts it again if it has ended.
-    /// Returns whether it serves.
+    /// Waits at most `limit` for the process to be up, restarting it if it exits. Returns whether
+    /// it is up.
     pub async fn comes_up(&self, limit: Duration) -> bool {
         let until = exec::now() + limit;
         while exec::now() < until {
@@ -379,7 +379,5 @@ impl Node {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .expect("no step on the machine panics while it holds the lock")
+    mutex.lock().expect("no panic holds this lock")
 }

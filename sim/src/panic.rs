@@ -1,16 +1,17 @@
-//! Panics of a run, kept for its report instead of printed among other runs' output.
+//! Captures a run's panic message for its report, so that it does not interleave with the output of
+//! other runs.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex, Once};
 
-/// Where a thread's panic message goes.
+/// Storage for a thread's panic message.
 type Slot = Arc<Mutex<Option<String>>>;
 
 thread_local! {
     static SLOT: RefCell<Option<Slot>> = const { RefCell::new(None) };
 }
 
-/// Keeps the first panic of this thread in `slot`.
+/// Stores the first panic message of this thread in `slot`.
 pub fn catch_into(slot: Slot) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

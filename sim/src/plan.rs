@@ -1,4 +1,4 @@
-//! What one seed draws: the world's shape, the clients, and which faults come when.
+//! The plan of a run, generated from its seed: cluster configuration, workload and fault schedule.
 
 mod cluster;
 mod fault;
@@ -20,161 +20,161 @@ pub use cluster::kind;
 pub use fault::{Fault, Strike};
 pub use step::{Act, Astray, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who};
 
-/// Seeds from here on draw clusters of several brokers.
+/// The first cluster seed. Lower seeds generate single-node runs.
 pub const CLUSTER_SEEDS: u64 = 1_000_000;
 
-/// When the broker of a topic may acknowledge.
+/// A topic's `durability` setting: when a write may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// After the sync: nothing acknowledged is ever lost.
+    /// After the fsync. An acknowledged record is never lost.
     Fsync,
-    /// In memory: a power loss may take what was acknowledged.
+    /// From the page cache. A power loss may lose acknowledged records.
     Replicated,
 }
 
-/// A topic that lives through the whole run.
+/// A topic that exists for the whole run.
 #[derive(Clone, Debug)]
 pub struct TopicPlan {
-    /// How many partitions it has.
+    /// Number of partitions.
     pub partitions: i32,
-    /// Its durability.
+    /// The topic's `durability`.
     pub durability: Durability,
-    /// Its `segment.bytes`.
+    /// The topic's `segment.bytes`.
     pub segment_bytes: u32,
-    /// Its `retention.ms`, if it has one.
+    /// The topic's `retention.ms`, if set.
     pub retention_ms: Option<u64>,
-    /// Its `retention.bytes`, if it has one.
+    /// The topic's `retention.bytes`, if set.
     pub retention_bytes: Option<u64>,
-    /// Whether a client deletes records at the start of its logs.
+    /// Whether a client calls DeleteRecords on the topic.
     pub trims: bool,
-    /// How many replicas each partition has.
+    /// The replication factor.
     pub replicas: u8,
-    /// Its `min.insync.replicas`.
+    /// The topic's `min.insync.replicas`.
     pub min_in_sync: u8,
-    /// Its `unclean.leader.election.enable`.
+    /// The topic's `unclean.leader.election.enable`.
     pub unclean: bool,
 }
 
 impl TopicPlan {
-    /// Whether its logs may lose records at their start.
+    /// Whether the log start offset may advance, through DeleteRecords or retention.
     pub fn shortens(&self) -> bool {
         self.trims || self.retention_ms.is_some() || self.retention_bytes.is_some()
     }
 }
 
-/// A producer.
+/// The configuration of a producer.
 #[derive(Clone, Debug)]
 pub struct ProducerPlan {
-    /// Whether it is idempotent: it then sends again what was not acknowledged.
+    /// Whether the producer is idempotent. Only idempotent producers retry.
     pub idempotent: bool,
-    /// Most records in a batch.
+    /// Maximum number of records in a batch.
     pub batch_max: u64,
-    /// Most bytes in a value, beyond the part that makes it unique.
+    /// Maximum padding of a value in bytes, after its unique prefix.
     pub value_max: u64,
-    /// Longest pause between batches.
+    /// Maximum pause between batches.
     pub pause_max: Duration,
-    /// Batches that may be in flight for one partition.
+    /// Maximum number of in-flight batches per partition.
     pub window: usize,
-    /// The version of Produce.
+    /// The Produce API version.
     pub version: i16,
-    /// How its batches are packed.
+    /// The compression codec.
     pub codec: Compression,
-    /// Whether every in-sync replica must have a batch before the answer (acks=all), or the leader
-    /// alone (acks=1): then a failover may lose it.
+    /// True for acks=all. False for acks=1, with which a failover may lose acknowledged records.
     pub acks_all: bool,
 }
 
 /// The timeouts of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Its `broker.session.timeout.ms`.
+    /// `broker.session.timeout.ms`.
     pub session: Duration,
-    /// Its `broker.heartbeat.interval.ms`.
+    /// `broker.heartbeat.interval.ms`.
     pub heartbeat: Duration,
-    /// Its `replica.lag.time.max.ms`.
+    /// `replica.lag.time.max.ms`.
     pub lag_max: Duration,
 }
 
-/// One run.
+/// All parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed of everything.
+    /// The seed of all random streams.
     pub seed: u64,
-    /// How many brokers there are.
+    /// Number of brokers.
     pub brokers: u8,
-    /// How fast they notice each other's silence.
+    /// The failure detection timeouts.
     pub pace: Pace,
-    /// Topics that live through the whole run.
+    /// Topics that exist for the whole run.
     pub topics: Vec<TopicPlan>,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
-    /// Consumers that read during the run.
+    /// Number of consumers.
     pub consumers: u16,
-    /// Whether a group commits offsets.
+    /// Whether a standalone client commits offsets.
     pub commits: bool,
-    /// Members of a group that shares all partitions.
+    /// Number of members in the consumer group, which subscribes to all partitions.
     pub members: u16,
-    /// Whether a topic is deleted and made again under a producer.
+    /// Whether a topic is repeatedly deleted and recreated while a producer writes to it.
     pub recreate: bool,
-    /// Whether topics come and go.
+    /// Whether a client creates and deletes topics.
     pub churn: bool,
-    /// Whether replicas move to other brokers.
+    /// Whether a client reassigns partitions.
     pub moves: bool,
-    /// Whether producers write to any broker, which passes their batches on (`forward_writes`).
+    /// Whether producers write to any broker, which forwards to the leader (`forward_writes`).
     pub forwards: bool,
-    /// Whether brokers and consumers have racks, and consumers read from replicas in their own.
+    /// Whether brokers and consumers have racks, and consumers fetch from a replica in their own
+    /// rack (KIP-392).
     pub racks: bool,
     /// Whether a client keeps changing `min.insync.replicas`.
     pub rules: bool,
-    /// The faults of a lone broker, one after the other.
+    /// The faults of a single-node run, injected sequentially.
     pub strikes: Vec<Strike>,
-    /// The faults of a cluster, each at its time.
+    /// The faults of a cluster run, each with its scheduled time.
     pub steps: Vec<Step>,
-    /// Whether a minority of the brokers stays down for good after the faults, if the others can go
-    /// on without it.
+    /// Whether a minority of the brokers fails permanently after the faults, provided that the rest
+    /// can operate without it.
     pub minority_goes: bool,
-    /// Whether damage strikes a random old segment. If not, it strikes the oldest one of the first
-    /// log that has any: scenarios count on that.
+    /// Whether corruption targets a random old segment. Otherwise it targets the oldest segment of
+    /// the first log that has old segments, which scenarios rely on.
     pub any_segment: bool,
-    /// How long the clients work under faults.
+    /// Duration of the safety phase, in which clients run under faults.
     pub safety: Duration,
-    /// The mean time of a sync.
+    /// Mean fsync latency.
     pub sync_mean: Duration,
-    /// The chance in a thousand that an append writes some dirty units back.
+    /// Probability, in permille, that an append triggers writeback of some dirty data.
     pub write_back_permille: u32,
-    /// Bytes that the devices write as one when they write back on their own.
+    /// The unit of background writeback, in bytes.
     pub write_back_unit: u64,
-    /// Whether the page caches show the old bytes after a failed sync, and not the new ones.
+    /// Whether the page cache reverts to the old content after a failed fsync.
     pub cache_reverts: bool,
-    /// The chance in a thousand that a read from the network is short.
+    /// Probability, in permille, of a short read from the network.
     pub short_read_permille: u32,
-    /// Whether the peers of a machine that lost power learn of it only when they next send
-    /// something.
+    /// Whether a power loss leaves half-open connections, which peers notice only when they next
+    /// send.
     pub half_open: bool,
-    /// The chance in a thousand that a segment on the network is late.
+    /// Probability, in permille, that a network segment is delayed.
     pub slow_net_permille: u32,
     /// The brokers' clocks.
     pub clocks: Vec<Clock>,
     /// How often the engine takes unlikely paths.
     pub buggify: Buggify,
-    /// The version of Fetch.
+    /// The Fetch API version.
     pub fetch_version: i16,
     /// Whether consumers use fetch sessions, where the version has them.
     pub sessions: bool,
-    /// How often the broker flushes what no acknowledgement waits for.
+    /// The brokers' `log.flush.interval.ms`, for data that no acknowledgement waits for.
     pub flush: Duration,
-    /// How often the broker writes recovery checkpoints.
+    /// The interval between recovery checkpoints.
     pub checkpoint: Duration,
-    /// Bytes of producers' batches that the broker keeps for readers at the tail.
+    /// Size of the tail cache, in bytes.
     pub tail_bytes: usize,
-    /// The longest time that a partition may go without an acknowledgement while producers send.
+    /// The longest allowed gap between two acknowledgements of a partition.
     pub standstill_max: Option<Duration>,
     /// A planted bug.
     pub mutant: Option<Mutant>,
 }
 
 impl Plan {
-    /// What `seed` draws.
+    /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
         match seed {
             0..CLUSTER_SEEDS => {
@@ -192,7 +192,7 @@ impl Plan {
         self.clocks.get(at).copied().unwrap_or_default()
     }
 
-    /// Every partition of the topics that live through the run.
+    /// All partitions of the topics that exist for the whole run.
     pub fn places(&self) -> impl Iterator<Item = Place> {
         self.topics.iter().zip(0..).flat_map(|(plan, topic)| {
             (0..plan.partitions).map(move |partition| Place { topic, partition })
@@ -200,12 +200,12 @@ impl Plan {
     }
 }
 
-/// A number in `[low, high]`.
+/// Draws a number in `[low, high]`.
 fn pick(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
     low + rng.next_u64() % (high - low + 1)
 }
 
-/// A time in `[low, high]` milliseconds, drawn evenly on a logarithmic scale.
+/// Draws a duration in `[low, high]` milliseconds, log-uniformly.
 fn pick_ms(rng: &mut ChaCha8Rng, low: u64, high: u64) -> Duration {
     let factor = (high as f64 / low as f64).powf(pick(rng, 0, 1_000) as f64 / 1_000.0);
     Duration::from_micros((low as f64 * 1_000.0 * factor) as u64)

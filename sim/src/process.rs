@@ -1,4 +1,4 @@
-//! The broker's process: the one place that knows how a broker is started and stopped.
+//! The simulated broker process: configures, starts and stops a broker.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::SimRuntime;
 
-/// The folder of the broker's key store.
+/// The directory of the broker's index store.
 pub const KV_FOLDER: &str = "index";
 
-/// The port at which every broker serves clients.
+/// The client listener port of every broker.
 pub const PORT: u16 = 9092;
 
-/// The port at which the brokers of a cluster listen for each other.
+/// The inter-broker listener port.
 pub const PEER_PORT: u16 = 9093;
 
-/// Runs a broker from its start to its end; returns why it ended.
+/// Runs a broker from startup to exit and returns the reason for the exit.
 pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
     let (server, report) = match Server::start(runtime.clone(), config(plan, node.number())).await {
         Ok(started) => started,
@@ -42,7 +42,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
     }
 }
 
-/// Settings that make rare things happen within seconds.
+/// The broker configuration, with short intervals so that rare events occur within seconds.
 fn config(plan: &Plan, node: u8) -> BrokerConfig {
     let ms = |time: Duration| time.as_millis().to_string();
     let replicas = plan.brokers.min(3).to_string();
@@ -75,8 +75,8 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
         pairs.push(("broker.rack", format!("rack{node}")));
     }
     if plan.steps_clocks() {
-        // To a broker whose clock is set back, records with the right time seem to come from the
-        // future: it must take them.
+        // A broker whose clock jumped back sees correct timestamps as being in the future, and must
+        // accept them.
         let key = "log.message.timestamp.after.max.ms";
         pairs.push((key, i64::MAX.to_string()));
     }

@@ -1,4 +1,4 @@
-//! What the runner prints.
+//! The simulator's output: failure reports, batch totals and coverage requirements.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -7,34 +7,35 @@ use std::time::Duration;
 use crate::plan::CLUSTER_SEEDS;
 use crate::run::Outcome;
 
-/// Prints one line to standard output; a reader that went away is no error.
+/// Prints one line to standard output, ignoring errors such as a closed pipe.
 pub fn line(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
 }
 
-/// Prints the broken property of a seed, if one broke.
+/// Prints the property violation of a seed, if there is one.
 pub fn failure(outcome: &Outcome, mutant: Option<&str>) {
     let mutant = mutant.map_or(String::new(), |name| format!(" --mutant {name}"));
     broken(outcome, &format!("replay --seed {}{mutant}", outcome.seed));
 }
 
-/// Prints a broken property: the sentence, where, the last events, how to see it again.
+/// Prints a violation: the property, the details, the last events, and the command `again` that
+/// reproduces it.
 pub fn broken(outcome: &Outcome, again: &str) {
     let Some(failure) = &outcome.failure else {
         return;
     };
     let what = if failure.liveness {
-        "This should have happened"
+        "liveness violation"
     } else {
-        "This does not hold"
+        "safety violation"
     };
     line(&format!(
         "seed {}: {what}: {}.",
         outcome.seed, failure.property
     ));
-    line(&format!("  where: {}", failure.place));
+    line(&format!("  detail: {}", failure.place));
     line(&format!(
-        "  at {:.3} s of virtual time, after:",
+        "  at {:.3} s of virtual time; last events:",
         outcome.virtual_time.as_secs_f64()
     ));
     for event in &outcome.last[outcome.last.len().saturating_sub(24)..] {
@@ -50,20 +51,20 @@ fn shortened(event: &str) -> String {
     }
 }
 
-/// Sums over the runs of a batch.
+/// Totals over the runs of a batch.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
-    /// Runs.
+    /// Number of runs.
     pub seeds: u64,
-    /// Runs of clusters.
+    /// Number of cluster runs.
     pub clusters: u64,
-    /// Runs that broke a property.
+    /// Number of runs that violated a property.
     pub failed: u64,
     /// Virtual time of all runs.
     pub virtual_time: Duration,
-    /// Faults that struck, by kind.
+    /// Injected faults, by kind.
     pub strikes: BTreeMap<&'static str, u64>,
-    /// Rare events, by name.
+    /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
     /// Records acknowledged.
     pub acked: u64,
@@ -90,7 +91,7 @@ impl Totals {
         }
     }
 
-    /// The events that must happen in a batch of this size and did not.
+    /// The coverage events that a batch of this size must hit but did not.
     pub fn unhit(&self) -> Vec<&'static str> {
         let lone = self.seeds - self.clusters;
         let due = |events: &'static [&'static str], there: u64, seeds: u64| {
@@ -104,7 +105,7 @@ impl Totals {
             .collect()
     }
 
-    /// The last line of a batch.
+    /// Formats the summary, the last line of a batch's output.
     pub fn summary(&self, cpu: Duration) -> String {
         let faults: Vec<String> = self
             .strikes
@@ -113,7 +114,8 @@ impl Totals {
             .collect();
         let per_cpu = self.virtual_time.as_secs_f64() / cpu.as_secs_f64().max(0.001);
         format!(
-            "{} seeds, {} failed, {:.2} simulated hours, {} records acknowledged, {} read, faults: {}; {} CPU s, {per_cpu:.0} simulated s per CPU s",
+            "{} seeds, {} failed, {:.2} simulated hours, {} records acknowledged, {} read, \
+             faults: {}; {} CPU s, {per_cpu:.0} simulated s per CPU s",
             self.seeds,
             self.failed,
             self.virtual_time.as_secs_f64() / 3_600.0,
@@ -129,19 +131,19 @@ impl Totals {
     }
 }
 
-/// Rare events that every batch of [`SOMETIMES_SEEDS`] must see, or its faults or clients are too
-/// weak: marks of the engine, and counts of the disk.
+/// Coverage events (engine marks and disk counters) that every batch of [`SOMETIMES_SEEDS`]
+/// single-node seeds must hit. A miss means that the faults or the workload are too weak.
 pub const SOMETIMES: [&str; 19] = [
-    "disk.power-loss-took-bytes",
+    "disk.lossy-power-loss",
     "disk.read-failed",
-    "disk.refused-full",
+    "disk.rejected-full",
     "disk.sync-failed",
     "fetch.session",
     "fetch.tail",
     "group.rebalanced",
     "log.rolled",
-    "log.tail-cut",
-    "log.tail-written-again",
+    "log.tail-truncated",
+    "log.tail-rewritten",
     "offsets.by-time",
     "partition.offline",
     "partition.recovered",
@@ -150,34 +152,34 @@ pub const SOMETIMES: [&str; 19] = [
     "retention.deleted",
     "workload.consumer-out-of-range",
     "workload.group-commit-fenced",
-    "workload.topic-made-again",
+    "workload.topic-recreated",
 ];
 
-/// How many seeds see all of [`SOMETIMES`].
+/// The batch size from which all of [`SOMETIMES`] are required.
 pub const SOMETIMES_SEEDS: u64 = 80;
 
-/// Rarer events, which every batch of [`RARELY_SEEDS`] must see.
+/// Rarer coverage events, which every batch of [`RARELY_SEEDS`] single-node seeds must hit.
 pub const RARELY: [&str; 3] = [
     "log.awaits-space",
     "quorum.write-failed",
-    "partition.was-missing",
+    "partition.reopened",
 ];
 
-/// How many seeds see all of [`RARELY`].
+/// The batch size from which all of [`RARELY`] are required.
 pub const RARELY_SEEDS: u64 = 1_000;
 
-/// Events that every batch of [`IN_CLUSTERS_SEEDS`] clusters must see.
+/// Coverage events that every batch of [`IN_CLUSTERS_SEEDS`] cluster seeds must hit.
 pub const IN_CLUSTERS: [&str; 17] = [
     "broker.fenced",
-    "broker.fenced-at-once",
+    "broker.fenced-immediately",
     "controller.new",
-    "disk.power-loss-took-bytes",
+    "disk.lossy-power-loss",
     "group.log-rewritten",
     "group.rebalanced",
-    "in-sync.grown",
-    "in-sync.refused",
-    "in-sync.shrunk",
-    "leader.was-eligible",
+    "isr.expanded",
+    "isr.rejected",
+    "isr.shrunk",
+    "leader.elected-from-elr",
     "partition.deposed",
     "partition.resigned",
     "partition.taken-over",
@@ -187,5 +189,5 @@ pub const IN_CLUSTERS: [&str; 17] = [
     "replica.truncated",
 ];
 
-/// How many clusters see all of [`IN_CLUSTERS`].
+/// The batch size from which all of [`IN_CLUSTERS`] are required.
 pub const IN_CLUSTERS_SEEDS: u64 = 300;

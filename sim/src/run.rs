@@ -1,4 +1,4 @@
-//! One seed from warm-up to verdict.
+//! Runs one seed: startup, faults, healing and checks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -21,17 +21,17 @@ use crate::workload::{Phase, Workload};
 use crate::world::World;
 use crate::{converge, watch};
 
-/// The virtual time after which a run fails: none needs that much.
+/// The virtual time after which a run fails. No healthy run comes close.
 const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
 
-/// The real time without any event after which a run fails: it hangs in a loop that virtual time
-/// cannot see.
+/// The real time without any event after which a run fails. This catches busy loops, in which
+/// virtual time does not advance.
 const WALL_LIMIT: Duration = Duration::from_secs(30);
 
-/// The real time after which a run fails: none needs that much, however loaded the machine is.
+/// The real time after which a run fails. No healthy run comes close, even on a loaded machine.
 const WALL_LIMIT_MAX: Duration = Duration::from_secs(600);
 
-/// Virtual time for clients to finish what they began once the faults are over.
+/// Virtual time for clients to finish their pending work after the faults end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// How to run a seed.
@@ -48,21 +48,21 @@ pub struct Options {
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// What broke; `None` for a clean run.
+    /// The violation, or `None` if the run passed.
     pub failure: Option<Failure>,
     /// When the run ended, in virtual time.
     pub virtual_time: Duration,
     /// The hash of the trace.
     pub hash: u64,
-    /// Events in the trace.
+    /// Number of events in the trace.
     pub events: u64,
     /// The last events.
     pub last: Vec<String>,
-    /// Faults that struck, by kind.
+    /// Injected faults, by kind.
     pub strikes: Strikes,
-    /// Rare events, by name.
+    /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
-    /// What the disk counted.
+    /// The counters of all disks, summed.
     pub disk: DiskCounts,
     /// Records acknowledged.
     pub acked: u64,
@@ -71,13 +71,13 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Rare events, faults, and what the disks counted, by name.
+    /// The counts of coverage events, faults and disk events, by name.
     pub fn events(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let disk = &self.disk;
         let counted = [
-            ("disk.power-loss-took-bytes", disk.lossy_power_losses),
+            ("disk.lossy-power-loss", disk.lossy_power_losses),
             ("disk.sync-failed", disk.syncs_failed),
-            ("disk.refused-full", disk.refused_full),
+            ("disk.rejected-full", disk.refused_full),
             ("disk.read-failed", disk.reads_failed),
         ];
         let both = self.marks.iter().chain(&self.strikes);
@@ -85,7 +85,7 @@ impl Outcome {
     }
 }
 
-/// Runs what `seed` draws.
+/// Runs the plan generated from `seed`.
 pub fn run(seed: u64, options: Options) -> Outcome {
     run_plan(Plan::draw(seed), options)
 }
@@ -95,7 +95,7 @@ pub fn run_plan(plan: Plan, options: Options) -> Outcome {
     run_traced(plan, options.mutant, &Trace::new(options.print))
 }
 
-/// Runs `plan` with `mutant` on a thread of its own; what happens goes to `trace`.
+/// Runs `plan` with `mutant` on a thread of its own, recording events in `trace`.
 pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outcome {
     let seed = plan.seed;
     plan.mutant = mutant;
@@ -109,7 +109,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
         let outcome = exec::run(seed, VIRTUAL_LIMIT, world(plan, inner));
         let _ = done.send(outcome);
     });
-    let thread = thread.expect("the system has room for one more thread");
+    let thread = thread.expect("the OS can spawn another thread");
     match watch(&verdict, trace) {
         Ok(mut outcome) => {
             let _ = thread.join();
@@ -122,13 +122,16 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
             let _ = thread.join();
             let why = panicked.lock().expect("set once").take();
             let why = why.unwrap_or_else(|| "a panic without a message".to_owned());
-            lost(seed, trace, Failure::safety("nothing panics", why))
+            lost(seed, trace, Failure::safety("no panics", why))
         }
         Err(mpsc::RecvTimeoutError::Timeout) => {
-            let what = format!(
-                "nothing happened for {WALL_LIMIT:?} of real time; the thread is left behind"
-            );
-            lost(seed, trace, Failure::liveness("a run ends", what))
+            let what =
+                format!("no event for {WALL_LIMIT:?} of real time; the run's thread is abandoned");
+            lost(
+                seed,
+                trace,
+                Failure::liveness("termination: the run finishes", what),
+            )
         }
     }
 }
@@ -166,7 +169,7 @@ fn lost(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
     }
 }
 
-/// The brokers and clients of `plan`; nothing runs yet.
+/// Builds the brokers and clients of `plan` without starting them.
 pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
     let seed = plan.seed;
     let net = SimNet::new(seed, Arc::new(VirtualTime));
@@ -197,14 +200,14 @@ async fn world(plan: Plan, trace: Trace) -> Outcome {
         Err(failure) => (Strikes::new(), Some(failure)),
     };
     if let Some(failure) = &failure {
-        let what = format!("BROKEN: {}: {}", failure.property, failure.place);
+        let what = format!("VIOLATION: {}: {}", failure.property, failure.place);
         trace.add(exec::now(), Event::Fault(what.into()));
         trace.freeze();
     }
     workload.phase.set(Phase::Done);
     let virtual_time = exec::now();
     let disk = disk_counts(world.nodes());
-    // Ends everything that still runs: otherwise its memory would never be freed.
+    // Kill all processes; otherwise their memory would never be freed.
     world.nodes().iter().for_each(Node::kill);
     exec::sleep(Duration::from_secs(3)).await;
     let history = workload.history.borrow();
@@ -223,7 +226,7 @@ async fn world(plan: Plan, trace: Trace) -> Outcome {
     }
 }
 
-/// What all disks counted together.
+/// Sums the counters of all disks.
 fn disk_counts(nodes: &[Node]) -> DiskCounts {
     let mut sum = DiskCounts::default();
     for node in nodes {
@@ -240,7 +243,7 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
     sum
 }
 
-/// Warm-up, faults, heal, liveness, checks.
+/// Runs the phases in order: startup, faults, healing, liveness checks, final checks.
 async fn phases(workload: &Rc<Workload>) -> Result<(Strikes, Option<Failure>), Failure> {
     start_brokers(workload).await?;
     workload.set_up().await?;
@@ -260,14 +263,17 @@ async fn phases(workload: &Rc<Workload>) -> Result<(Strikes, Option<Failure>), F
 /// Starts every broker on its empty disk.
 ///
 /// # Errors
-/// A liveness failure when one does not serve soon.
+/// A liveness failure if a broker is not up within 30 s.
 pub(crate) async fn start_brokers(workload: &Workload) -> Result<(), Failure> {
     let nodes = workload.world.nodes();
     nodes.iter().for_each(Node::start);
     for node in nodes {
         if !node.comes_up(Duration::from_secs(30)).await {
             let what = format!("broker {}: {:?}", node.number(), node.status());
-            return Err(Failure::liveness("a broker starts on an empty disk", what));
+            return Err(Failure::liveness(
+                "startup: a broker starts on an empty disk",
+                what,
+            ));
         }
     }
     Ok(())
@@ -293,7 +299,7 @@ async fn afterwards(workload: &Rc<Workload>, is_lone: bool) -> Result<(), Failur
     let busy = workload.busy.borrow().clone();
     if !busy.is_empty() {
         let what = format!("{busy:?} not done {DRAIN_LIMIT:?} after the last fault");
-        let property = "clients finish what they began once the faults are over";
+        let property = "progress: clients finish their pending work after the faults end";
         return Err(Failure::liveness(property, what));
     }
     if !is_lone {
@@ -309,7 +315,7 @@ async fn afterwards(workload: &Rc<Workload>, is_lone: bool) -> Result<(), Failur
     let mut failures = check::all(&evidence);
     for node in workload.world.nodes() {
         let violations = node.disk().take_violations().into_iter();
-        let property = "the broker keeps the rules of its disk";
+        let property = "disk contract: the broker uses the disk API correctly";
         failures.extend(violations.map(|violation| Failure::safety(property, violation)));
     }
     failures.into_iter().next().map_or(Ok(()), Err)

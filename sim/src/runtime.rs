@@ -1,4 +1,4 @@
-//! The simulated world as the engine sees it.
+//! The simulator's implementation of the engine's `Runtime`.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,16 +17,16 @@ use crate::trace::{Event, Trace};
 /// 2026-01-01T00:00:00Z.
 const WALL_MS: i64 = 1_767_225_600_000;
 
-/// How many marks of each event the trace of a run shows.
+/// How many occurrences of each mark the trace of a run shows.
 const MARKS_TOLD: u64 = 20;
 
-/// One process of the simulation. Clones share it.
+/// The runtime of one simulated process. Clones share the same state.
 #[derive(Clone)]
 pub struct SimRuntime {
     process: Arc<Process>,
 }
 
-/// The machine's clock: how far off it is, and how fast it drifts.
+/// The offset and drift of a machine's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
     /// Milliseconds that the wall clock is ahead.
@@ -52,31 +52,32 @@ impl Clock {
     }
 }
 
-/// How often the engine takes unlikely paths. Each site in its code is on in a quarter of the
-/// process starts.
+/// How often the engine takes unlikely paths (`Runtime::buggify`). Each site is enabled in a
+/// quarter of the process incarnations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Buggify {
-    /// The chance in a thousand that a site that is on fires at a pass. 0: none ever does.
+    /// Probability, in permille, that an enabled site fires when it is reached. 0 disables all
+    /// sites.
     pub fire_permille: u32,
 }
 
-/// How long a machine was suspended: its monotonic clock and its timers stood still, the wall clock
-/// did not.
+/// The time that a machine has spent suspended. Its monotonic clock and timers stop during a
+/// suspend; its wall clock does not.
 #[derive(Clone, Copy, Debug, Default)]
 struct Suspended {
-    /// When the present suspension began; `None` while the machine runs.
+    /// When the current suspend began; `None` while the machine runs.
     since: Option<Duration>,
-    /// How long all earlier suspensions lasted.
+    /// The total duration of earlier suspends.
     before: Duration,
 }
 
-/// What a machine keeps, beside its disk, when its process ends. Clones share it.
+/// Machine state other than the disk that outlives a process. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Weather {
     suspended: Arc<Mutex<Suspended>>,
-    /// How many milliseconds the wall clock was set ahead of its original time.
+    /// The injected wall clock offset, in milliseconds.
     stepped_ms: Arc<AtomicI64>,
-    /// The faults are over: the engine takes no unlikely path any more.
+    /// Set when the faults end. Disables all buggify sites.
     calm: Arc<AtomicBool>,
 }
 
@@ -86,7 +87,7 @@ impl Weather {
         self.stepped_ms.store(to, Ordering::Relaxed);
     }
 
-    /// The machine is suspended from now on, or wakes up.
+    /// Suspends or resumes the machine's monotonic clock.
     pub fn suspend(&self, is_suspended: bool) {
         let mut suspended = self.suspended.lock().expect("reading clocks never panics");
         let now = exec::now();
@@ -102,21 +103,21 @@ impl Weather {
         suspended.since.unwrap_or_else(exec::now) - suspended.before
     }
 
-    /// From now on the engine takes no unlikely path.
+    /// Disables all buggify sites.
     pub fn calm_down(&self) {
         self.calm.store(true, Ordering::Relaxed);
     }
 }
 
-/// Everything that a new process gets.
+/// The environment of a new process.
 pub struct Birth {
     /// The seed of the run.
     pub seed: u64,
     /// The machine's number.
     pub node: u8,
-    /// The disk, of a fresh incarnation.
+    /// The disk handle of the new incarnation.
     pub disk: SimDisk,
-    /// The network as the machine sees it.
+    /// The machine's handle to the network.
     pub net: SimNet,
     /// The machine's clock.
     pub clock: Clock,
@@ -126,27 +127,27 @@ pub struct Birth {
     pub buggify: Buggify,
     /// The site of a planted bug in the engine.
     pub bug: Option<&'static str>,
-    /// Where events go.
+    /// The trace of the run.
     pub trace: Trace,
-    /// Rare events.
+    /// The coverage counters of the run.
     pub marks: Marks,
 }
 
 struct Process {
     birth: Birth,
     seed: u64,
-    /// When the process started, in the time that the machine was not suspended.
+    /// The process's start time, in virtual time excluding suspends.
     started: Duration,
     draws: Mutex<BTreeMap<&'static str, ChaCha8Rng>>,
     sites: Mutex<BTreeMap<&'static str, Option<ChaCha8Rng>>>,
 }
 
-/// How often each rare event happened in a run. Clones share it.
+/// The counts of coverage events in a run. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Marks(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
 impl Marks {
-    /// Counts one more `event`; returns how many there are.
+    /// Increments the count of `event` and returns the new count.
     pub fn add(&self, event: &'static str) -> u64 {
         let mut counts = self.0.lock().expect("counting never panics");
         let count = counts.entry(event).or_default();
@@ -160,13 +161,13 @@ impl Marks {
     }
 }
 
-/// The seed of everything that the machine `node` draws; machine 1 has that of the run.
+/// The seed of the random streams of machine `node`. Machine 1 uses the seed of the run.
 pub fn seed_of(seed: u64, node: u8) -> u64 {
     seed.wrapping_add((u64::from(node) - 1).wrapping_mul(0xd6e8_feb8_6659_fd93))
 }
 
 impl SimRuntime {
-    /// The process that starts now.
+    /// Creates the runtime of a process that starts now.
     pub fn new(birth: Birth) -> Self {
         let start = birth.disk.incarnation().wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let process = Process {
@@ -234,8 +235,7 @@ impl Runtime for SimRuntime {
         let (until, timer) = (weather.awake() + real, exec::sleep(real));
         async move {
             timer.await;
-            // Timers stand still while the machine is suspended: the rest of the time passes
-            // afterwards.
+            // Timers stop while the machine is suspended, so sleep for the remaining time.
             while let Some(left) = until
                 .checked_sub(weather.awake())
                 .filter(|left| !left.is_zero())
@@ -276,7 +276,7 @@ impl Runtime for SimRuntime {
     }
 
     fn mark(&self, event: &'static str) {
-        // Some events are frequent: the trace shows only the first of each.
+        // Some events are frequent, so the trace shows only the first occurrences of each.
         let Birth {
             node, marks, trace, ..
         } = self.born();

@@ -1,7 +1,7 @@
-//! Scenario files: a story of faults as data, in TOML; `scenarios/README.md` has every key.
+//! Scenario files: fault schedules written in TOML. `scenarios/README.md` documents every key.
 //!
-//! A scenario must hold under many schedules: each run draws everything that the file leaves open,
-//! from the order of tasks to the times of syncs.
+//! A scenario must pass under many schedules. Each run randomizes everything that the file leaves
+//! unspecified, from task order to fsync latency.
 
 mod fields;
 mod steps;
@@ -17,40 +17,41 @@ use crate::runtime::{Buggify, Clock};
 
 use fields::Fields;
 
-/// Under how many schedules a scenario runs if it does not say.
+/// The default number of schedules.
 const SCHEDULES: u64 = 25;
 
-/// What survives a power loss when a scenario does not say.
+/// The default for which unsynced data survives a power loss.
 const TEAR: Tear = Tear {
     unit: 7,
     keep_percent: 50,
 };
 
-/// One scenario.
+/// A parsed scenario file.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// What it is about.
+    /// A one-line description.
     pub title: String,
-    /// Under how many schedules it must hold.
+    /// Number of schedules under which the scenario must pass.
     pub schedules: u64,
-    /// Rare events of which each must happen under at least one schedule.
+    /// Coverage events that must each occur under at least one schedule.
     pub sometimes: Vec<String>,
-    /// Rare events of which each must happen under every schedule.
+    /// Coverage events that must each occur under every schedule.
     pub always: Vec<String>,
-    /// Events of which none may happen, under whichever schedule.
+    /// Events that must not occur under any schedule.
     pub never: Vec<String>,
     plan: Plan,
 }
 
 impl Scenario {
-    /// Reads a scenario.
+    /// Parses a scenario.
     ///
     /// # Errors
-    /// What is wrong and where, with the nearest name for one that is unknown.
+    /// A message with the problem and its location. For an unknown name it suggests the closest
+    /// known one.
     pub fn parse(text: &str) -> Result<Self, String> {
         let table: toml::Table = text.parse().map_err(|error| format!("{error}"))?;
         let file = Fields::new("the file", &table);
-        let title = file.text("title")?.ok_or("a scenario has a title")?;
+        let title = file.text("title")?.ok_or("the scenario has no title")?;
         let empty = toml::Table::new();
         let cluster = file.table("cluster")?;
         let mut plan = calm(&cluster.unwrap_or_else(|| Fields::new("cluster", &empty)))?;
@@ -65,16 +66,18 @@ impl Scenario {
         plan.minority_goes = match file.text("heal")?.as_deref() {
             None | Some("all") => false,
             Some("majority") => true,
-            Some(other) => return Err(format!("heal = {other:?}: all or majority")),
+            Some(other) => return Err(format!("heal = {other:?}: expected all or majority")),
         };
         plan.steps.sort_by_key(|step| step.at);
         if let Some(late) = plan.steps.iter().find(|step| step.at >= plan.safety) {
             let (at, safety) = (late.at, plan.safety);
-            return Err(format!("a step at {at:?} never comes: safety = {safety:?}"));
+            return Err(format!(
+                "the step at {at:?} would never run: safety = {safety:?} ends first"
+            ));
         }
         let expect = file.table("expect")?;
         if let Some(expect) = &expect {
-            plan.standstill_max = expect.time("standstill")?;
+            plan.standstill_max = expect.time("max_unavailable")?;
         }
         let events = |key| match &expect {
             Some(expect) => expect.texts(key),
@@ -93,7 +96,7 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Its plan under the schedule `seed`.
+    /// The scenario's plan for the schedule `seed`.
     pub fn plan(&self, seed: u64) -> Plan {
         Plan {
             seed,
@@ -102,13 +105,13 @@ impl Scenario {
     }
 }
 
-/// The plan of a cluster without clients and faults; `cluster` is the table of that name.
+/// Builds a plan without clients or faults from the `[cluster]` table.
 fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
     let half_open = cluster.flag("half_open")?.unwrap_or(false);
     let cache_reverts = match cluster.text("cache")?.as_deref() {
         None | Some("keeps") => false,
         Some("reverts") => true,
-        Some(other) => return Err(format!("cache = {other:?}: keeps or reverts")),
+        Some(other) => return Err(format!("cache = {other:?}: expected keeps or reverts")),
     };
     let number = |key, default| Ok::<u64, String>(cluster.number(key)?.unwrap_or(default));
     let time = |key, default| {
@@ -117,7 +120,7 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
     };
     let brokers = number("brokers", 3)? as u8;
     if !(2..=9).contains(&brokers) {
-        return Err(format!("brokers = {brokers}: a cluster has 2 to 9"));
+        return Err(format!("brokers = {brokers}: expected 2 to 9"));
     }
     let durability = cluster.text("durability")?;
     let topic = TopicPlan {
@@ -125,7 +128,11 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
         durability: match durability.as_deref() {
             None | Some("fsync") => Durability::Fsync,
             Some("replicated") => Durability::Replicated,
-            Some(other) => return Err(format!("durability = {other:?}: fsync or replicated")),
+            Some(other) => {
+                return Err(format!(
+                    "durability = {other:?}: expected fsync or replicated"
+                ));
+            }
         },
         segment_bytes: number("segment_bytes", 16_384)? as u32,
         retention_ms: cluster
@@ -134,10 +141,10 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
         retention_bytes: cluster.number("retention_bytes")?,
         trims: false,
         replicas: number("replicas", 3)? as u8,
-        min_in_sync: number("min_in_sync", 2)? as u8,
+        min_in_sync: number("min_isr", 2)? as u8,
         unclean: cluster.flag("unclean")?.unwrap_or(false),
     };
-    // The clocks of odd brokers are fast, those of even ones slow.
+    // Odd-numbered brokers get fast clocks, even-numbered ones slow clocks.
     let drift = number("drift", 0)? as i64;
     let clock = |node| Clock {
         offset_ms: 0,
@@ -189,8 +196,9 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
 }
 
 fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
-    let kind = client.text("kind")?.ok_or("a client has a kind")?;
-    // Read only for kinds that may come several times: elsewhere it is an unknown key.
+    let kind = client.text("kind")?.ok_or("a client needs a kind")?;
+    // Read only for client kinds that can have several instances. For the others, `count` is an
+    // unknown key.
     let count = || client.number("count").map(|count| count.unwrap_or(1));
     match kind.as_str() {
         "producer" => {
@@ -200,9 +208,9 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 None | Some("all") => true,
                 Some("leader") if !idempotent => false,
                 Some("leader") => {
-                    return Err("an idempotent producer has acks = \"all\"".to_owned());
+                    return Err("an idempotent producer requires acks = \"all\"".to_owned());
                 }
-                Some(other) => return Err(format!("acks = {other:?}: all or leader")),
+                Some(other) => return Err(format!("acks = {other:?}: expected all or leader")),
             };
             let pause_max = client.time("pause")?.unwrap_or(Duration::from_millis(60));
             let producer = ProducerPlan {
@@ -222,14 +230,21 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
         "admin" => plan.churn = true,
-        "moves" => plan.moves = true,
-        "rules" => plan.rules = true,
+        "reassign" => plan.moves = true,
+        "alter-min-isr" => plan.rules = true,
         "recreate" => plan.recreate = true,
-        "trim" => plan.topics[0].trims = true,
+        "delete-records" => plan.topics[0].trims = true,
         other => {
             let kinds = [
-                "producer", "consumer", "commits", "group", "admin", "recreate", "trim", "moves",
-                "rules",
+                "producer",
+                "consumer",
+                "commits",
+                "group",
+                "admin",
+                "recreate",
+                "delete-records",
+                "reassign",
+                "alter-min-isr",
             ];
             return Err(fields::unknown("client", other, &kinds));
         }
@@ -237,53 +252,46 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
     client.done()
 }
 
-/// The partition that `text` names, such as `t0-2`.
+/// Parses a partition name such as `t0-2`.
 fn place(text: &str) -> Result<Place, String> {
     Place::parse(text)
-        .ok_or_else(|| format!("{text:?} is no partition: there are t0-0, t0-1 and so on"))
+        .ok_or_else(|| format!("{text:?} is not a partition: expected t0-0, t0-1 and so on"))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
 
     use super::*;
 
     #[test]
-    fn an_unknown_key_is_refused_with_the_nearest_one() {
+    fn an_unknown_key_is_rejected_with_a_suggestion() {
         let text = "title = \"a\"\n[[at]]\nt = \"1s\"\ndo = \"kill\"\nnode = 1\ndwon = \"1s\"";
-        let error = Scenario::parse(text).expect_err("dwon is no key");
+        let error = Scenario::parse(text).expect_err("dwon is not a key");
         assert!(
             error.contains("\"dwon\"") && error.contains("\"down\""),
             "{error}"
         );
         let text = "title = \"a\"\n[[at]]\nt = \"1s\"\ndo = \"kil\"\nnode = 1";
-        let error = Scenario::parse(text).expect_err("kil is nothing that happens");
+        let error = Scenario::parse(text).expect_err("kil is not a fault");
         assert!(error.contains("\"kill\""), "{error}");
     }
 
     #[test]
-    fn every_scenario_of_the_repository_can_be_read() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
+    fn every_scenario_in_the_repository_parses() {
         let mut count = 0;
-        for file in std::fs::read_dir(folder).expect("the folder is there") {
-            let path = file.expect("it can be listed").path();
-            if path
-                .extension()
-                .is_some_and(|extension| extension == "toml")
-            {
-                let text = std::fs::read_to_string(&path).expect("it can be read");
-                let scenario = Scenario::parse(&text);
-                assert!(scenario.is_ok(), "{}: {scenario:?}", path.display());
-                count += 1;
-            }
+        for path in scenario_files() {
+            let text = std::fs::read_to_string(&path).expect("it can be read");
+            let scenario = Scenario::parse(&text);
+            assert!(scenario.is_ok(), "{}: {scenario:?}", path.display());
+            count += 1;
         }
         assert!(count >= 12, "{count} scenarios");
     }
 
-    /// Everything in the source files of `folder`.
+    /// The concatenated content of all Rust files under `folder`.
     fn sources(folder: &Path) -> String {
-        let files = std::fs::read_dir(folder).expect("the folder is there");
+        let files = std::fs::read_dir(folder).expect("the directory exists");
         let paths = files.map(|file| file.expect("it can be listed").path());
         let texts = paths.map(|path| match path.extension() {
             _ if path.is_dir() => sources(&path),
@@ -294,21 +302,32 @@ mod tests {
     }
 
     #[test]
-    fn what_must_never_happen_could() {
-        // An event that neither the engine nor a client marks would pass as one that never happens.
+    fn every_forbidden_event_exists_in_the_code() {
+        // An event that neither the engine nor a client emits would trivially satisfy `never`.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let code = sources(&root.join("engine")) + &sources(&root.join("sim/src/workload"));
-        let files = std::fs::read_dir(root.join("scenarios")).expect("the folder is there");
-        let paths = files.map(|file| file.expect("it can be listed").path());
         let mut count = 0;
-        for path in paths.filter(|path| path.extension().is_some_and(|one| one == "toml")) {
+        for path in scenario_files() {
             let text = std::fs::read_to_string(&path).expect("it can be read");
             for event in Scenario::parse(&text).expect("it is valid").never {
                 let is_marked = code.contains(&format!("\"{event}\""));
-                assert!(is_marked, "{}: nobody marks {event:?}", path.display());
+                assert!(is_marked, "{}: no code emits {event:?}", path.display());
                 count += 1;
             }
         }
-        assert!(count > 0, "no scenario says what must never happen");
+        assert!(count > 0, "no scenario lists a forbidden event");
+    }
+
+    /// Every file that matches `scenarios/*/*.toml`.
+    fn scenario_files() -> Vec<PathBuf> {
+        let list = |dir: PathBuf| {
+            let entries = std::fs::read_dir(dir).expect("the directory exists");
+            entries.map(|entry| entry.expect("it can be listed").path())
+        };
+        list(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios"))
+            .filter(|path| path.is_dir())
+            .flat_map(list)
+            .filter(|path| path.extension().is_some_and(|one| one == "toml"))
+            .collect()
     }
 }

@@ -1,5 +1,5 @@
-//! A failover that goes the same way under every schedule, down to the records on each replica's
-//! disk.
+//! A scripted failover for snapshot tests. It leaves the same records on each replica's disk under
+//! every schedule.
 
 mod replica;
 
@@ -21,39 +21,38 @@ use crate::trace::Trace;
 use crate::workload::{Asks, Single, Workload};
 use crate::{converge, exec};
 
-/// The partition that the story writes to.
+/// The partition that the script writes to.
 const PLACE: Place = Place {
     topic: 0,
     partition: 0,
 };
 
-/// Virtual time that no story needs.
+/// The virtual time limit of a run.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Longest time until another broker leads, and until the others agree.
+/// Timeout for each step, such as electing a new leader or the followers catching up.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The replicas, by their parts in the story: which broker has which differs between schedules.
+/// The replicas by role. Which broker has which role differs between schedules.
 pub const REPLICAS: [&str; 3] = ["old_leader", "new_leader", "follower"];
 
-/// Each of the [`REPLICAS`] as text, at two moments.
+/// A text dump of each of the [`REPLICAS`], at two points in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logs {
-    /// When a new leader has committed records and the old one is still cut off.
+    /// After a new leader has committed records, while the old one is still isolated.
     pub fenced: Vec<String>,
-    /// When the links work again and all replicas are equal.
+    /// After the network has healed and the replicas have converged.
     pub healed: Vec<String>,
 }
 
-/// Cuts a leader off from the other brokers, gives it records that no other broker gets, and lets
-/// the others go on without it. With `power_fails` the old leader's machine also loses power, in
-/// the middle of a sync.
+/// Isolates a leader from the other brokers, writes records that only it gets, and lets the others
+/// fail over. With `power_fails`, the old leader's machine also loses power during an fsync.
 ///
 /// # Errors
-/// A step of the story did not succeed in time.
+/// A step of the script timed out.
 ///
 /// # Panics
-/// When a broker does.
+/// If a broker panics.
 pub fn cut_off_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
     // On a thread of its own: thread-local state must not leak from one run into the next.
     let story = move || exec::run(plan.seed, LIMIT, tell(plan, power_fails));
@@ -64,7 +63,7 @@ pub fn cut_off_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
 async fn tell(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
     let workload = build(plan, &Trace::new(false), &Marks::default());
     let logs = cut_off(&workload, power_fails).await;
-    // Ends everything that still runs: otherwise its memory would never be freed.
+    // Kill all processes; otherwise their memory would never be freed.
     workload.world.nodes().iter().for_each(Node::kill);
     exec::sleep(Duration::from_secs(3)).await;
     logs
@@ -72,7 +71,9 @@ async fn tell(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
 
 async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Failure> {
     let world = &workload.world;
-    let nobody = |what: &str| Failure::liveness("the story goes on", what.to_owned());
+    let nobody = |what: &str| {
+        Failure::liveness("progress: the scripted failover completes", what.to_owned())
+    };
     start_brokers(workload).await?;
     workload.set_up().await?;
     converge::whole(workload).await?;
@@ -81,14 +82,14 @@ async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Fai
         .await
         .is_some()
     {
-        return Err(nobody("not all brokers vote"));
+        return Err(nobody("not all brokers are voters"));
     }
     let mut producer = Single::new(workload, "producer", 1);
     write(workload, &mut producer, &["one", "two"]).await?;
     converge::equal(workload).await?;
 
     let leader = || world.find(Who::Leader(PLACE));
-    let old = leader().ok_or_else(|| nobody("nobody leads"))?;
+    let old = leader().ok_or_else(|| nobody("the partition has no leader"))?;
     let others: Vec<u8> = (1..=3).filter(|node| *node != old).collect();
     for other in &others {
         world.net().cut(old, *other);
@@ -97,12 +98,12 @@ async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Fai
     for value in ["only here: one", "only here: two"] {
         let told = producer.write(PLACE, Some(old), Asks::Leader, value).await;
         if told != Ok(0) {
-            return Err(nobody(&format!("{value:?} was refused: {told:?}")));
+            return Err(nobody(&format!("{value:?} was rejected: {told:?}")));
         }
     }
     if power_fails {
         world.node(old).device().stall(LIMIT);
-        let unsynced = producer.write(PLACE, Some(old), Asks::Leader, "on no platter");
+        let unsynced = producer.write(PLACE, Some(old), Asks::Leader, "never fsynced");
         let _ = first(unsynced, exec::sleep(Duration::from_millis(50))).await;
     }
     let deposed = || leader().is_none_or(|now| now == old);
@@ -110,7 +111,7 @@ async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Fai
         .await
         .is_some()
     {
-        return Err(nobody("nobody else leads"));
+        return Err(nobody("no new leader was elected"));
     }
     write(workload, &mut producer, &["three", "four"]).await?;
     let survivors = || differ(workload, &others);
@@ -144,14 +145,17 @@ async fn write(
     for value in values {
         let until = exec::now() + PATIENCE;
         loop {
-            // A refused record was not written. One without an answer may have been, and is then
-            // there twice.
+            // A rejected record was not written. A record without a response may have been, and the
+            // retry then duplicates it.
             let leader = workload.world.find(Who::Leader(PLACE));
             match producer.write(PLACE, leader, Asks::All, *value).await {
                 Ok(0) => break,
                 told if exec::now() >= until => {
                     let what = format!("{value:?}: {told:?}");
-                    return Err(Failure::liveness("records are acknowledged", what));
+                    return Err(Failure::liveness(
+                        "availability: writes are acknowledged",
+                        what,
+                    ));
                 }
                 _ => exec::sleep(Duration::from_millis(50)).await,
             }
@@ -160,7 +164,8 @@ async fn write(
     Ok(())
 }
 
-/// How the replicas on `nodes` differ in what they have committed, if they do.
+/// Describes the offsets of the replicas on `nodes`, unless all have the same, fully committed log
+/// end.
 fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     let all = nodes.iter().map(|node| {
         let broker = workload.world.node(*node).broker()?;
@@ -169,7 +174,7 @@ fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     });
     let ends: BTreeSet<_> = all.collect();
     let agree = ends.len() == 1 && ends.iter().all(|ends| ends.is_some_and(|(a, b)| a == b));
-    (!agree).then(|| format!("the others have {ends:?}"))
+    (!agree).then(|| format!("the other replicas have (high watermark, log end) {ends:?}"))
 }
 
 fn key(workload: &Workload) -> Option<(TopicId, u32)> {
@@ -177,12 +182,12 @@ fn key(workload: &Workload) -> Option<(TopicId, u32)> {
     Some((truth.topic(&PLACE.topic_name())?.id, 0))
 }
 
-/// What each replica has, in the order of [`REPLICAS`].
+/// Dumps each replica, in the order of [`REPLICAS`].
 fn logs(workload: &Workload, old: u8) -> Vec<String> {
     let leads = workload.world.find(Who::Leader(PLACE));
     let mut nodes = [1, 2, 3];
     nodes.sort_by_key(|node| (*node != old, Some(*node) != leads));
-    let replicas = nodes.map(|node| Replica::read(workload, node).expect("its broker serves"));
+    let replicas = nodes.map(|node| Replica::read(workload, node).expect("the broker is up"));
     let epochs = replicas.iter().flat_map(Replica::epochs).collect();
     replicas.iter().map(|one| one.text(&epochs)).collect()
 }

@@ -1,4 +1,4 @@
-//! Batches of seeds, on several threads, and scenarios under their schedules.
+//! Runs batches of seeds, and the schedules of a scenario, on several threads.
 
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -10,23 +10,23 @@ use crate::report::{self, Totals, line};
 use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
 
-/// Failures after which a batch stops.
+/// Number of failures after which a batch stops.
 const FAILURES_MAX: u64 = 8;
 
-/// One seed in this many is run again in another process and compared.
+/// One seed in this many is rerun in a subprocess to check determinism.
 const TWIN_EVERY: u64 = 20;
 
-/// A batch says how far it is after this many seeds.
+/// Number of seeds between progress lines.
 const PROGRESS_EVERY: u64 = 1_000;
 
-/// What to run.
+/// A range of seeds to run.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch {
     /// The first seed.
     pub first: u64,
-    /// How many seeds.
+    /// Number of seeds.
     pub seeds: u64,
-    /// How many at a time.
+    /// Number of parallel runs.
     pub jobs: u64,
     /// A planted bug.
     pub mutant: Option<Mutant>,
@@ -70,10 +70,10 @@ pub fn swarm(batch: Batch) -> u8 {
         .iter()
         .map(|(k, n)| format!("{k} {n}"))
         .collect();
-    line(&format!("rare events that happened: {}", marks.join(", ")));
+    line(&format!("coverage events: {}", marks.join(", ")));
     if !unhit.is_empty() {
         line(&format!(
-            "never happened, and must in a batch this large: {}",
+            "missing coverage events, required in a batch of this size: {}",
             unhit.join(", ")
         ));
     }
@@ -89,7 +89,8 @@ pub fn swarm(batch: Batch) -> u8 {
     }
 }
 
-/// Adds a run to `totals` and reports it, under one lock: the lines of two failures must not mix.
+/// Adds a run to `totals` and reports it. Holds the lock throughout, so that failure reports do not
+/// interleave.
 fn count(totals: &Mutex<Totals>, outcome: &Outcome, batch: Batch) {
     let mut totals = totals.lock().expect("adding never panics");
     totals.add(outcome);
@@ -110,7 +111,7 @@ fn twin_agrees(outcome: &Outcome, mutant: Option<Mutant>) -> bool {
         Ok(there) if there == here => true,
         Ok(there) => {
             line(&format!(
-                "seed {} does not repeat:\n  here  {here}\n  there {there}",
+                "seed {} is not deterministic:\n  here  {here}\n  there {there}",
                 outcome.seed
             ));
             crate::doctor::tell_leak(outcome.seed, mutant);
@@ -118,7 +119,7 @@ fn twin_agrees(outcome: &Outcome, mutant: Option<Mutant>) -> bool {
         }
         Err(why) => {
             line(&format!(
-                "seed {} could not be repeated elsewhere: {why}",
+                "seed {} could not be replayed in a subprocess: {why}",
                 outcome.seed
             ));
             false
@@ -132,10 +133,10 @@ fn fingerprint_elsewhere(seed: u64, mutant: Option<Mutant>) -> Result<String, St
     Ok(printed.lines().last().unwrap_or_default().to_owned())
 }
 
-/// What a replay in another process prints.
+/// Replays `seed` in a subprocess and returns its standard output.
 ///
 /// # Errors
-/// When that process cannot be started.
+/// The subprocess could not be started.
 pub fn replay_elsewhere(
     seed: u64,
     mutant: Option<Mutant>,
@@ -158,7 +159,7 @@ pub fn replay_elsewhere(
 /// Runs a scenario under each of its schedules, `jobs` at a time; returns the exit code.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// The file cannot be read or parsed.
 pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> Result<u8, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let scenario = Scenario::parse(&text).map_err(|error| format!("{path}: {error}"))?;
@@ -201,7 +202,7 @@ pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> R
         if let Some(one) = outcomes.iter().find(|one| happened(one, event)) {
             let (seed, title) = (one.seed, &scenario.title);
             line(&format!(
-                "YET   {path}: {title}: {event} under schedule {seed}"
+                "FAIL  {path}: {title}: forbidden event {event} under schedule {seed}"
             ));
             return Ok(1);
         }
@@ -220,11 +221,14 @@ pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> R
         line(&format!("ok    {path}: {title} ({count} schedules)"));
         return Ok(0);
     }
-    line(&format!("NEVER {path}: {title}: {}", unhit.join(", ")));
+    line(&format!(
+        "MISS  {path}: {title}: missing events: {}",
+        unhit.join(", ")
+    ));
     Ok(5)
 }
 
-/// CPU time of this process and of those that it waited for.
+/// CPU time of this process and its reaped children.
 fn cpu_time() -> Duration {
     // Fields 14 to 17 of /proc/self/stat, in ticks of 10 ms.
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();

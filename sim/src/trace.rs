@@ -1,4 +1,4 @@
-//! The trace of a run: every event is hashed, the last ones are kept, and on request all are
+//! The trace of a run. Every event is hashed and the most recent ones are kept; optionally all are
 //! printed or kept.
 
 use std::collections::VecDeque;
@@ -7,52 +7,52 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The version of the trace's text, named in its first line. It rises with each change of the
-/// lines: traces of different versions cannot be compared.
+/// The version of the trace format, printed in the first line. It is incremented whenever the lines
+/// change, because traces of different versions cannot be compared.
 pub const VERSION: u32 = 1;
 
-/// Events kept for the report of a failure.
+/// Number of recent events kept for a failure report.
 const KEPT: usize = 4_000;
 
-/// Something that happened.
+/// A trace event.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub enum Event {
-    /// A step of a broker's disk.
+    /// A disk operation.
     Disk {
-        /// Which broker.
+        /// The broker's number.
         node: u8,
-        /// The call.
+        /// The operation's name.
         op: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: Box<str>,
-        /// A position.
+        /// The byte position in the file.
         at: u64,
-        /// A byte count.
+        /// The length in bytes.
         len: u64,
         /// Whether it succeeded.
         ok: bool,
     },
     /// A fault was injected or ended.
     Fault(Box<str>),
-    /// A broker's process started, ended or said something.
+    /// A broker process changed state or logged a line.
     Broker {
-        /// Which one.
+        /// The broker's number.
         node: u8,
-        /// What.
+        /// The message.
         what: Box<str>,
     },
-    /// The engine marked something rare.
+    /// The engine emitted a mark (a coverage event).
     Mark {
-        /// On which broker.
+        /// The broker's number.
         node: u8,
-        /// What.
+        /// The mark's name.
         event: &'static str,
     },
     /// A client's request or its outcome.
     Client {
-        /// Which client.
+        /// The client's name.
         client: Box<str>,
-        /// What it did or learned.
+        /// The message.
         what: Box<str>,
     },
 }
@@ -79,7 +79,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// One run's trace. Clones share it; it outlives a run that panics.
+/// One run's trace. Clones share the same state, which outlives a run that panics.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<Inner>>);
 
@@ -91,9 +91,9 @@ struct Inner {
     text: Text,
 }
 
-/// What becomes of the text of a trace.
+/// The destination of the formatted trace lines.
 enum Text {
-    /// It is not made.
+    /// Lines are not formatted.
     Dropped,
     /// Each line is printed when it happens.
     Printed,
@@ -111,18 +111,18 @@ impl Text {
     }
 }
 
-/// One line of the text. It shows everything that is hashed, down to the nanosecond.
+/// Formats one trace line. It shows everything that is hashed, with nanosecond timestamps.
 fn told(at: Duration, event: &Event) -> String {
     format!("{:>13.9} {event}", at.as_secs_f64())
 }
 
 impl Trace {
-    /// An empty trace; `print` shows each event as it happens.
+    /// Creates an empty trace. With `print`, each event is printed as it happens.
     pub fn new(print: bool) -> Self {
         Self::with(if print { Text::Printed } else { Text::Dropped })
     }
 
-    /// An empty trace of which every line stays: for [`Trace::text`].
+    /// Creates an empty trace that keeps every line, for [`Trace::text`].
     pub fn whole() -> Self {
         Self::with(Text::Kept(Vec::new()))
     }
@@ -146,7 +146,7 @@ impl Trace {
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Adds what happened `at`.
+    /// Adds an event that happened at the virtual time `at`.
     pub fn add(&self, at: Duration, event: Event) {
         let mut inner = self.lock();
         at.hash(&mut inner.hash);
@@ -167,12 +167,12 @@ impl Trace {
         self.lock().hash.finish()
     }
 
-    /// How many events there were.
+    /// The number of events so far.
     pub fn count(&self) -> u64 {
         self.lock().count
     }
 
-    /// Every line, if this trace is a [`Trace::whole`] one.
+    /// Takes all lines. Empty unless the trace was created by [`Trace::whole`].
     pub fn text(&self) -> Vec<String> {
         match &mut self.lock().text {
             Text::Kept(lines) => std::mem::take(lines),
@@ -180,13 +180,13 @@ impl Trace {
         }
     }
 
-    /// A property is broken: what happens from now on explains nothing, and is not kept for
-    /// [`Trace::last`].
+    /// Stops keeping events for [`Trace::last`]. Called at a violation, because later events do not
+    /// help to explain it.
     pub fn freeze(&self) {
         self.lock().is_frozen = true;
     }
 
-    /// The last `count` events without successful disk steps, one line each.
+    /// Formats the last `count` events, omitting successful disk operations.
     pub fn last(&self, count: usize) -> Vec<String> {
         let inner = self.lock();
         let events = inner
@@ -203,7 +203,7 @@ impl Trace {
     }
 }
 
-/// FNV-1a: the same in every process, which std's hasher is not.
+/// FNV-1a, which unlike std's hasher gives the same result in every process.
 struct Fnv(u64);
 
 impl Default for Fnv {

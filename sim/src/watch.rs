@@ -1,7 +1,7 @@
-//! Checks the brokers of a cluster while they run: what must hold at every moment.
+//! Invariant checkers that periodically inspect the brokers of a cluster during the run.
 //!
-//! Each property has its own file, draws no randomness and changes nothing. A broken property ends
-//! the run soon after.
+//! Each invariant has its own file, draws no random numbers and does not modify the brokers. A
+//! violation ends the run shortly afterwards.
 
 mod canon;
 mod commits;
@@ -33,37 +33,38 @@ pub use log::{Batch, Cursor, read_batches};
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_millis(40);
 
-/// One in this many checks counts the resources of brokers: that takes longest, and a leak grows
+/// Resource usage is checked only once in this many rounds: it is the slowest check, and leaks grow
 /// slowly.
 const COUNTED_IN: u64 = 10;
 
-/// One replica at one moment.
+/// A snapshot of one replica.
 pub struct Replica<'a> {
-    /// Its machine.
+    /// The replica's machine.
     pub node: &'a Node,
     /// The partition in the broker's memory.
     pub partition: &'a Partition<SimRuntime>,
-    /// The partition, by identity.
+    /// The topic id and partition index.
     pub key: (TopicId, u32),
-    /// The partition in the plan, if it is there.
+    /// The partition in the plan, or `None` for other topics.
     pub place: Option<Place>,
-    /// The newest leader epoch that it knows.
+    /// The newest leader epoch that the replica knows.
     pub epoch: LeaderEpoch,
-    /// Its leadership, if it leads in that epoch.
+    /// The leader state, if the replica is the leader in that epoch.
     pub led: Option<Led>,
-    /// Whether its disk works.
+    /// Whether the partition is online.
     pub is_online: bool,
-    /// Its log start, log end and watermarks.
+    /// The log start offset, log end offset and watermarks.
     pub stand: offsets::Stand,
-    /// The offset up to which it says that its log is synced.
+    /// The offset up to which the replica reports its log as fsynced.
     pub synced: u64,
 }
 
-/// A leadership at one moment.
+/// A snapshot of a leader's state.
 pub struct Led {
-    /// The log end when it began.
+    /// The start offset of the leader epoch.
     pub began_at: u64,
-    /// The replicas without which the leader commits nothing.
+    /// The maximal ISR: the replicas that must have a record before the leader commits it
+    /// (KIP-497).
     pub counts: Vec<BrokerId>,
 }
 
@@ -79,8 +80,8 @@ impl<'a> Replica<'a> {
         let (name, offsets) = (partition.name(), partition.offsets());
         let epoch = partition.epoch();
         let (log, began_at) = partition.with_log(|log| {
-            // The end of the previous epoch in the log's own list: what the leadership believes may
-            // be wrong.
+            // Use the log's own epoch cache for the end of the previous epoch, because the leader
+            // state under test may be wrong.
             let before = epoch.0.checked_sub(1).map(LeaderEpoch);
             let began_at = before.and_then(|before| log.end_offset_for(before));
             let stand = (log.start().0, log.end().0, log.synced().0);
@@ -110,7 +111,7 @@ impl<'a> Replica<'a> {
     }
 }
 
-/// Everything that is remembered from one check to the next.
+/// The state that the checkers keep between rounds.
 struct Memory {
     looks: u64,
     limits: resources::Limits,
@@ -119,11 +120,11 @@ struct Memory {
     in_sync: isr::InSync,
     epochs: epochs::Epochs,
     canon: canon::Canon,
-    /// The metadata of each partition that was added to the trace last.
+    /// The last state of each partition that was written to the trace.
     said: BTreeMap<Place, PartitionState>,
 }
 
-/// Checks until the run is over or a property is broken.
+/// Checks the invariants periodically until the run ends or one is violated.
 pub async fn run(workload: Rc<Workload>) {
     let mut memory = Memory {
         looks: 0,
@@ -172,7 +173,7 @@ impl Memory {
                     .place
                     .is_some_and(|place| !is_judged(workload, place))
                 {
-                    // A fault may have taken records here: a loss is no bug.
+                    // A fault may legitimately have lost records of this partition.
                     self.commits.forget(replica.key);
                     self.epochs.forget(replica.key);
                     continue;
@@ -187,8 +188,7 @@ impl Memory {
         self.in_sync.check(workload, &truth, &self.commits)
     }
 
-    /// Adds the leader, the in-sync and the eligible replicas of each partition to the trace
-    /// whenever its metadata has changed.
+    /// Adds a partition's leader, ISR and ELR to the trace whenever its metadata changes.
     fn tell_changes(&mut self, workload: &Workload, truth: &MetadataState) {
         for place in workload.places() {
             let topic = truth.topic(&place.topic_name());
@@ -200,7 +200,7 @@ impl Memory {
             workload.tell(
                 "metadata",
                 format!(
-                    "{place}: {:?} leads in epoch {}, in sync {:?}, eligible {:?}",
+                    "{place}: leader {:?}, epoch {}, ISR {:?}, ELR {:?}",
                     state.leader.map(|id| id.0),
                     state.leader_epoch,
                     numbers(&state.in_sync),
@@ -212,7 +212,7 @@ impl Memory {
     }
 }
 
-/// Whether `place` must keep everything that it committed.
+/// Whether `place` must retain all its committed records.
 fn is_judged(workload: &Workload, place: Place) -> bool {
     usize::from(place.topic) < workload.plan.topics.len() && workload.is_durable(place)
 }

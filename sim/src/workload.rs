@@ -1,4 +1,4 @@
-//! The clients of a run: producers, consumers, a group that commits, topics that come and go.
+//! The workload of a run: producers, consumers, consumer groups and admin clients.
 
 mod admin;
 mod codec;
@@ -38,57 +38,57 @@ pub(crate) use codec::CODECS;
 pub use finals::{FinalLog, Finals};
 pub(crate) use single::{Asks, Single};
 
-/// The longest waits for a connection and for an answer: from a lone broker, and from a broker of a
-/// cluster, where another one may take over.
+/// The connect and request timeouts: first for a single-node broker, then for a cluster, where a
+/// client can fail over to another broker.
 const PATIENCE: [(Duration, Duration); 2] = [
     (Duration::from_secs(2), Duration::from_secs(8)),
     (Duration::from_millis(700), Duration::from_secs(4)),
 ];
 
-/// How long after the next flush a failed sync may still take what was in memory.
+/// How long after the next flush a failed fsync may still lose unsynced records.
 const AILING: Duration = Duration::from_secs(2);
 
-/// How far the run is.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Clients work; faults strike.
+    /// Clients run while faults are injected.
     Faults,
-    /// Faults are over: clients begin nothing new and must finish what they began.
+    /// The faults have ended. Clients start no new work and must finish their pending work.
     Drain,
     /// The run is over.
     Done,
 }
 
-/// What all clients share.
+/// State shared by all clients.
 pub struct Workload {
-    /// The run.
+    /// The plan of the run.
     pub plan: Plan,
     /// The brokers.
     pub world: Rc<World>,
     /// The clients' machine on the network.
     pub net: SimNet,
-    /// Where events go.
+    /// The trace of the run.
     pub trace: Trace,
-    /// What was done and learned.
+    /// The client history.
     pub history: RefCell<History>,
-    /// How far the run is.
+    /// The current phase.
     pub phase: Cell<Phase>,
-    /// Faults are over, and no client moves replicas any more: each move copies a whole log.
+    /// Set when the faults end, to stop new reassignments. Each one replicates a whole log.
     pub settles: Cell<bool>,
-    /// What is known of the topic that is deleted and made again.
+    /// The state of the topic that is deleted and recreated.
     pub recreated: RefCell<recreate::Recreated>,
-    /// Rare events.
+    /// The coverage counters of the run.
     pub marks: Marks,
     /// Clients that have not finished, by name.
     pub busy: RefCell<std::collections::BTreeSet<String>>,
-    /// Brokers that have lost what only their memory held.
+    /// Brokers that have lost unsynced data.
     forgetful: RefCell<std::collections::BTreeSet<u8>>,
-    /// Brokers whose syncs were made to fail, and until when that may take records.
+    /// Brokers with injected fsync failures, and until when those may lose records.
     ailing: RefCell<std::collections::BTreeMap<u8, Duration>>,
 }
 
 impl Workload {
-    /// Clients of `world` for `plan`.
+    /// Creates the workload of `plan` for the brokers in `world`.
     pub fn new(plan: Plan, world: Rc<World>, trace: Trace, marks: Marks) -> Rc<Self> {
         Rc::new(Self {
             plan,
@@ -106,10 +106,10 @@ impl Workload {
         })
     }
 
-    /// Makes the plan's topics; the broker is up and nothing fails yet.
+    /// Creates the plan's topics. Called when the brokers are up, before any fault.
     ///
     /// # Errors
-    /// A liveness failure when the broker does not do it in time.
+    /// A liveness failure if the topics are not created in time.
     pub async fn set_up(self: &Rc<Self>) -> Result<(), Failure> {
         admin::create_planned_topics(self).await
     }
@@ -159,38 +159,37 @@ impl Workload {
         });
     }
 
-    /// Reads everything back with fresh clients.
+    /// Reads the final state with new clients.
     ///
     /// # Errors
-    /// A liveness failure when the broker does not answer in time.
+    /// A liveness failure if it cannot be read in time.
     pub async fn read_back(self: &Rc<Self>) -> Result<Finals, Failure> {
         finals::read(self).await
     }
 
-    /// Writes to every partition, which must work soon.
+    /// Checks that every partition accepts a write.
     ///
     /// # Errors
-    /// A liveness failure when it does not.
+    /// A liveness failure if a partition does not acknowledge in time.
     pub async fn probe(self: &Rc<Self>) -> Result<(), Failure> {
         probe::run(self).await
     }
 
-    /// The broker `node` has acknowledged with acks=all: everything of `place` below `end` is
-    /// committed.
+    /// Records an acks=all acknowledgement from broker `node`: all offsets of `place` below `end`
+    /// are committed.
     pub fn acknowledges(&self, node: u8, place: Place, end: i64) {
         if self.plan.forwards {
-            // Another broker may have acknowledged it, in a leader epoch that this one does not
-            // know.
+            // The write may have been forwarded to another broker, whose leader epoch this one does
+            // not know.
             return;
         }
-        // The answer does not name its leader epoch: it is not newer than the one that the broker
-        // knows by now.
+        // A Produce response carries no leader epoch. The broker's current epoch is an upper bound.
         if let Some(epoch) = self.world.epoch_at(node, place) {
             self.history.borrow_mut().confirms(place, epoch.0, end);
         }
     }
 
-    /// The first property that was seen broken.
+    /// The first violation detected so far.
     pub fn broken(&self) -> Option<Failure> {
         self.history.borrow().failures.first().cloned()
     }
@@ -205,27 +204,28 @@ impl Workload {
         i16::from(self.plan.brokers.min(3))
     }
 
-    /// Longest wait for a connection, and for an answer.
+    /// The connect timeout and the request timeout.
     pub fn patience(&self) -> (Duration, Duration) {
         PATIENCE[usize::from(!self.world.is_lone())]
     }
 
-    /// When the topic of `place` acknowledges.
+    /// The `durability` setting of the topic of `place`.
     pub fn durability(&self, place: Place) -> Durability {
         self.plan.topics[usize::from(place.topic)].durability
     }
 
-    /// Whether nothing that `place` acknowledged or showed may be lost, whatever happened so far.
+    /// Whether all acknowledged or consumed records of `place` must survive, given the faults so
+    /// far.
     pub fn is_durable(&self, place: Place) -> bool {
-        // A lone broker may lose power at any time, and with it what only its memory holds.
+        // A single-node broker may lose power, and with it unsynced data, at any time.
         let is_kept = self.durability(place) == Durability::Fsync || !self.world.is_lone();
         is_kept && !self.may_lose(place)
     }
 
-    /// Whether a fault so far may have taken what `place` acknowledged.
+    /// Whether a fault so far may legitimately have lost acknowledged records of `place`.
     pub fn may_lose(&self, place: Place) -> bool {
         if self.plan.topics[usize::from(place.topic)].unclean {
-            // A client may see the unclean election before the next check of the brokers does.
+            // A client may see the unclean election before the next invariant check does.
             let state = self.world.partition(&place.topic_name(), place.partition);
             if state.is_some_and(|state| state.unclean > LeaderEpoch(0)) {
                 return true;
@@ -234,16 +234,16 @@ impl Workload {
         may_lose(&self.plan, &self.history.borrow(), place)
     }
 
-    /// Syncs of `node` are about to fail. The next one may take what only the broker's memory
-    /// holds, and so may a stop, even a clean one: until then this replica counts for nothing.
+    /// Records that fsyncs on `node` are about to fail. The next fsync, or even a clean shutdown,
+    /// may lose unsynced data, so until then its replicas do not count towards durability.
     pub fn note_failing_syncs(&self, node: u8) {
         let until = exec::now() + self.plan.flush + AILING;
         self.ailing.borrow_mut().insert(node, until);
         self.note_memory_lost(node);
     }
 
-    /// While links are cut a broker may be unable to report what its disk lost: the time to do so
-    /// begins when the links work again.
+    /// Extends the fsync failure windows while links are blocked. A broker may be unable to report
+    /// its data loss until the network heals.
     pub fn wait_for_the_ailing(&self) {
         if self.world.net().has_cuts() {
             let now = exec::now();
@@ -253,14 +253,15 @@ impl Workload {
         }
     }
 
-    /// Whether syncs of `node` have failed and the broker may not have reported yet what that took.
+    /// Whether fsyncs on `node` have failed and the broker may not yet have reported the resulting
+    /// loss.
     pub fn is_ailing(&self, node: u8) -> bool {
         let ailing = self.ailing.borrow();
         ailing.get(&node).is_some_and(|until| exec::now() < *until)
     }
 
-    /// The broker `node` loses what only its memory holds. Where no other replica is sure to have
-    /// it, records acknowledged from memory may be gone.
+    /// Records that broker `node` loses its unsynced data. Records acknowledged before fsync may be
+    /// lost unless another replica certainly has them.
     pub fn note_memory_lost(&self, node: u8) {
         if self.world.is_lone() {
             return;
@@ -268,9 +269,9 @@ impl Workload {
         let mut forgetful = self.forgetful.borrow_mut();
         forgetful.insert(node);
         for place in self.places() {
-            // Records are safe while fewer replicas than `min.insync.replicas` have lost their
-            // memory. Otherwise metadata cannot tell which replica still has them, and may elect
-            // one that does not (KIP-966).
+            // Records are safe while fewer than `min.insync.replicas` replicas have lost unsynced
+            // data. Otherwise the controller cannot know which replica still has them, and may
+            // elect one that does not (KIP-966).
             let topic = &self.plan.topics[usize::from(place.topic)];
             let doubted = |other: &&u8| {
                 **other == node || self.is_ailing(**other) || !self.world.is_in_sync(**other, place)
@@ -287,26 +288,26 @@ impl Workload {
         }
     }
 
-    /// The checkpoint of `node` may be useless: metadata may then declare that a partition lost
-    /// records although its log is complete.
+    /// Records that the checkpoint of `node` may be unusable. The metadata may then report data
+    /// loss for a partition whose log is complete.
     pub fn note_checkpoint_doubtful(&self, node: u8) {
         let places = self.places().into_iter();
         let held = places.filter(|place| self.world.holds(node, *place));
         self.history.borrow_mut().doubted.extend(held);
     }
 
-    /// The checkpoint of `node` is damaged.
+    /// Records that the checkpoint of `node` is corrupt.
     pub fn note_checkpoint_damaged(&self, node: u8) {
         self.note_checkpoint_doubtful(node);
         self.history.borrow_mut().blind.insert(node);
     }
 
-    /// Whether the log of `place` may lose records at its start.
+    /// Whether the log start offset of `place` may advance.
     pub fn shortens(&self, place: Place) -> bool {
         self.plan.topics[usize::from(place.topic)].shortens()
     }
 
-    /// Adds what `client` did or learned to the trace.
+    /// Adds a line from `client` to the trace.
     pub fn tell(&self, client: &str, what: String) {
         let event = Event::Client {
             client: client.into(),
@@ -315,27 +316,30 @@ impl Workload {
         self.trace.add(exec::now(), event);
     }
 
-    /// Notes a broken property.
+    /// Records a property violation.
     pub fn fail(&self, failure: Failure) {
         self.trace.add(
             exec::now(),
-            Event::Fault(format!("BROKEN: {}", failure.property).into()),
+            Event::Fault(format!("VIOLATION: {}", failure.property).into()),
         );
         self.trace.freeze();
         self.history.borrow_mut().failures.push(failure);
     }
 
-    /// An exchange failed: only a malformed answer breaks a property.
+    /// Logs a failed request. Only a malformed response is a violation.
     pub fn note(&self, client: &str, error: &ClientError) {
         self.tell(client, format!("{error:?}"));
         if let ClientError::Malformed(why) = error {
-            let failure = Failure::safety("every answer can be decoded", why.clone());
+            let failure = Failure::safety(
+                "protocol conformance: every response is well-formed",
+                why.clone(),
+            );
             self.fail(failure);
         }
     }
 }
 
-/// Whether a fault may have taken what `place` acknowledged.
+/// Whether a fault may legitimately have lost acknowledged records of `place`.
 pub(crate) fn may_lose(plan: &Plan, history: &History, place: Place) -> bool {
     let topic = &plan.topics[usize::from(place.topic)];
     let has_forgotten = match plan.brokers {
@@ -346,7 +350,7 @@ pub(crate) fn may_lose(plan: &Plan, history: &History, place: Place) -> bool {
     is_forgotten || topic.unclean && history.declared.contains(&place)
 }
 
-/// Error codes that a broker may answer while disks fail or it starts: try again.
+/// Whether `code` is a retriable error that a broker may return during faults or startup.
 pub(crate) fn is_retriable(code: i16) -> bool {
     // UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER,
     // REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS(_AFTER_APPEND), KAFKA_STORAGE_ERROR,

@@ -1,4 +1,4 @@
-//! The brokers of a run, and what holds for the cluster as a whole.
+//! The simulated cluster: its machines, and a global view of their state for faults and checkers.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,32 +18,32 @@ use crate::plan::{Durability, Message, Plan, Who};
 use crate::runtime::Marks;
 use crate::trace::Trace;
 
-/// The machine of the clients; brokers have smaller numbers.
+/// The machine number of the clients. Brokers have lower numbers.
 pub const CLIENTS: u8 = 100;
 
-/// All machines with a broker.
+/// All broker machines of a run.
 pub struct World {
     nodes: Vec<Node>,
     net: SimNet,
-    /// The newest metadata that any broker ever had, and its commit index: that broker may be down
+    /// The newest metadata observed on any broker, with its applied index. That broker may be down
     /// by now.
     newest: RefCell<Option<(u64, Arc<MetadataState>)>>,
-    /// The leaders of each partition, one after the other.
+    /// The successive leaders of each partition.
     led: RefCell<BTreeMap<Place, Vec<u8>>>,
     /// Machines that a fault has claimed: no other fault may stop or start them.
     claimed: RefCell<BTreeSet<u8>>,
     astray: Strays,
     /// `min.insync.replicas` of each topic.
     min_in_sync: Vec<u8>,
-    /// Partitions with `durability=fsync`: their sealed segments are on the platter.
+    /// Partitions with `durability=fsync`, whose sealed segments are durable.
     synced: Vec<Place>,
     atlas: RefCell<Atlas>,
-    /// Brokers that stay down for good.
+    /// Brokers that have failed permanently.
     gone: RefCell<BTreeSet<u8>>,
 }
 
 impl World {
-    /// The brokers `nodes` on `net`.
+    /// Creates the cluster from the machines `nodes` on `net`.
     pub fn new(plan: &Plan, nodes: Vec<Node>, net: SimNet, trace: &Trace, marks: &Marks) -> Self {
         let astray = Strays::new(plan, &net, trace, marks);
         Self {
@@ -70,7 +70,7 @@ impl World {
         &self.nodes
     }
 
-    /// The machine of that number.
+    /// The machine with this number.
     pub fn node(&self, number: u8) -> &Node {
         &self.nodes[usize::from(number) - 1]
     }
@@ -86,19 +86,19 @@ impl World {
         all.filter(move |other| *other != node)
     }
 
-    /// Whether there is one broker only.
+    /// Whether this is a single-node run.
     pub fn is_lone(&self) -> bool {
         self.nodes.len() == 1
     }
 
-    /// Every broker that serves.
+    /// All brokers that are up.
     pub fn brokers(&self) -> impl Iterator<Item = (&Node, SimBroker)> {
         self.nodes
             .iter()
             .filter_map(|node| Some((node, node.broker()?)))
     }
 
-    /// The newest metadata that a serving broker has, or had.
+    /// The newest metadata observed on any broker so far.
     pub fn truth(&self) -> Option<Arc<MetadataState>> {
         let mut newest = self.newest.borrow_mut();
         for (_, broker) in self.brokers() {
@@ -110,21 +110,21 @@ impl World {
         newest.as_ref().map(|(_, state)| Arc::clone(state))
     }
 
-    /// A partition as the newest metadata has it.
+    /// A partition's state in the newest metadata.
     pub fn partition(&self, topic: &str, partition: i32) -> Option<PartitionState> {
         let truth = self.truth()?;
         let found = truth.topic(topic)?.partitions.get(partition as usize)?;
         Some(found.clone())
     }
 
-    /// Whether the broker `node` leads the partition by the newest metadata. Answers of a deposed
-    /// leader may be outdated.
+    /// Whether broker `node` leads the partition according to the newest metadata. A deposed leader
+    /// may return stale data.
     pub fn leads(&self, node: u8, topic: &str, partition: i32) -> bool {
         let state = self.partition(topic, partition);
         self.is_lone() || state.is_some_and(|state| state.leader == Some(id_of(node)))
     }
 
-    /// Where the log of `place` starts on the broker `node`, while it serves.
+    /// The log start offset of `place` on broker `node`, if it is up.
     pub fn log_start(&self, node: u8, place: Place) -> Option<i64> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
@@ -132,7 +132,7 @@ impl World {
         Some(partition.offsets().start.wire())
     }
 
-    /// The newest leader epoch of `place` that the broker `node` knows, while it serves.
+    /// The newest leader epoch of `place` that broker `node` knows, if it is up.
     pub fn epoch_at(&self, node: u8, place: Place) -> Option<LeaderEpoch> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
@@ -140,8 +140,8 @@ impl World {
         Some(partition.here()?.epoch())
     }
 
-    /// The broker that leads the metadata quorum. If two believe so, the one with the newer term
-    /// counts.
+    /// The leader of the metadata quorum. If several brokers claim to be, the one with the highest
+    /// term.
     pub fn controller(&self) -> Option<u8> {
         let leading = self
             .brokers()
@@ -150,8 +150,8 @@ impl World {
         newest.map(|(node, _)| node.number())
     }
 
-    /// Whether every broker has the controller's metadata: a broker that was cut off answers from
-    /// an old state for a while after the links work again.
+    /// Whether every running broker has caught up with the controller's metadata. A broker that was
+    /// isolated serves stale metadata for a while after the network heals.
     pub fn follows_metadata(&self) -> bool {
         let broker = self.controller().and_then(|node| self.node(node).broker());
         let newest = broker.map(|broker| broker.metadata().applied());
@@ -167,16 +167,16 @@ impl World {
         voters.map(|member| member.id.0 as u8).collect()
     }
 
-    /// Whether every entry of the controller's metadata log is committed: one that is not may still
-    /// take effect after the controller is gone.
+    /// Whether every entry of the controller's metadata log is committed. An uncommitted entry may
+    /// still take effect after the controller fails.
     pub fn has_settled(&self) -> bool {
         let broker = self.controller().and_then(|node| self.node(node).broker());
         let status = broker.map(|broker| broker.metadata().quorum().status());
         status.is_some_and(|status| status.commit == status.last)
     }
 
-    /// Whether `node` knows all of `others` as voters. If not, it may need the vote of a broker
-    /// that is gone.
+    /// Whether `node` knows all of `others` as voters. If not, it may need the vote of a failed
+    /// broker.
     fn knows_voters(&self, node: u8, others: &[u8]) -> bool {
         let broker = self.node(node).broker();
         let members = broker.map(|broker| broker.metadata().quorum().status().members);
@@ -188,7 +188,7 @@ impl World {
         others.iter().all(votes)
     }
 
-    /// Notes that `node` leads `place`.
+    /// Records that `node` is the leader of `place`.
     pub fn saw_leader(&self, place: Place, node: u8) {
         let mut led = self.led.borrow_mut();
         let all = led.entry(place).or_default();
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// The broker that `who` means now, if there is one.
+    /// Resolves the target `who` to a broker, if there currently is one.
     pub fn find(&self, who: Who) -> Option<u8> {
         let number = |id: BrokerId| id.0 as u8;
         match who {
@@ -220,13 +220,13 @@ impl World {
         }
     }
 
-    /// Claims `node` for one fault, which alone may stop and start it; false while another fault
-    /// has it.
+    /// Claims `node` for one fault, which alone may stop and start it. Returns false if another
+    /// fault has claimed it.
     pub fn claim(&self, node: u8) -> bool {
         self.claimed.borrow_mut().insert(node)
     }
 
-    /// Ends the claim of a fault that is over.
+    /// Releases the claim on `node` when its fault has ended.
     pub fn release(&self, node: u8) {
         self.claimed.borrow_mut().remove(&node);
     }
@@ -236,7 +236,7 @@ impl World {
         !self.claimed.borrow().contains(&node)
     }
 
-    /// Whether `node` serves, and metadata knows this start of the broker and has not fenced it.
+    /// Whether `node` is healthy: up, registered with its current incarnation, and not fenced.
     fn is_well(&self, node: u8, truth: &MetadataState) -> bool {
         let machine = self.node(node);
         let known = truth.broker(id_of(node));
@@ -246,15 +246,15 @@ impl World {
             })
     }
 
-    /// Whether `node` is well and in the partition's in-sync set.
+    /// Whether `node` is healthy and in the partition's ISR.
     pub fn is_in_sync(&self, node: u8, place: Place) -> bool {
         let state = self.partition(&place.topic_name(), place.partition);
         let is_member = state.is_some_and(|state| state.in_sync.contains(&id_of(node)));
         is_member && self.truth().is_some_and(|truth| self.is_well(node, &truth))
     }
 
-    /// Whether another in-sync replica of the partition is well: it has everything committed, at
-    /// least in memory.
+    /// Whether the partition's ISR has a healthy member other than `node`. Such a replica has all
+    /// committed records, at least in its page cache.
     pub fn others_hold(&self, node: u8, place: Place) -> bool {
         let Some(truth) = self.truth() else {
             return false;
@@ -279,8 +279,8 @@ impl World {
         self.nodes.iter().any(Node::lacks_disk)
     }
 
-    /// Whether the disk of `node` may be lost with everything on it: all other brokers are well,
-    /// vote, and hold everything that it does.
+    /// Whether the cluster tolerates losing the disk of `node`: all other brokers are healthy
+    /// voters and hold all its data.
     pub fn may_lose_disk(&self, node: u8) -> bool {
         let Some(truth) = self.truth() else {
             return false;
@@ -306,8 +306,8 @@ impl World {
             && truth.topics().flat_map(|topic| &topic.partitions).all(held)
     }
 
-    /// Whether the partition's leader is in `group`, or acts as the leader. One whose disk failed
-    /// does not: it gives its leadership away, to a replica that must still be there.
+    /// Whether the partition's leader is in `group` or is acting as the leader. A leader whose disk
+    /// failed is not: it resigns in favour of a replica that must remain available.
     fn is_led_or_in(&self, group: &BTreeSet<u8>, topic: TopicId, index: usize) -> bool {
         let truth = self.truth();
         let state = truth.as_ref().and_then(|truth| truth.topic_by_id(topic));
@@ -321,9 +321,9 @@ impl World {
         })
     }
 
-    /// Whether the other brokers can go on without `group`: they are well, undamaged and a
-    /// majority, and each partition keeps an in-sync replica and enough replicas for an
-    /// acknowledgement.
+    /// Whether the other brokers can operate without `group`: they are a healthy majority without
+    /// corruption, and each partition keeps an ISR member and at least `min.insync.replicas`
+    /// replicas.
     pub fn may_go(&self, group: &BTreeSet<u8>) -> bool {
         let Some(truth) = self.truth() else {
             return false;
@@ -357,18 +357,19 @@ impl World {
             })
     }
 
-    /// `group` stays down for good.
+    /// Marks the brokers in `group` as permanently failed.
     pub fn have_gone(&self, group: BTreeSet<u8>) {
         *self.gone.borrow_mut() = group;
     }
 
-    /// Whether `node` stays down for good.
+    /// Whether `node` has failed permanently.
     pub fn is_gone(&self, node: u8) -> bool {
         self.gone.borrow().contains(&node)
     }
 
-    /// Damages an old segment on the disk of `node`, whose process must be down, if another replica
-    /// has an intact copy. `turn` picks the segment. Returns whether there was one.
+    /// Corrupts an old segment on the disk of `node`, whose process must be down, if another
+    /// replica has an intact copy. `turn` selects the segment. Returns whether a segment was
+    /// corrupted.
     pub fn damage(&self, node: u8, how: Damage, turn: usize) -> bool {
         let mut atlas = self.atlas.borrow_mut();
         let machine = self.node(node);
@@ -385,7 +386,7 @@ impl World {
             let topic = truth.topic(&place.topic_name())?.id;
             let synced = checkpoints.get(&(topic, place.partition as u32))?.segment;
             let is_whole = !atlas.has_others(node, Some(&folder), |other| self.node(other).disk());
-            // A move that is cancelled takes the replicas away that it has added.
+            // Cancelling a reassignment removes the replicas that it added.
             let state = truth.partition_by_id((topic, place.partition as u32))?;
             let has_another = state.replica_count_before_move() > 1;
             let may = is_whole && has_another && self.others_hold(node, *place);
@@ -396,7 +397,8 @@ impl World {
         is_struck
     }
 
-    /// Flips a bit behind the checkpoint of every log on the disk of `node`, which has no power.
+    /// Flips a bit after the checkpoint of every log on the disk of `node`, which must be powered
+    /// off.
     pub fn rot_ends(&self, node: u8) {
         let machine = self.node(node);
         let disk = machine.disk().reboot();
@@ -413,9 +415,8 @@ impl World {
         }
     }
 
-    /// Removes the oldest segment of every log on the disk of `node`, whose process has ended,
-    /// unless it is the only one. Does nothing if another broker is not well or lacks something
-    /// that this one holds.
+    /// Deletes the oldest segment of every multi-segment log on the disk of `node`, whose process
+    /// has exited. Does nothing unless [`World::may_lose_disk`] holds.
     pub fn lose_front(&self, node: u8) {
         if !self.may_lose_disk(node) {
             return;
@@ -426,13 +427,13 @@ impl World {
             if let [oldest, _, ..] = corruption::segments(&disk, &folder)[..] {
                 let path = format!("{folder}/{oldest}.msg");
                 disk.lose(&path);
-                machine.log(format!("{path} is gone"));
+                machine.log(format!("deleted {path}"));
             }
         }
     }
 
-    /// Lets the folders of the first two partitions on the disk of `node` change places, on the
-    /// same terms as [`World::lose_front`].
+    /// Swaps the directories of the first two partitions on the disk of `node`, under the same
+    /// conditions as [`World::lose_front`].
     pub fn swap_folders(&self, node: u8) {
         if !self.may_lose_disk(node) {
             return;
@@ -444,29 +445,29 @@ impl World {
         if let (Some(one), Some(other)) = (folders.next(), folders.next()) {
             let moves = [(&*one, "aside"), (&other, &one), ("aside", &other)];
             if moves.iter().all(|(from, to)| disk.rename(from, to).is_ok()) {
-                machine.log(format!("{one} and {other} have changed places"));
+                machine.log(format!("swapped the directories {one} and {other}"));
             }
         }
     }
 
-    /// A segment in `folder` on `node` that was damaged and is not repaired.
+    /// The first corrupt, unrepaired segment in `folder` on `node`.
     pub fn damaged(&self, node: u8, folder: &str) -> Option<SegmentNo> {
         let mut atlas = self.atlas.borrow_mut();
         atlas.damaged(node, folder, |other| self.node(other).disk())
     }
 
-    /// Whether an old segment on `node` was damaged and is not repaired.
+    /// Whether `node` has a corrupt, unrepaired segment.
     pub fn has_damage(&self, node: u8) -> bool {
         let mut folders = self.synced.iter().map(Place::to_string);
         folders.any(|folder| self.damaged(node, &folder).is_some())
     }
 
-    /// See [`Strays::add`].
+    /// Activates a message fault. See [`Strays::add`].
     pub fn lead_astray(&self, message: Message, from: Option<u8>) {
         self.astray.add(message, from);
     }
 
-    /// Ends all faults of links and messages.
+    /// Ends all link and message faults.
     pub fn heal_net(&self) {
         self.astray.end();
         self.net.heal_links();
@@ -477,7 +478,7 @@ impl World {
     }
 }
 
-/// The broker of the machine `node`.
+/// The broker id of the machine `node`.
 pub fn id_of(node: u8) -> BrokerId {
     BrokerId(u32::from(node))
 }

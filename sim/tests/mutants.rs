@@ -1,15 +1,15 @@
-//! Runs of a lone broker find the bugs that are planted outside the engine, within a budget of
+//! Checks that single-node runs detect the bugs planted outside the engine within a fixed number of
 //! seeds.
 
 use highwater_sim::mutant::Mutant;
 use highwater_sim::run::{Options, run};
 
-/// Seeds that each mutant may survive.
+/// Number of seeds within which each mutant must be detected.
 const SEEDS: u64 = 60;
 
 #[test]
 fn every_bug_planted_outside_the_engine_is_found() {
-    // Bugs in the engine show in clusters: `highwater-sim mutants` looks for them.
+    // Bugs planted in the engine need a cluster; `highwater-sim mutants` covers them.
     let outside = Mutant::all().filter(|mutant| mutant.site().is_none());
     let survives = |mutant: &Mutant| {
         let (print, mutant) = (false, Some(*mutant));

@@ -1,4 +1,5 @@
-//! What replicas have on their disks after a leader was cut off: the same under every schedule.
+//! Snapshot tests of the replicas' logs after a leader was isolated. The result is the same under
+//! every schedule.
 
 use highwater_sim::scenario::Scenario;
 use highwater_sim::story::{Logs, REPLICAS, cut_off_leader};
@@ -6,7 +7,7 @@ use highwater_sim::story::{Logs, REPLICAS, cut_off_leader};
 const SCHEDULES: std::ops::RangeInclusive<u64> = 1..=25;
 
 fn logs(power_fails: bool) -> Logs {
-    let scenario = Scenario::parse("title = \"a leader is cut off\"").expect("it has all it needs");
+    let scenario = Scenario::parse("title = \"a leader is isolated\"").expect("it is valid");
     let tell = |schedule| {
         let logs = cut_off_leader(scenario.plan(schedule), power_fails);
         logs.unwrap_or_else(|failure| panic!("schedule {schedule}: {failure:?}"))
@@ -18,7 +19,7 @@ fn logs(power_fails: bool) -> Logs {
     first
 }
 
-/// One file a replica.
+/// Asserts one snapshot file per replica.
 fn assert_snapshots(moment: &str, texts: Vec<String>) {
     for (replica, text) in REPLICAS.iter().zip(texts) {
         insta::assert_snapshot!(format!("{moment}__{replica}"), text);
@@ -26,14 +27,14 @@ fn assert_snapshots(moment: &str, texts: Vec<String>) {
 }
 
 #[test]
-fn a_fenced_leader_gives_up_what_only_it_has() {
+fn a_fenced_leader_truncates_its_unreplicated_records() {
     let Logs { fenced, healed } = logs(false);
     assert_snapshots("fenced", fenced);
     assert_snapshots("truncated", healed);
 }
 
 #[test]
-fn a_fenced_leader_without_power_comes_back_and_gives_up_what_it_kept() {
+fn a_fenced_leader_truncates_its_unreplicated_records_after_a_power_loss() {
     let Logs { fenced, healed } = logs(true);
     assert_snapshots("fenced_before_its_power_fails", fenced);
     assert_snapshots("truncated_after_its_power_failed", healed);

@@ -1,4 +1,4 @@
-//! Claims about whole runs: they repeat, they are clean, and planted bugs are found.
+//! End-to-end tests of the simulator: determinism, passing batches and failure reports.
 
 use std::process::Command;
 
@@ -18,7 +18,7 @@ fn sim(args: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn a_seed_repeats_in_this_process_and_in_another() {
+fn a_seed_is_deterministic_within_and_across_processes() {
     for seed in [3, 4] {
         let here = fingerprint(&run(seed, Options::default()));
         assert_eq!(
@@ -36,18 +36,18 @@ fn a_seed_repeats_in_this_process_and_in_another() {
 }
 
 #[test]
-fn a_batch_of_seeds_is_clean_and_says_what_it_did() {
+fn a_batch_of_seeds_passes_and_prints_a_summary() {
     let (code, printed) = sim(&["swarm", "--seeds", "20", "--first", "1", "--jobs", "2"]);
     assert_eq!(code, 0, "{printed}");
     let last = printed.lines().last().unwrap_or_default();
     assert!(last.starts_with("20 seeds, 0 failed, "), "{last}");
     for part in ["simulated hours", "faults: ", "simulated s per CPU s"] {
-        assert!(last.contains(part), "{last:?} does not say {part:?}");
+        assert!(last.contains(part), "{last:?} does not contain {part:?}");
     }
 }
 
 #[test]
-fn a_failure_names_the_property_the_place_and_the_replay_line() {
+fn a_failure_report_has_the_property_and_the_replay_command() {
     let (print, mutant) = (false, Some(Mutant::NoFsync));
     let mut runs = (1..60).map(|seed| run(seed, Options { print, mutant }));
     let caught = runs.find(|outcome| outcome.failure.is_some());
@@ -65,7 +65,7 @@ fn a_failure_names_the_property_the_place_and_the_replay_line() {
 }
 
 #[test]
-fn wrong_usage_says_what_is_known() {
+fn an_unknown_flag_is_a_usage_error() {
     let (code, printed) = sim(&["swarm", "--seed", "3"]);
     assert_eq!(code, 2);
     assert!(printed.contains("\"--seed\" is not a flag"), "{printed}");

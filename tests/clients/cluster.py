@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Breaks a cluster of three brokers under load, again and again, and checks a ledger of what it acknowledged.
+"""Repeatedly injects faults into a three-broker cluster under load and verifies all acknowledged writes.
 
     cluster.py BINARY [--rounds 12 | --minutes 10] [--seconds-per-round 5] [--seed N] [--only FAULT ..]
-    cluster.py --self-test                the checks themselves find every kind of damage
+    cluster.py --self-test                verify that the checks detect every injected corruption
 
-Each round kills, pauses, cuts off or restarts brokers (ledgers/faults.py). The last line is the verdict.
+Each round kills, pauses, isolates or restarts brokers (ledgers/faults.py). The last line is the verdict.
 Exit code 0: all properties held; 1: one is broken; 2: usage.
 """
 
@@ -25,7 +25,7 @@ SETTINGS = ("replica.lag.time.max.ms=2000", "group.initial.rebalance.delay.ms=0"
 
 
 def rounds(nodes, load, faults, arguments):
-    """Runs the rounds; each ends once all replicas are in sync again. Returns their number."""
+    """Runs the rounds and returns their count. Each round ends once all replicas are back in the ISR."""
     begun = time.monotonic()
     limit = range(arguments.rounds) if arguments.minutes is None else itertools.count()
     for number in limit:
@@ -35,14 +35,14 @@ def rounds(nodes, load, faults, arguments):
         name = faults.one()
         nodes.await_whole()
         acked = len(load.book.acked)
-        silent = f", produce stood still for {faults.last:.2f} s" if faults.last else ""
+        silent = f", produce stalled for {faults.last:.2f} s" if faults.last else ""
         print(f"round {number + 1}: {name}, {acked} records acknowledged{silent}", flush=True)
         time.sleep(max(0, next_round - time.monotonic()))
     return arguments.rounds
 
 
 def read_under_each(nodes, places):
-    """The whole log as each broker gives it while it leads: broker -> log."""
+    """Reads the whole log with each broker as leader; returns broker -> log."""
     from ledgers.load import read_all
 
     readings = {}
@@ -59,14 +59,14 @@ def compare_files(nodes, log):
     from ledgers.replicas import check_files
 
     ends = {where: records[-1][0] + 1 for where, records in log.items() if records}
-    folders = [broker.folder / "data" for broker in nodes.brokers.values()]
-    for one, other in itertools.pairwise(folders):
+    directories = [broker.directory / "data" for broker in nodes.brokers.values()]
+    for one, other in itertools.pairwise(directories):
         answer = nodes.command("log", "diff", str(one), str(other), codes=(0, 6))
         check_files(answer["partitions"], ends)
 
 
 def run(arguments):
-    """One whole run; returns the verdict's line."""
+    """Performs one complete run and returns the result line."""
     import confluent_kafka.admin as cka
 
     from ledgers.book import Book, Broken
@@ -75,11 +75,11 @@ def run(arguments):
     from ledgers.nodes import Nodes
     from ledgers.replicas import check_readings, check_silence
 
-    folder = Path(tempfile.mkdtemp(prefix="highwater-cluster-"))
-    nodes = Nodes(arguments.binary, folder, SETTINGS)
+    directory = Path(tempfile.mkdtemp(prefix="highwater-cluster-"))
+    nodes = Nodes(arguments.binary, directory, SETTINGS)
     book = Book()
     kept = True
-    print(f"seed {arguments.seed}, folder {folder}", flush=True)
+    print(f"seed {arguments.seed}, directory {directory}", flush=True)
     try:
         nodes.start(*nodes.brokers)
         load = Load(nodes.bootstrap, book, arguments.rate, replicas=3)
@@ -105,18 +105,18 @@ def run(arguments):
             detect_all(book, log, fetched)
         kept = False
     except Broken as broken:
-        raise Broken(f"{broken} (seed {arguments.seed}, data and logs kept in {folder})") from None
+        raise Broken(f"{broken} (seed {arguments.seed}, data and logs kept in {directory})") from None
     finally:
         nodes.end()
         if not kept and not arguments.keep:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
     return (f"cluster: {count} rounds, {len(book.acked)} records and {commits(book)} commits acknowledged, "
             f"{load.counts['sent']} sent, {load.counts['failed']} failed, seed {arguments.seed}: nothing lost, "
             f"nothing doubled, no fork, offsets exact, replicas equal")
 
 
 def report(silent):
-    """Prints for each kind of fault how long produce stood still."""
+    """Prints how long produce stalled for each kind of fault."""
     for kind, pauses in silent.items():
         print(f"produce went on after {kind}: p50 {statistics.median(pauses):.2f} s, "
               f"max {max(pauses):.2f} s of {len(pauses)}")
@@ -126,17 +126,17 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binary", nargs="?", help="the highwater binary")
     parser.add_argument("--rounds", type=int, default=12)
-    parser.add_argument("--minutes", type=float, help="as many rounds as fit into this time")
-    parser.add_argument("--seconds-per-round", type=float, default=5, help="the shortest time of a round")
-    parser.add_argument("--rate", type=float, default=300, help="records a second of each producer")
+    parser.add_argument("--minutes", type=float, help="run rounds for this many minutes")
+    parser.add_argument("--seconds-per-round", type=float, default=5, help="minimum duration of a round")
+    parser.add_argument("--rate", type=float, default=300, help="records per second per producer")
     parser.add_argument("--resume-limit", type=float, default=3,
-                        help="seconds within which produce must go on after a kill")
+                        help="seconds within which produce must resume after a kill")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
     parser.add_argument("--only", nargs="+", default=(), metavar="FAULT",
                         help="only these faults, such as isolate: see WEIGHTS in ledgers/faults.py")
     parser.add_argument("--self-test", action="store_true",
-                        help="damage the ledger in every way; each must be found")
-    parser.add_argument("--keep", action="store_true", help="keep the data folders")
+                        help="corrupt the ledger in several ways and verify that each is detected")
+    parser.add_argument("--keep", action="store_true", help="keep the data directories")
     arguments = parser.parse_args()
     if arguments.binary is None and not arguments.self_test:
         parser.error("BINARY is missing")
@@ -150,7 +150,7 @@ def main():
     try:
         if arguments.binary is None:
             print(planted.self_test())
-            print(f"cluster self-test: {replicas.self_test()} kinds of damage more, each found")
+            print(f"cluster self-test: {replicas.self_test()} more kinds of corruption, all detected")
         else:
             print(run(arguments))
         return 0

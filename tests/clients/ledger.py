@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Kills a broker with SIGKILL under load, again and again, and checks a ledger of what it acknowledged.
+"""Repeatedly kills a broker with SIGKILL under load and verifies a ledger of all acknowledged writes.
 
     ledger.py BINARY [--rounds 50] [--seconds-per-round 1.2] [--seed N]
-    ledger.py --self-test                 the checks themselves find every kind of damage
+    ledger.py --self-test                 verify that the checks detect every injected corruption
     ledger.py - --start-command '...'     another broker, from a command template
 
 The last line is the verdict. Exit code 0: all properties held; 1: one is broken; 2: usage.
@@ -22,7 +22,7 @@ HERE = Path(__file__).resolve().parent
 
 
 def with_clients():
-    """Runs this script again in the suite's Python when the client is not installed here."""
+    """Re-executes this script with the suite's Python if the client library is not installed."""
     try:
         import confluent_kafka  # noqa: F401
     except ImportError:
@@ -47,7 +47,7 @@ def verify(bootstrap, book):
 
 
 def rounds(broker, load, book, arguments, chance):
-    """The loop. Each round kills at a random moment and starts the broker again."""
+    """Runs the rounds. Each kills the broker at a random moment and restarts it."""
     quiet = 0
     for number in range(1, arguments.rounds + 1):
         seen = len(book.acked)
@@ -70,17 +70,17 @@ def commits(book):
 
 
 def run(arguments):
-    """One whole run; returns the verdict's line."""
+    """Performs one complete run and returns the result line."""
     from ledgers.book import Book, Broken
     from ledgers.broker import HIGHWATER, Broker
     from ledgers.load import Load
 
     chance = random.Random(arguments.seed)
-    folder = Path(tempfile.mkdtemp(prefix="highwater-ledger-"))
-    broker = Broker(arguments.start_command or HIGHWATER, arguments.binary, folder, arguments.pid_file)
+    directory = Path(tempfile.mkdtemp(prefix="highwater-ledger-"))
+    broker = Broker(arguments.start_command or HIGHWATER, arguments.binary, directory, arguments.pid_file)
     book = Book()
     kept = True
-    print(f"seed {arguments.seed}, {arguments.rounds} rounds, folder {folder}", flush=True)
+    print(f"seed {arguments.seed}, {arguments.rounds} rounds, directory {directory}", flush=True)
     try:
         broker.start()
         load = Load(broker.bootstrap, book, arguments.rate)
@@ -99,11 +99,11 @@ def run(arguments):
             detect_all(book, log, fetched)
         kept = False
     except Broken as broken:
-        raise Broken(f"{broken} (seed {arguments.seed}, data kept in {folder})") from None
+        raise Broken(f"{broken} (seed {arguments.seed}, data kept in {directory})") from None
     finally:
         broker.stop()
         if not kept and not arguments.keep:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
     slowest = max(broker.starts_s[1:])
     return (f"ledger: {arguments.rounds} rounds, {len(book.acked)} records and {commits(book)} commits "
             f"acknowledged, {load.counts['sent']} sent, {load.counts['failed']} failed, slowest restart "
@@ -116,13 +116,13 @@ def main():
     parser.add_argument("--rounds", type=int, default=50)
     parser.add_argument("--seconds-per-round", type=float, default=1.2)
     parser.add_argument("--check-every", type=int, default=10, help="rounds between two full checks")
-    parser.add_argument("--rate", type=float, default=800, help="records a second of each producer")
+    parser.add_argument("--rate", type=float, default=800, help="records per second per producer")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
     parser.add_argument("--start-command", help="template with {binary} {data} {kafka} {port} {ready}")
     parser.add_argument("--pid-file", help="the start command returns, and this file has the broker's pid")
     parser.add_argument("--self-test", action="store_true",
-                        help="damage the ledger in every way; each must be found")
-    parser.add_argument("--keep", action="store_true", help="keep the data folder")
+                        help="corrupt the ledger in several ways and verify that each is detected")
+    parser.add_argument("--keep", action="store_true", help="keep the data directory")
     arguments = parser.parse_args()
     if arguments.binary is None and not arguments.self_test:
         parser.error("BINARY is missing")

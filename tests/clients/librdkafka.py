@@ -3,9 +3,9 @@
 
     tests/clients/librdkafka.py target/release/highwater [--tests 0030,0113] [--jobs 2]
 
-The suite comes with the rdkafka crate's sources and is built once, into the cache of tests/clients/setup. Each
-number runs in a process of its own, so that one that hangs ends alone. Exit code 1: a test failed that
-REASONS does not name, or passed although it does.
+The suite ships with the rdkafka crate's sources and is built once, in the cache of tests/clients/setup. Each test
+number runs in its own process, so a hang affects no other test. Exit code 1: a test not listed in REASONS failed,
+or a listed test passed.
 """
 
 import argparse
@@ -24,9 +24,9 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 CACHE = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients"))
 
-# Why a test cannot pass: what it needs stands under "Not yet" in the README.
+# Expected failures. The missing features are listed under "Not yet" in the README.
 REASONS = {
-    "0011_produce_batch": "log compaction: a compacted topic refuses records without a key",
+    "0011_produce_batch": "log compaction: a compacted topic rejects records without a key",
     "0055_producer_latency": "transactions",
     "0061_consumer_lag": "transactions",
     "0077_compaction": "log compaction",
@@ -35,7 +35,7 @@ REASONS = {
     "0109_auto_create_topics": "ACLs",
     "0115_producer_auth": "ACLs",
     "0119_consumer_auth": "ACLs",
-    "0129_fetch_aborted_msgs": "transactions; and Kafka 4 refuses segment.bytes=20000, too",
+    "0129_fetch_aborted_msgs": "transactions; and Kafka 4 rejects segment.bytes=20000, too",
     "0137_barrier_batch_consume": "transactions",
 }
 
@@ -46,7 +46,7 @@ TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
 
 
 def sources():
-    """Where cargo keeps the librdkafka that the rdkafka crate builds."""
+    """Returns the path of the librdkafka sources bundled with the rdkafka crate."""
     command = ["cargo", "metadata", "--locked", "--format-version", "1", "--manifest-path", HERE / "rust/Cargo.toml"]
     packages = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["packages"]
     package = next(one for one in packages if one["name"] == "rdkafka-sys")
@@ -54,7 +54,7 @@ def sources():
 
 
 def build():
-    """The suite, built; Kafka's console tools beside it."""
+    """Builds the suite and sets up Kafka's console tools next to it."""
     version, origin = sources()
     suite = CACHE / f"librdkafka-{version}"
     if not (suite / ".built").exists():
@@ -74,9 +74,9 @@ def build():
     return suite
 
 
-def run_number(suite, number, bootstrap, folder):
-    """All tests of one number: name, state and what was said, for each."""
-    own = Path(folder) / number
+def run_number(suite, number, bootstrap, directory):
+    """Runs all tests with one number and returns the name, state and output of each."""
+    own = Path(directory) / number
     own.mkdir()
     (own / "test.conf").write_text(f"bootstrap.servers={bootstrap}\n")
     report = own / "report.json"
@@ -99,7 +99,7 @@ def run_number(suite, number, bootstrap, folder):
 
 
 def why(test, said):
-    """The first line that says why a test failed or was skipped."""
+    """Returns the first output line that explains why a test failed or was skipped."""
     if test["state"] == "PASSED":
         return ""
     found = re.search(r"SKIPPING TEST: (.*)" if test["state"] == "SKIPPED"
@@ -107,16 +107,16 @@ def why(test, said):
     return re.sub(r"\x1b\[\d*m", "", found.group(1)).strip()[:300] if found else test.get("extra", "")
 
 
-def start(binary, folder):
-    """Three brokers in one process; gives it and its addresses."""
-    ready = Path(folder) / "ready.json"
-    command = [binary, "start", "--nodes", "3", "--data-dir", Path(folder) / "data", "--kafka", "127.0.0.1:0",
+def start(binary, directory):
+    """Starts three brokers in one process; returns the process and its addresses."""
+    ready = Path(directory) / "ready.json"
+    command = [binary, "start", "--nodes", "3", "--data-dir", Path(directory) / "data", "--kafka", "127.0.0.1:0",
                "--ready-file", ready, "-c", "num.partitions=4"]
-    with open(Path(folder) / "log", "ab") as log:
+    with open(Path(directory) / "log", "ab") as log:
         brokers = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
     while not ready.exists() or not ready.read_text():
         if brokers.poll() is not None:
-            sys.exit(f"the brokers do not start: {(Path(folder) / 'log').read_text()}")
+            sys.exit(f"the brokers do not start: {(Path(directory) / 'log').read_text()}")
         time.sleep(0.1)
     return brokers, ",".join(json.loads(ready.read_text())["brokers"])
 
@@ -131,16 +131,16 @@ def numbers(suite, wanted):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("--tests", help="numbers, separated by commas; all without it")
+    parser.add_argument("--tests", help="comma-separated test numbers (default: all)")
     parser.add_argument("--jobs", type=int, default=2)
     options = parser.parse_args()
     suite = build()
-    with tempfile.TemporaryDirectory(prefix="librdkafka-") as folder:
-        brokers, bootstrap = start(options.binary, folder)
+    with tempfile.TemporaryDirectory(prefix="librdkafka-") as directory:
+        brokers, bootstrap = start(options.binary, directory)
         try:
             with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
                 # Without brokers every test would wait for its time limit.
-                run = lambda number: run_number(suite, number, bootstrap, folder) if brokers.poll() is None else []
+                run = lambda number: run_number(suite, number, bootstrap, directory) if brokers.poll() is None else []
                 outcomes = []
                 for of_one in pool.map(run, numbers(suite, options.tests)):
                     for name, state, reason in of_one:
@@ -149,7 +149,7 @@ def main():
         finally:
             brokers.send_signal(signal.SIGTERM)
             ended = brokers.wait(timeout=60)
-        said = (Path(folder) / "log").read_text(errors="replace")
+        said = (Path(directory) / "log").read_text(errors="replace")
     counts = {state: sum(one == state for _, one in outcomes) for state in ("PASSED", "FAILED", "SKIPPED")}
     odd = [name for name, state in outcomes if state != "SKIPPED" and (state == "FAILED") != (name in REASONS)]
     print(", ".join(f"{count} {state.lower()}" for state, count in counts.items()))

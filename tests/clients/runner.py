@@ -24,14 +24,14 @@ def child(case, bootstrap, pipe):
         pipe.send(f"{type(error).__name__}: {error}{line}"[:1500])
     finally:
         pipe.close()
-        # Do not wait for the client's threads: the case is decided.
+        # Do not wait for the client's threads: the result is already known.
         sys.stdout.flush()
         sys.stderr.flush()
         os._exit(0)
 
 
 def outcome(case, bootstrap):
-    """None when the case holds, else why it does not."""
+    """Returns None if the case passes, otherwise the reason for the failure."""
     ours, theirs = multiprocessing.Pipe(duplex=False)
     process = multiprocessing.get_context("fork").Process(target=child, args=(case, bootstrap, theirs))
     process.start()
@@ -63,9 +63,9 @@ def main():
     parser.add_argument("--only", action="append", default=[],
                         help="run the cases whose `client: claim` contains this; may repeat")
     parser.add_argument("--cluster", action="store_true",
-                        help="the cases for three brokers that are processes and racks of their own (see three.py); "
+                        help="run the cases that need three broker processes in separate racks (see three.py); "
                              "the last one kills broker 3")
-    parser.add_argument("--list", action="store_true", help="print the names and stop")
+    parser.add_argument("--list", action="store_true", help="list the cases and exit")
     arguments = parser.parse_args()
     chosen = [c for c in CASES if c.needs_cluster == arguments.cluster]
     chosen = [c for c in chosen if not arguments.only or any(o in c.name for o in arguments.only)]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a command on a cluster of three brokers, each a process of its own in a rack of its own.
+"""Runs a command against a cluster of three broker processes, each in its own rack.
 
     three.py BINARY COMMAND...        the first broker's HOST:PORT is appended to COMMAND
 
@@ -23,8 +23,8 @@ def main():
         print(__doc__, file=sys.stderr)
         return 2
     binary, *command = sys.argv[1:]
-    folder = Path(tempfile.mkdtemp(prefix="highwater-three-"))
-    nodes = Nodes(binary, folder, SETTINGS)
+    directory = Path(tempfile.mkdtemp(prefix="highwater-three-"))
+    nodes = Nodes(binary, directory, SETTINGS)
     status = 1
     try:
         nodes.start(*nodes.brokers)
@@ -37,7 +37,7 @@ def main():
         if status:
             print(nodes.tails(), file=sys.stderr)
         nodes.end()
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
     return status
 
 

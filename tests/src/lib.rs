@@ -1,3 +1,3 @@
-//! Black-box tests: the contract of the engine's traits, run on both worlds.
+//! Black-box tests: the contract of the engine's traits, run on both runtimes.
 
 pub mod contract;

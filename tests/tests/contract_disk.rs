@@ -1,4 +1,4 @@
-//! The contract of `Disk` and `File` on both worlds.
+//! The contract of `Disk` and `File` on both runtimes.
 
 use highwater_tests::contract::{Real, Sim, disk, power};
 

@@ -1,4 +1,4 @@
-//! The contract of `Kv` on both worlds.
+//! The contract of `Kv` on both runtimes.
 
 use std::fs;
 
@@ -28,10 +28,13 @@ fn random_steps_on_rocksdb() {
     (0..8).for_each(|seed| kv::random_steps::<Real>(seed, 300, |world, _| world.crash()));
 }
 
-/// Fills a store, lets `damage` spoil its files, and answers the error of the next open. After
+/// Fills a store, corrupts its files with `damage`, and returns the error from reopening it. After
 /// `destroy_kv` the store must be empty.
 fn open_damaged<W: World>(world: W, damage: impl Fn(&W)) -> Option<KvError> {
-    let kv = world.runtime().open_kv("index").expect("an empty folder");
+    let kv = world
+        .runtime()
+        .open_kv("index")
+        .expect("an empty directory");
     let put = KvOp::Put {
         key: "k".into(),
         value: "v".into(),
@@ -45,13 +48,16 @@ fn open_damaged<W: World>(world: W, damage: impl Fn(&W)) -> Option<KvError> {
         .runtime()
         .destroy_kv("index")
         .expect("it can be removed");
-    let fresh = world.runtime().open_kv("index").expect("an empty folder");
+    let fresh = world
+        .runtime()
+        .open_kv("index")
+        .expect("an empty directory");
     assert_eq!(fresh.get(b"k"), Ok(None));
     refused
 }
 
 #[test]
-fn a_damaged_simulated_store_says_so_and_can_be_made_anew() {
+fn a_corrupt_simulated_store_is_reported_and_can_be_recreated() {
     let refused = open_damaged(Sim::start(1), |world| world.0.disk().corrupt_kv("index"));
     assert!(
         matches!(refused, Some(KvError::Corrupt { .. })),
@@ -60,10 +66,10 @@ fn a_damaged_simulated_store_says_so_and_can_be_made_anew() {
 }
 
 #[test]
-fn a_damaged_rocksdb_says_so_and_can_be_made_anew() {
+fn a_corrupt_rocksdb_is_reported_and_can_be_recreated() {
     for victim in ["CURRENT", "MANIFEST", ".sst"] {
         let refused = open_damaged(Real::start(1), |world| {
-            for entry in fs::read_dir(world.folder().join("index")).expect("it is a folder") {
+            for entry in fs::read_dir(world.dir().join("index")).expect("it is a directory") {
                 let path = entry.expect("an entry").path();
                 if path.to_string_lossy().contains(victim) {
                     fs::write(path, b"not what RocksDB wrote").expect("it can be written");
@@ -78,9 +84,9 @@ fn a_damaged_rocksdb_says_so_and_can_be_made_anew() {
 }
 
 #[test]
-fn a_rocksdb_with_a_missing_table_says_so() {
+fn a_rocksdb_with_a_missing_table_is_reported() {
     let refused = open_damaged(Real::start(1), |world| {
-        for entry in fs::read_dir(world.folder().join("index")).expect("it is a folder") {
+        for entry in fs::read_dir(world.dir().join("index")).expect("it is a directory") {
             let path = entry.expect("an entry").path();
             if path.to_string_lossy().ends_with(".sst") {
                 fs::remove_file(path).expect("it can be removed");

@@ -1,4 +1,4 @@
-//! The contract of `Net` on both worlds.
+//! The contract of `Net` on both runtimes.
 
 use highwater_tests::contract::{Real, Sim, net};
 

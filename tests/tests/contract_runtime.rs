@@ -1,15 +1,15 @@
-//! The contract of `Runtime` itself on both worlds.
+//! The contract of `Runtime` itself on both runtimes.
 
 use highwater_runtime::Runtime;
 use highwater_tests::contract::{Real, Sim, World, runtime};
 
 #[test]
-fn clocks_tasks_and_draws_of_the_simulated_world() {
+fn clocks_tasks_and_draws_of_the_simulated_runtime() {
     runtime::clocks_tasks_and_draws::<Sim>(1);
 }
 
 #[test]
-fn clocks_tasks_and_draws_of_the_real_world() {
+fn clocks_tasks_and_draws_of_the_real_runtime() {
     runtime::clocks_tasks_and_draws::<Real>(1);
     assert!(
         !Real::start(1)
@@ -19,12 +19,12 @@ fn clocks_tasks_and_draws_of_the_real_world() {
 }
 
 #[test]
-fn incarnations_of_the_simulated_world() {
+fn incarnations_of_the_simulated_runtime() {
     runtime::incarnations::<Sim>(1);
 }
 
 #[test]
-fn incarnations_of_the_real_world() {
+fn incarnations_of_the_real_runtime() {
     runtime::incarnations::<Real>(1);
 }
 

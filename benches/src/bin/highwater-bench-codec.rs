@@ -1,10 +1,10 @@
-//! Measures the record codec: nanoseconds a record, from the wire into frames and back.
+//! Benchmarks the record codec in nanoseconds per record, from wire batches to frames and back.
 //!
 //! `highwater-bench-codec [CASE] [--rounds N]` runs the cases whose name contains CASE, or ends
-//! with it when a `$` follows (`none/100$` is one case), and prints the best round of each: on a
-//! shared machine the best round is what the code costs. Instruction counts do not depend on what
-//! else the machine does: the difference of two runs under `valgrind --tool=callgrind` with
-//! `--rounds 2` and `--rounds 3` is one round of 8 MiB.
+//! with it if `$` is appended (`none/100$` selects one case). It prints the best round of each,
+//! which is the least noisy on a shared machine. Instruction counts are independent of other load:
+//! under `valgrind --tool=callgrind`, the difference between `--rounds 2` and `--rounds 3` is one
+//! round of 8 MiB.
 
 use std::hint::black_box;
 use std::io::Write;
@@ -19,7 +19,7 @@ use highwater_types::{LeaderEpoch, Offset, Position};
 /// Bytes of a batch before compression.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// Bytes that one round handles.
+/// Bytes processed per round.
 const ROUND_BYTES: usize = 8 << 20;
 
 fn main() -> std::io::Result<()> {
@@ -67,7 +67,7 @@ fn main() -> std::io::Result<()> {
     Ok(())
 }
 
-/// What the records of a case look like.
+/// The record layout of a benchmark case.
 struct Shape {
     name: &'static str,
     value_len: usize,
@@ -140,7 +140,7 @@ const LIMITS: Limits = Limits {
     zstd: true,
 };
 
-/// The way in: a batch from the wire becomes frames, in buffers that are reused.
+/// Produce path: decodes a wire batch into frames, reusing buffers.
 struct Decode {
     wire: BytesMut,
     scratch: Scratch,
@@ -160,7 +160,7 @@ impl Decode {
     }
 }
 
-/// The step under the partition's lock: the batch gets its offsets and leader epoch.
+/// Assigns offsets and the leader epoch to a batch; the broker does this under the partition lock.
 struct Assign {
     staged: highwater_record::StagedBatch,
     next: u64,
@@ -183,7 +183,7 @@ impl Assign {
     }
 }
 
-/// The way out: frames become a batch for an answer, in a buffer that is reused.
+/// Fetch path: encodes frames into a wire batch, reusing the buffer.
 struct Encode {
     bytes: BytesMut,
     out: BytesMut,

@@ -1,4 +1,4 @@
-//! Requests that create, change and delete topics, and that show and change settings.
+//! Admin requests: create, alter and delete topics, and describe and alter settings.
 
 use std::fmt;
 
@@ -20,30 +20,30 @@ use kafka_protocol::protocol::StrBytes;
 use super::{Client, ClientError, Cluster, TIMEOUT, Topic};
 
 const CREATE_TOPICS_MAX: i16 = 7;
-/// Later versions name topics by a structure that allows ids.
+/// Later versions identify topics by a structure that also allows topic ids.
 const DELETE_TOPICS_MAX: i16 = 5;
 const DESCRIBE_CONFIGS_MAX: i16 = 4;
 
-/// Kafka's error for a broker that is not available.
+/// Kafka's BROKER_NOT_AVAILABLE error code.
 const BROKER_NOT_AVAILABLE: i16 = 8;
 
 const ALTER_CONFIGS_MAX: i16 = 1;
 const CREATE_PARTITIONS_MAX: i16 = 3;
 const DELETE_RECORDS_MAX: i16 = 2;
 
-/// What settings belong to.
+/// The resource that settings belong to. Kafka: ConfigResource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner<'a> {
     /// A topic.
     Topic(&'a str),
     /// One broker.
     Broker(i32),
-    /// All brokers: the settings that were changed while they run.
+    /// The cluster-wide dynamic broker settings.
     AllBrokers,
 }
 
 impl Owner<'_> {
-    /// Kafka's number and name of the resource in config requests.
+    /// The resource type and resource name used in config requests.
     fn resource(self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.to_owned()),
@@ -63,31 +63,31 @@ impl fmt::Display for Owner<'_> {
     }
 }
 
-/// Kafka's numbers for what to do with a setting.
+/// The operation codes of IncrementalAlterConfigs.
 const OP_SET: i8 = 0;
 const OP_DELETE: i8 = 1;
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions; `None` for the broker's default.
+    /// The partition count; `None` for the broker's default.
     pub partitions: Option<i32>,
-    /// How many replicas; `None` for the broker's default.
+    /// The replication factor; `None` for the broker's default.
     pub replicas: Option<i16>,
-    /// Its settings.
+    /// Topic-level settings.
     pub configs: Vec<(String, String)>,
 }
 
 /// One setting of a topic or broker.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its key.
+    /// The setting's key.
     pub name: String,
-    /// Its value; `None` when it is a secret.
+    /// The value; `None` if it is sensitive.
     pub value: Option<String>,
-    /// Where the value comes from, in words.
+    /// The source of the value, as displayed.
     pub source: &'static str,
 }
 
@@ -100,7 +100,7 @@ fn own(text: Option<StrBytes>) -> Option<String> {
 }
 
 impl Client {
-    /// Makes `topic`, or only checks it.
+    /// Creates `topic`, or only validates the request if `check_only` is set.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the broker's reason. Others: see [`ClientError`].
@@ -127,7 +127,7 @@ impl Client {
         Ok(())
     }
 
-    /// Removes the topic `name` with all its records.
+    /// Deletes the topic `name` and all its records.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the broker's reason. Others: see [`ClientError`].
@@ -143,7 +143,7 @@ impl Client {
         Ok(())
     }
 
-    /// The settings of `owner`, by key.
+    /// Returns the settings of `owner`, sorted by key.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -155,7 +155,7 @@ impl Client {
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let answer = match owner {
-            // Only the broker itself knows what it was started with.
+            // Only the broker itself knows its static settings.
             Owner::Broker(id) => {
                 let known = self.brokers()?.brokers.remove(&id);
                 let addr = known
@@ -215,7 +215,7 @@ impl Client {
         Ok(())
     }
 
-    /// Gives the topic `name` more partitions, `count` in all.
+    /// Increases the partition count of the topic `name` to `count`.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the broker's reason. Others: see [`ClientError`].
@@ -235,8 +235,8 @@ impl Client {
         Ok(())
     }
 
-    /// Removes the records of a partition before `before`; -1 for all that may be read. Answers
-    /// the first offset that is left.
+    /// Deletes a partition's records before offset `before`; -1 means the high watermark. Returns
+    /// the new log start offset.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -270,7 +270,7 @@ impl Client {
         let mut answers = answer.topics.into_iter().flat_map(|topic| topic.partitions);
         let answer = answers.next().ok_or_else(|| ClientError::Malformed {
             addr: leader,
-            why: "it says nothing of the partition".to_owned(),
+            why: "the response omits the partition".to_owned(),
         })?;
         ClientError::check(what, answer.error_code, None)?;
         Ok(answer.low_watermark)
@@ -290,6 +290,6 @@ fn source_name(source: i8) -> &'static str {
 }
 
 fn timeout_ms() -> i32 {
-    // Less than this client waits, so that the broker's reason arrives.
+    // Shorter than the client's timeout, so that the broker's error arrives first.
     i32::try_from((TIMEOUT * 5 / 6).as_millis()).expect("half a minute")
 }

@@ -1,4 +1,4 @@
-//! Requests about the brokers of a cluster, and about its metadata quorum.
+//! Requests that describe or unregister brokers, and describe the metadata quorum.
 
 use std::collections::BTreeMap;
 
@@ -16,53 +16,53 @@ const DESCRIBE_CLUSTER_MAX: i16 = 2;
 const DESCRIBE_QUORUM_MAX: i16 = 2;
 const UNREGISTER_BROKER_MAX: i16 = 0;
 
-/// Kafka's name of the log that the quorum keeps.
+/// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The brokers of a cluster.
 #[derive(Clone, Debug)]
 pub struct Brokers {
-    /// The cluster's identity.
+    /// The cluster id.
     pub cluster_id: String,
-    /// The brokers by number; fenced ones too if the broker that was asked lists them.
+    /// The brokers by id, including fenced ones if the queried broker lists them.
     pub brokers: BTreeMap<i32, Broker>,
 }
 
 /// One broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Where clients reach it.
+    /// The advertised address.
     pub addr: String,
-    /// Its rack, if it has one.
+    /// The rack, if configured.
     pub rack: Option<String>,
-    /// Whether it is fenced: it sends no heartbeats, or has not caught up yet.
+    /// Whether the broker is fenced: it sends no heartbeats, or has not caught up yet.
     pub is_fenced: bool,
 }
 
-/// The quorum that keeps the cluster's metadata.
+/// The state of the metadata quorum.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     /// The controller; -1 while there is none.
     pub leader: i32,
-    /// Its members, by number.
+    /// The members, by id.
     pub members: BTreeMap<i32, QuorumMember>,
 }
 
 /// One member of the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumMember {
-    /// Whether it is a voter; a learner only follows.
+    /// Whether the member is a voter; a learner only replicates.
     pub is_voter: bool,
-    /// How far it is behind the newest log end, as far as the leader knows; `None` without a
+    /// The member's lag behind the highest log end offset, as known to the leader; `None` without a
     /// leader.
     pub lag: Option<i64>,
 }
 
 impl Client {
-    /// Removes a broker that is gone for good from the cluster and from the quorum.
+    /// Removes a decommissioned broker from the cluster and the quorum.
     ///
     /// # Errors
-    /// See [`ClientError`]; also while it lives or holds replicas.
+    /// See [`ClientError`]. The request is rejected while the broker is alive or hosts replicas.
     pub fn remove_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
         let answer = self.ask(&request, UNREGISTER_BROKER_MAX)?;
@@ -70,15 +70,15 @@ impl Client {
         ClientError::check("remove the broker", answer.error_code, message)
     }
 
-    /// The brokers, fenced ones too.
+    /// Lists the brokers, including fenced ones.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub fn brokers(&mut self) -> Result<Brokers, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let answer = match self.ask(&request, DESCRIBE_CLUSTER_MAX) {
-            // An older broker lists only live brokers, and its version of the request cannot ask
-            // for others.
+            // An older broker's request version has no `include_fenced_brokers`, so it lists only
+            // live brokers.
             Err(ClientError::Malformed { .. }) => {
                 self.ask(&DescribeClusterRequest::default(), DESCRIBE_CLUSTER_MAX)?
             }
@@ -107,7 +107,7 @@ impl Client {
         })
     }
 
-    /// The quorum, as its leader sees it.
+    /// Describes the quorum, as seen by its leader.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -117,7 +117,7 @@ impl Client {
 }
 
 impl Connection {
-    /// As [`Client::quorum`], from this broker.
+    /// Like [`Client::quorum`], but queries this connection's broker.
     pub(super) fn quorum(&mut self) -> Result<Quorum, ClientError> {
         Quorum::read(&self.ask(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
     }

@@ -9,48 +9,48 @@ use uuid::Uuid;
 
 use super::{Client, ClientError};
 
-/// The newest Metadata request that this client speaks.
+/// The highest Metadata version that this client supports.
 const METADATA_MAX: i16 = 12;
 
-/// A cluster, as one of its brokers sees it.
+/// Cluster metadata, as returned by one broker.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// The brokers' addresses, by number.
+    /// The brokers' addresses, by id.
     pub brokers: BTreeMap<i32, String>,
-    /// The topics asked for, by name.
+    /// The requested topics, by name.
     pub topics: BTreeMap<String, Topic>,
 }
 
 /// One topic.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its identity; all zero from a broker that has none.
+    /// The topic id; all zeros if the broker has no topic ids.
     pub id: Uuid,
-    /// Whether the broker keeps its own records in it.
+    /// Whether the topic is internal.
     pub internal: bool,
-    /// Its partitions, by number.
+    /// The partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
 /// One partition of a topic.
 #[derive(Clone, Debug)]
 pub struct Partition {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// The broker that leads it; -1 when none does.
+    /// The leader's id; -1 if there is no leader.
     pub leader: i32,
-    /// The leadership's number.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// The brokers that hold it.
+    /// The ids of all replicas.
     pub replicas: Vec<i32>,
-    /// Those that are in sync.
+    /// The ids of the in-sync replicas.
     pub isr: Vec<i32>,
 }
 
 impl Client {
-    /// The cluster with all its topics.
+    /// Fetches the metadata of all topics.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -62,10 +62,11 @@ impl Client {
         Ok(cluster)
     }
 
-    /// The topic `name`. With `create` the broker creates a missing one, if it is set up to do so.
+    /// Fetches the metadata of the topic `name`. With `create`, the broker auto-creates a missing
+    /// topic if it is configured to.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] when there is none. Others: see [`ClientError`].
+    /// [`ClientError::Refused`] if the topic does not exist. Others: see [`ClientError`].
     pub fn topic(&mut self, name: &str, create: bool) -> Result<(Cluster, Topic), ClientError> {
         let wanted = TopicName(StrBytes::from_string(name.to_owned()));
         let request = MetadataRequest::default()
@@ -87,10 +88,10 @@ impl Client {
 }
 
 impl Topic {
-    /// The partition with the number `index`.
+    /// Returns the partition `index`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`], which names the partitions that there are.
+    /// [`ClientError::Refused`], whose message lists the existing partitions.
     pub(super) fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
         let mut known = self.partitions.iter();
         let known = known.find(|partition| partition.index == index);
@@ -103,10 +104,10 @@ impl Topic {
 }
 
 impl Cluster {
-    /// Where the leader of `partition` is.
+    /// Returns the address of the leader of `partition`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`], retriable, when it has none now.
+    /// [`ClientError::Refused`] with the retriable LEADER_NOT_AVAILABLE if there is no leader.
     pub fn leader(&self, topic: &str, partition: &Partition) -> Result<&str, ClientError> {
         self.brokers
             .get(&partition.leader)
@@ -142,7 +143,7 @@ impl Cluster {
     }
 }
 
-/// Names a topic's partitions, for the message about one that does not exist.
+/// Describes a topic's partition range, for the error about an unknown partition.
 pub(super) fn partitions_text(topic: &Topic) -> String {
     match topic.partitions.len() {
         1 => "the topic has 1 partition, 0".to_owned(),

@@ -1,4 +1,4 @@
-//! One connection: sends requests and reads answers, in versions that the broker speaks.
+//! A connection to one broker: version negotiation, requests and responses.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -13,13 +13,13 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 
 use super::{CONNECT_LIMIT, ClientError, TIMEOUT};
 
-/// The longest answer that is read. Whoever claims to send a longer one is no Kafka broker.
+/// The maximum response size. A peer that announces a larger frame is not a Kafka broker.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// The newest ApiVersions request that this client speaks.
+/// The highest ApiVersions version that this client supports.
 const API_VERSIONS_MAX: i16 = 3;
 
-/// Requests that need the controller. Without one a broker holds them until their time is over.
+/// Requests that need the controller. Without one, a broker holds them until they time out.
 const FOR_CONTROLLER: [ApiKey; 9] = [
     ApiKey::CreateTopics,
     ApiKey::DeleteTopics,
@@ -32,25 +32,25 @@ const FOR_CONTROLLER: [ApiKey; 9] = [
     ApiKey::DescribeQuorum,
 ];
 
-/// After each such time without an answer to such a request the broker is asked for the controller.
+/// While such a request is pending, the client checks for a controller at this interval.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-/// After this long without an answer and without a controller nobody waits any more.
+/// The client gives up after this long with neither a response nor a controller.
 const CONTROLLER_LIMIT: Duration = Duration::from_secs(9);
 
 /// A connection to one broker.
 pub struct Connection {
     addr: String,
     stream: TcpStream,
-    /// How long each answer may take.
+    /// The timeout for each response.
     patience: Duration,
     correlation_id: i32,
-    /// The versions that the broker serves, by API key.
+    /// The version range that the broker supports, by API key.
     served: BTreeMap<i16, (i16, i16)>,
 }
 
 impl Connection {
-    /// Connects and asks for the broker's versions.
+    /// Connects and negotiates API versions.
     pub(super) fn open(addr: &str) -> Result<Self, ClientError> {
         let stream = dial(addr).map_err(|error| ClientError::Connect {
             addr: addr.to_owned(),
@@ -63,8 +63,8 @@ impl Connection {
             correlation_id: 0,
             served: BTreeMap::new(),
         };
-        // The system accepts connections for a broker that hangs. So the first answer has little
-        // time: another broker may be there.
+        // The kernel accepts connections even for a hung broker, so the first response gets a short
+        // timeout: another broker may be available.
         connection.wait_up_to(CONNECT_LIMIT)?;
         connection.learn_versions().map_err(|error| match error {
             ClientError::Broken { addr, .. } => ClientError::Closed { addr },
@@ -74,7 +74,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Waits for answers up to `patience` from now on.
+    /// Sets the response timeout to `patience`.
     pub(super) fn wait_up_to(&mut self, patience: Duration) -> Result<(), ClientError> {
         let set = self.stream.set_read_timeout(Some(patience));
         set.map_err(|error| self.broken(&error))?;
@@ -87,7 +87,8 @@ impl Connection {
             .with_client_software_name(StrBytes::from_static_str("highwater"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let mut answer = self.exchange(&request, API_VERSIONS_MAX)?;
-        // An older broker answers error 35 in version 0: ask again in that version.
+        // An older broker responds with UNSUPPORTED_VERSION (35) in version 0: retry with version
+        // 0.
         let mut version = API_VERSIONS_MAX;
         if answer.get(..2) == Some(&35i16.to_be_bytes()) {
             version = 0;
@@ -95,7 +96,7 @@ impl Connection {
         }
         let versions = ApiVersionsResponse::decode(&mut answer, version)
             .map_err(|error| self.malformed(error.to_string()))?;
-        ClientError::check("ask for the broker's versions", versions.error_code, None)?;
+        ClientError::check("fetch the broker's API versions", versions.error_code, None)?;
         for api in versions.api_keys {
             self.served
                 .insert(api.api_key, (api.min_version, api.max_version));
@@ -103,8 +104,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends `request` in the newest version that both sides speak, at most `version_max`, and
-    /// waits for the answer.
+    /// Sends `request` in the highest version that both sides support, up to `version_max`, and
+    /// waits for the response.
     pub(super) fn ask<Q: Request>(
         &mut self,
         request: &Q,
@@ -115,7 +116,7 @@ impl Connection {
         Q::Response::decode(&mut answer, version).map_err(|error| self.malformed(error.to_string()))
     }
 
-    /// Sends `request` without waiting: for produce without acknowledgement.
+    /// Sends `request` without waiting for a response, for Produce with acks=0.
     pub(super) fn tell<Q: Request>(
         &mut self,
         request: &Q,
@@ -125,7 +126,7 @@ impl Connection {
         self.send(request, version)
     }
 
-    /// The version of `Q` to speak.
+    /// The negotiated version of `Q`.
     fn version<Q: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
         let ours = Q::VERSIONS;
         self.served
@@ -152,7 +153,7 @@ impl Connection {
         header
             .encode(&mut frame, Q::header_version(version))
             .and_then(|()| request.encode(&mut frame, version))
-            .map_err(|error| self.malformed(format!("the request does not fit it: {error}")))?;
+            .map_err(|error| self.malformed(format!("cannot encode the request: {error}")))?;
         let len = u32::try_from(frame.len() - 4).expect("a request is smaller than 4 GiB");
         frame[..4].copy_from_slice(&len.to_be_bytes());
         self.stream
@@ -160,7 +161,7 @@ impl Connection {
             .map_err(|error| self.broken(&error))
     }
 
-    /// Sends a request; answers the body of its answer.
+    /// Sends a request and returns the response body.
     fn exchange<Q: Request>(&mut self, request: &Q, version: i16) -> Result<Bytes, ClientError> {
         self.send(request, version)?;
         if FOR_CONTROLLER.iter().any(|api| *api as i16 == Q::KEY) {
@@ -183,7 +184,7 @@ impl Connection {
             .map_err(|error| self.malformed(error.to_string()))?;
         if header.correlation_id != self.correlation_id {
             let why = format!(
-                "answer {} to request {}",
+                "correlation id {} in the response to request {}",
                 header.correlation_id, self.correlation_id
             );
             return Err(self.malformed(why));
@@ -191,8 +192,8 @@ impl Connection {
         Ok(frame.copy_to_bytes(frame.remaining()))
     }
 
-    /// Waits for the first byte of an answer that needs the controller. If none comes soon, tells
-    /// the user on standard error why.
+    /// Waits for the first byte of a response that needs the controller. If the response is slow,
+    /// reports the reason on standard error.
     fn await_controller(&self) -> Result<(), ClientError> {
         let began = Instant::now();
         let mut told = false;
@@ -208,16 +209,16 @@ impl Connection {
                 let why = if has_controller {
                     "."
                 } else {
-                    ": it knows no controller."
+                    ": it has no known controller."
                 };
-                // A failure is ignored: there is no other place to tell the user.
+                // Ignore write errors: there is nowhere else to report them.
                 let _ = writeln!(io::stderr(), "Still waiting for {}{why}", self.addr);
             }
         }
         Ok(())
     }
 
-    /// Whether nothing comes for [`SILENT_MAX`].
+    /// Waits up to [`SILENT_MAX`] for data and returns whether none arrived.
     fn is_silent(&self) -> Result<bool, ClientError> {
         let limit = |limit| {
             let set = self.stream.set_read_timeout(Some(limit));
@@ -226,14 +227,15 @@ impl Connection {
         limit(SILENT_MAX)?;
         let first = self.stream.peek(&mut [0]);
         limit(self.patience)?;
-        // Any other error shows when the answer is read.
+        // Any other error surfaces when the response is read.
         Ok(first.is_err_and(|error| is_late(&error)))
     }
 
-    /// Whether the broker knows a controller. True if it does not say: it may be of another make.
+    /// Whether the broker knows of a controller. Returns true if the query fails, since the broker
+    /// may be another Kafka implementation.
     fn has_controller(&self) -> bool {
         let quorum = Self::open(&self.addr).and_then(|mut other| {
-            // With so little time the question does not ask for the controller in turn.
+            // With this short timeout, the query does not recursively check for the controller.
             other.wait_up_to(SILENT_MAX)?;
             other.quorum()
         });
@@ -256,7 +258,7 @@ impl Connection {
             },
             io::ErrorKind::UnexpectedEof => ClientError::Broken {
                 addr,
-                why: "the broker closed it".to_owned(),
+                why: "closed by the broker".to_owned(),
             },
             _ => ClientError::Broken {
                 addr,
@@ -266,7 +268,7 @@ impl Connection {
     }
 }
 
-/// Whether a read ended because its time was over.
+/// Whether a read timed out.
 fn is_late(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -275,7 +277,7 @@ fn is_late(error: &io::Error) -> bool {
 }
 
 fn dial(addr: &str) -> io::Result<TcpStream> {
-    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
     for addr in addr.to_socket_addrs()? {
         match TcpStream::connect_timeout(&addr, CONNECT_LIMIT) {
             Ok(stream) => {
@@ -290,7 +292,7 @@ fn dial(addr: &str) -> io::Result<TcpStream> {
     Err(refused)
 }
 
-/// The system's text without its number, not capitalised.
+/// The OS error message, without its error number and with a lowercase first letter.
 fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);

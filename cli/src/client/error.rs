@@ -1,122 +1,132 @@
-//! What can go wrong between the command line and a broker.
+//! Errors of the command line's Kafka client.
 
 use kafka_protocol::error::ResponseError;
 
-/// A request that did not get the answer it wanted.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody answers at the address.
+    /// The connection could not be established.
     #[error(
-        "cannot connect to {addr}: {why}. Is the broker running there? Start one with `highwater start`, or name another with --bootstrap HOST:PORT."
+        "cannot connect to {addr}: {why}. Is a broker running there? Start one with `highwater \
+         start`, or specify another with --bootstrap HOST:PORT."
     )]
     Connect {
-        /// Where.
+        /// The broker's address.
         addr: String,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
-    /// Somebody accepts connections at the address and closes them before the first answer.
+    /// The peer accepted the connection and closed it before the first response.
     #[error(
-        "the broker at {addr} closes connections at once. It serves nobody before more than half of the nodes of its cluster are up, and all of a new one: look at its output and try again."
+        "the broker at {addr} closes connections immediately. It serves no clients until a \
+         majority of its cluster's nodes is up (all nodes, for a new cluster). Check its output \
+         and retry."
     )]
     Closed {
-        /// Where.
+        /// The broker's address.
         addr: String,
     },
-    /// Nobody answers where the leader of a partition should be.
+    /// The leader of a partition is unreachable.
     #[error(
-        "the leader of {partition}, broker {broker} at {addr}, is away: {why}. Another one leads once more than half of the nodes are up and one of them has an in-sync replica: `highwater cluster status` shows who is there."
+        "the leader of {partition}, broker {broker} at {addr}, is unreachable: {why}. A new leader \
+         is elected once a majority of the nodes is up and one of them has an in-sync replica. \
+         Check `highwater cluster status`."
     )]
     LeaderAway {
         /// The partition, such as `orders-0`.
         partition: String,
-        /// The leader's number.
+        /// The leader's broker id.
         broker: i32,
-        /// Where it should be.
+        /// The leader's address.
         addr: String,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
-    /// Nobody answers where the coordinator of a group should be, though other brokers do.
+    /// A group coordinator is unreachable, although other brokers respond.
     #[error(
-        "the coordinator of {groups}, broker {broker} at {addr}, is away: {why}. Another one takes over once more than half of the nodes are up: `highwater cluster status` shows who is there."
+        "the coordinator of {groups}, broker {broker} at {addr}, is unreachable: {why}. Another \
+         broker takes over once a majority of the nodes is up. Check `highwater cluster status`."
     )]
     CoordinatorAway {
-        /// Whose coordinator, such as `group "billing"`.
+        /// The affected groups, such as `group "billing"`.
         groups: String,
-        /// The coordinator's number.
+        /// The coordinator's broker id.
         broker: i32,
-        /// Where it should be.
+        /// The coordinator's address.
         addr: String,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
-    /// The connection broke while an answer was awaited; whether the request acted is unknown.
+    /// The connection was lost before the response arrived; the request's outcome is unknown.
     #[error(
-        "the connection to {addr} broke: {why}. The broker may have stopped, or wait for other nodes of its cluster; look at its output and try again."
+        "lost the connection to {addr}: {why}. The broker may have stopped, or may be waiting for \
+         other nodes of its cluster. Check its output and retry."
     )]
     Broken {
-        /// Where.
+        /// The broker's address.
         addr: String,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
-    /// No answer in time; whether the request acted is unknown.
+    /// The request timed out; its outcome is unknown.
     #[error(
-        "no answer from {addr} within {seconds} seconds. The broker may be overloaded or stopped; try again."
+        "no response from {addr} within {seconds} seconds. The broker may be overloaded or \
+         stopped; try again."
     )]
     TimedOut {
-        /// Where.
+        /// The broker's address.
         addr: String,
-        /// The limit.
+        /// The timeout.
         seconds: u64,
     },
-    /// No answer for a while to a request that needs the controller, and the broker knows none;
-    /// the request may act later.
+    /// A request that needs the controller got no response, and the broker knows of no controller.
+    /// The request may still take effect later.
     #[error(
-        "no controller: more than half of the voting nodes must be up. See `highwater cluster status`. If they are back within seconds, what was asked may still be done."
+        "no controller: a majority of the voters must be up. See `highwater cluster status`. If \
+         they come back within seconds, the request may still take effect."
     )]
     NoController,
     /// Fetched records do not decode, or fail their checksum.
     #[error(
-        "{addr} sent damaged records of {why}. Try again; `highwater log verify` on its data folder tells whether the disk is the cause."
+        "{addr} returned corrupt records for {why}. Try again, or run `highwater log verify` on \
+         its data directory to check whether the disk is the cause."
     )]
     Damaged {
-        /// Where.
+        /// The broker's address.
         addr: String,
-        /// The partition, and what is wrong.
+        /// The partition and the decoding error.
         why: String,
     },
-    /// The broker's answer is not Kafka's protocol.
-    #[error("{addr} answers, but not as a Kafka broker does: {why}. Check the port.")]
+    /// The response does not follow the Kafka protocol.
+    #[error("invalid Kafka response from {addr}: {why}. Check the port.")]
     Malformed {
-        /// Where.
+        /// The broker's address.
         addr: String,
-        /// What is wrong with it.
+        /// The protocol violation.
         why: String,
     },
-    /// The broker does not serve the request in a version that this client speaks.
-    #[error("the broker at {addr} does not serve {api} in a version that this client speaks")]
+    /// The broker and this client have no version of the request in common.
+    #[error("the broker at {addr} supports no version of {api} that this client can use")]
     NotServed {
-        /// Where.
+        /// The broker's address.
         addr: String,
-        /// The request.
+        /// The API name.
         api: String,
     },
-    /// The broker answered with an error.
+    /// The broker responded with an error code.
     #[error("cannot {what}: {} ({code}){}", code_name(*code), explained(*code, .message.as_deref()))]
     Refused {
-        /// What was wanted, such as `create topic "a"`.
+        /// The attempted operation, such as `create topic "a"`.
         what: String,
         /// Kafka's error code.
         code: i16,
-        /// What the broker said, if anything.
+        /// The broker's error message, if any.
         message: Option<String>,
     },
 }
 
 impl ClientError {
-    /// The error of an answer, if it has one.
+    /// Converts a response's error code into a result.
     pub(super) fn check(
         what: impl Into<String>,
         code: i16,
@@ -152,21 +162,21 @@ impl ClientError {
         }
     }
 
-    /// Whether the broker refused a batch for its size, which is MESSAGE_TOO_LARGE.
+    /// Whether the error is MESSAGE_TOO_LARGE.
     #[must_use]
     pub fn is_too_large(&self) -> bool {
         matches!(self, Self::Refused { code: 10, .. })
     }
 
-    /// Whether there is no such topic, which is UNKNOWN_TOPIC_OR_PARTITION.
+    /// Whether the error is UNKNOWN_TOPIC_OR_PARTITION.
     #[must_use]
     pub fn is_unknown_topic(&self) -> bool {
         matches!(self, Self::Refused { code: 3, .. })
     }
 
-    /// Whether a batch may be in the log in spite of this error: the connection broke, or the
-    /// leader was not sure of its disk (56), of the other replicas (7, 20), or of still being the
-    /// leader (6).
+    /// Whether the batch may have been appended despite this error. True after a lost connection or
+    /// a timeout, and for NOT_LEADER_OR_FOLLOWER (6), REQUEST_TIMED_OUT (7),
+    /// NOT_ENOUGH_REPLICAS_AFTER_APPEND (20) and KAFKA_STORAGE_ERROR (56).
     #[must_use]
     pub fn may_have_written(&self) -> bool {
         match self {
@@ -176,7 +186,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the request was not even sent, because nobody answers.
+    /// Whether the request was never sent because the broker is unreachable.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
         matches!(
@@ -189,12 +199,12 @@ impl ClientError {
     }
 }
 
-/// What the broker said, else what to do.
+/// The broker's error message if there is one, otherwise advice for the error code.
 fn explained(code: i16, message: Option<&str>) -> String {
     let advice = match (message, ResponseError::try_from_code(code)) {
         (Some(text), _) => text,
         (None, Some(ResponseError::UnknownTopicOrPartition)) => {
-            "`highwater topic list` shows the topics, `highwater topic create NAME` makes one"
+            "`highwater topic list` shows the topics, `highwater topic create NAME` creates one"
         }
         (None, Some(ResponseError::NonEmptyGroup | ResponseError::UnknownMemberId)) => {
             "the group has members; stop its consumers first"
@@ -229,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_have_kafkas_names() {
+    fn error_codes_have_their_kafka_names() {
         assert_eq!(code_name(3), "UNKNOWN_TOPIC_OR_PARTITION");
         assert_eq!(code_name(36), "TOPIC_ALREADY_EXISTS");
         assert_eq!(code_name(9999), "UNKNOWN_ERROR");

@@ -1,4 +1,4 @@
-//! Requests that look up offsets, and that fetch records.
+//! ListOffsets and Fetch requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -13,37 +13,38 @@ use kafka_protocol::protocol::StrBytes;
 use super::{Client, ClientError, Cluster, Topic};
 
 const LIST_OFFSETS_MAX: i16 = 7;
-/// Later versions name topics by their ids.
+/// Later versions identify topics by id.
 const FETCH_MAX: i16 = 12;
 
-/// How long to try again after errors that pass by themselves, such as during an election.
+/// How long to retry transient errors, such as those during a leader election.
 const PASSING_LIMIT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A place in a log that the broker looks up.
+/// An offset to look up with ListOffsets. Kafka: OffsetSpec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first offset that is still there.
+    /// The log start offset.
     Start,
-    /// The offset after the last record that may be read.
+    /// The offset after the last readable record.
     End,
     /// The first record with at least this timestamp, in milliseconds since 1970.
     AtTime(i64),
 }
 
-/// What a fetch got from one partition.
+/// The fetch result for one partition.
 #[derive(Clone, Debug)]
 pub struct Fetched {
     /// The partition.
     pub partition: i32,
     /// Kafka's error code.
     pub error: i16,
-    /// Whole batches; the first may begin before the offset that was asked for.
+    /// Complete batches; the first may start before the fetch offset.
     pub batches: Vec<WireBatch>,
 }
 
 impl Client {
-    /// The offset of `spec` in each of `partitions`; the end where no record is that late.
+    /// Resolves `spec` in each of `partitions`. A timestamp after the last record resolves to the
+    /// end offset.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -54,7 +55,7 @@ impl Client {
         partitions: &[i32],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        // Waiting does not bring a partition that the topic lacks.
+        // Fail early: retrying does not help if the partition does not exist.
         for index in partitions {
             topic.partition(*index)?;
         }
@@ -64,7 +65,7 @@ impl Client {
             && (error.is_retriable() || error.is_unreachable())
             && began.elapsed() < PASSING_LIMIT
         {
-            // Another broker may lead by now.
+            // The leader may have changed.
             thread::sleep(RETRY_PAUSE);
             let (cluster, topic) = self.topic(&topic.name, false)?;
             found = self.look_up(&cluster, &topic, partitions, spec);
@@ -72,8 +73,7 @@ impl Client {
         found
     }
 
-    /// As [`Client::offsets`] for all partitions, but leaves out those without a leader that
-    /// answers.
+    /// Like [`Client::offsets`] for all partitions, but omits those without a reachable leader.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -97,7 +97,7 @@ impl Client {
             }
             match self.look_up(cluster, topic, &[partition.index], spec) {
                 Ok(found) => known.extend(found),
-                // This leader does not answer for its other partitions either.
+                // Skip this leader's other partitions too.
                 Err(
                     ClientError::Connect { .. }
                     | ClientError::LeaderAway { .. }
@@ -159,10 +159,11 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Records of `topic` from `positions` on, waiting at most `wait_ms` for a first one.
+    /// Fetches records of `topic` starting at `positions`, waiting up to `wait_ms` for the first
+    /// one.
     ///
     /// # Errors
-    /// See [`ClientError`]; errors of single partitions are in the answer.
+    /// See [`ClientError`]. Per-partition errors are returned in the results.
     pub fn fetch(
         &mut self,
         cluster: &Cluster,
@@ -173,7 +174,7 @@ impl Client {
         let partitions: Vec<i32> = positions.keys().copied().collect();
         let mut fetched = Vec::new();
         let leaders = by_leader(cluster, topic, &partitions)?;
-        // The leaders are asked one after the other, so they share the wait.
+        // The leaders are queried sequentially, so the wait is divided among them.
         let wait_ms = wait_ms / i32::try_from(leaders.len().max(1)).unwrap_or(1);
         for (leader, partitions) in leaders {
             let wanted = |index: &i32| {
@@ -219,7 +220,7 @@ impl Client {
     }
 }
 
-/// `partitions` by the address of their leader.
+/// Groups `partitions` by the address of their leader.
 fn by_leader(
     cluster: &Cluster,
     topic: &Topic,

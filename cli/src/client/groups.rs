@@ -1,4 +1,4 @@
-//! Consumer groups and what they committed.
+//! Requests for consumer groups and their committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -15,34 +15,34 @@ use super::{Client, ClientError};
 
 const LIST_GROUPS_MAX: i16 = 5;
 const DESCRIBE_GROUPS_MAX: i16 = 5;
-/// Later versions ask for several keys at once.
+/// Later versions batch several keys.
 const FIND_COORDINATOR_MAX: i16 = 3;
 const DELETE_GROUPS_MAX: i16 = 2;
 const OFFSET_COMMIT_MAX: i16 = 8;
-/// Later versions ask for several groups at once.
+/// Later versions batch several groups.
 const OFFSET_FETCH_MAX: i16 = 7;
 
-/// One line of the list of groups.
+/// One entry of a ListGroups response.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// Its name.
+    /// The group id.
     pub name: String,
-    /// Its state, in Kafka's words; empty from an old broker.
+    /// The group state; empty if the broker is too old to report it.
     pub state: String,
-    /// `consumer` for consumers.
+    /// The protocol type; `consumer` for consumer groups.
     pub protocol: String,
 }
 
 /// One group, with its members and offsets.
 #[derive(Clone, Debug)]
 pub struct GroupDetail {
-    /// Its name.
+    /// The group id.
     pub name: String,
-    /// Its state, in Kafka's words.
+    /// The group state.
     pub state: String,
-    /// How its leader assigns partitions.
+    /// The partition assignment strategy.
     pub assignor: String,
-    /// Its members.
+    /// The members.
     pub members: Vec<GroupMember>,
     /// The committed offsets, by topic and partition.
     pub committed: BTreeMap<(String, i32), i64>,
@@ -51,20 +51,20 @@ pub struct GroupDetail {
 /// One member of a group.
 #[derive(Clone, Debug)]
 pub struct GroupMember {
-    /// The id that the coordinator gave it.
+    /// The member id, assigned by the coordinator.
     pub id: String,
-    /// Its own name, if it is a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// The name of its client.
+    /// The client id.
     pub client: String,
-    /// Where it connects from.
+    /// The client host.
     pub host: String,
-    /// The partitions assigned to it.
+    /// The assigned partitions.
     pub assigned: Vec<(String, i32)>,
 }
 
 impl Client {
-    /// Every group of every broker.
+    /// Lists the groups of all brokers.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -89,7 +89,7 @@ impl Client {
         Ok(groups)
     }
 
-    /// The group `name`. One that does not exist is in the state `Dead`.
+    /// Describes the group `name`. A group that does not exist has the state `Dead`.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -141,10 +141,10 @@ impl Client {
         Ok(detail)
     }
 
-    /// Removes the group `name` with its offsets.
+    /// Deletes the group `name` and its committed offsets.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] when it has members, or is not there. Others: see
+    /// [`ClientError::Refused`] if the group has members or does not exist. Others: see
     /// [`ClientError`].
     pub fn delete_group(&mut self, name: &str) -> Result<(), ClientError> {
         let coordinator = self.coordinator(name)?;
@@ -214,7 +214,8 @@ impl Client {
         })
     }
 
-    /// Asks `coordinator`. If nobody answers there, the error names its part in a cluster.
+    /// Sends `request` to `coordinator`. In a multi-broker cluster, a connection failure becomes
+    /// [`ClientError::CoordinatorAway`].
     fn ask_coordinator<Q: Request>(
         &mut self,
         coordinator: &Coordinator,
@@ -225,7 +226,7 @@ impl Client {
         let Err(ClientError::Connect { addr, why }) = answer else {
             return answer;
         };
-        // Without other brokers nobody could take over.
+        // With a single broker, no other coordinator can take over.
         let has_others = self
             .cluster()
             .is_ok_and(|cluster| cluster.brokers.len() > 1);
@@ -241,15 +242,15 @@ impl Client {
     }
 }
 
-/// The broker that keeps a group.
+/// A group coordinator.
 struct Coordinator {
-    /// What it keeps, as an error names it.
+    /// The coordinated groups, as described in error messages.
     groups: String,
     broker: i32,
     addr: String,
 }
 
-/// The partitions in a member's assignment; `None` when it is not a consumer's.
+/// Decodes a member's assignment; `None` if it is not in the consumer protocol format.
 ///
 /// Source: Kafka, `ConsumerProtocolAssignment.json`: version, then arrays of topic and partitions.
 fn assigned(mut bytes: &[u8]) -> Option<Vec<(String, i32)>> {

@@ -1,7 +1,7 @@
 //! A small Kafka client for the command line: one request at a time, on blocking sockets.
 //!
-//! It works with any Kafka broker. It speaks the newest version of each request that the broker
-//! knows and that still names topics, not their ids.
+//! Works with any Kafka broker. For each request it uses the highest version that the broker
+//! supports and that still identifies topics by name rather than by id.
 
 mod admin;
 mod brokers;
@@ -30,25 +30,25 @@ pub use groups::{Group, GroupDetail, GroupMember};
 pub use producer::{Acks, Producer};
 pub use replicas::{Election, Move, Outcome};
 
-/// How long each answer may take. Requests that carry a time limit give the broker the same time.
+/// The response timeout. Requests that have a timeout field derive it from this value.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a connection attempt may take: among several brokers the next one is tried then.
+/// The timeout of one connection attempt, after which the next broker is tried.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Connections to the brokers of one cluster.
 pub struct Client {
     bootstrap: Vec<String>,
-    /// Brokers that the cluster named: they are asked when no bootstrap broker answers any more.
+    /// Brokers discovered from metadata; used when no bootstrap broker responds.
     named: Vec<String>,
     connections: BTreeMap<String, Connection>,
 }
 
 impl Client {
-    /// Connects to the first of `bootstrap`, each `host:port`, that answers.
+    /// Connects to the first reachable `host:port` in `bootstrap`.
     ///
     /// # Errors
-    /// [`ClientError::Connect`] when nobody answers at any of them.
+    /// [`ClientError::Connect`] if none is reachable.
     pub fn connect(bootstrap: &[String]) -> Result<Self, ClientError> {
         let mut client = Self {
             bootstrap: bootstrap.to_owned(),
@@ -59,8 +59,8 @@ impl Client {
         Ok(client)
     }
 
-    /// The address of the first broker that answers. One that is connected already is not asked
-    /// again.
+    /// Returns the address of the first reachable broker. An existing connection is reused without
+    /// being checked.
     fn first_that_answers(&mut self) -> Result<String, ClientError> {
         let mut refusals = Vec::new();
         let bootstrap = self.bootstrap.iter();
@@ -71,13 +71,13 @@ impl Client {
                 Ok(_) => return Ok(addr),
                 Err(error) => refusals.push(error),
             }
-            // A broker that does not answer is asked last from now on.
+            // Move the unreachable broker to the end of the list.
             let (answer, silent) = self.bootstrap.drain(..).partition(|other| *other != addr);
             self.bootstrap = answer;
             self.bootstrap.extend::<Vec<String>>(silent);
         }
-        // A single address keeps its own error. Among several, the error of a broker that accepted
-        // the connection says most; else the message names all addresses.
+        // With a single address, return its error. With several, prefer the error of a broker that
+        // accepted the connection, which is the most informative; otherwise list all addresses.
         let (count, last) = (refusals.len(), refusals.pop());
         let mut refusals = refusals.into_iter().chain(last);
         let is_there = |error: &ClientError| !matches!(error, ClientError::Connect { .. });
@@ -86,11 +86,11 @@ impl Client {
         }
         Err(ClientError::Connect {
             addr: self.bootstrap.join(" or "),
-            why: "nobody answers at any of these".to_owned(),
+            why: "none of these addresses is reachable".to_owned(),
         })
     }
 
-    /// Asks the first broker that answers.
+    /// Sends `request` to the first reachable broker.
     fn ask<Q: Request>(
         &mut self,
         request: &Q,
@@ -100,7 +100,7 @@ impl Client {
         self.ask_at(&bootstrap, request, version_max)
     }
 
-    /// Asks the broker at `addr`. A connection that failed is not used again.
+    /// Sends `request` to the broker at `addr`. A failed connection is discarded.
     fn ask_at<Q: Request>(
         &mut self,
         addr: &str,

@@ -1,4 +1,4 @@
-//! Writes records to partitions. With acks=all a retry never writes a record twice.
+//! A minimal Kafka producer. With acks=all it is idempotent: retries create no duplicates.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -12,45 +12,45 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{Client, ClientError, Cluster, NewTopic, TIMEOUT, Topic};
 
-/// Later versions name topics by their ids.
+/// Later versions identify topics by id.
 const PRODUCE_MAX: i16 = 12;
 const INIT_PRODUCER_ID_MAX: i16 = 4;
 
-/// Kafka's error for a request that needs the controller, when there is none.
+/// The error code that InitProducerId returns while there is no controller.
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
-const NO_CONTROLLER: &str = "the cluster has no controller, for which more than half of its nodes must be up; \
-    `highwater cluster status` shows them";
+const NO_CONTROLLER: &str = "the cluster has no controller, which requires a majority of the nodes \
+    to be up; see `highwater cluster status`";
 
-/// Kafka's error for a topic with more replicas than there are brokers.
+/// The error code for a replication factor larger than the number of brokers.
 const INVALID_REPLICATION_FACTOR: i16 = 38;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a batch is tried again before the user is told.
+/// How long a batch is retried before the user is warned.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// How long a leader may take to answer, and to get a batch acknowledged. A leader that hangs is
-/// replaced long before, and its successor does not write the batch twice.
+/// The response timeout and the Produce `timeout_ms`. A hung leader is replaced well within this
+/// time, and its successor deduplicates the retried batch.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const ACK_LIMIT_MS: i32 = 8_000;
 
-/// Which acknowledgement to wait for.
+/// The producer's `acks` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// None.
+    /// acks=0: do not wait.
     None,
-    /// The leader's.
+    /// acks=1: wait for the leader.
     Leader,
-    /// That of every in-sync replica.
+    /// acks=all: wait for all in-sync replicas.
     All,
 }
 
-/// Where a batch went.
+/// The location of a produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
     /// The partition.
     pub partition: i32,
-    /// The first record's offset; `None` without acknowledgement.
+    /// The first record's offset; `None` with acks=0.
     pub base_offset: Option<i64>,
 }
 
@@ -61,21 +61,21 @@ pub struct Producer {
     topic: Topic,
     acks: Acks,
     codec: Codec,
-    /// Producer id and epoch, by which the broker knows a batch that it already has. Only with
+    /// The producer id and epoch, which the broker uses to deduplicate batches. Set only with
     /// acks=all.
     identity: Option<(i64, i16)>,
     sequences: BTreeMap<i32, i32>,
-    /// How long a batch is tried again before giving up.
+    /// How long a batch is retried. Kafka: `delivery.timeout.ms`.
     retry_limit: Duration,
-    /// Some try of the last batch may have written it, though none was acknowledged.
+    /// An unacknowledged attempt may have appended the last batch.
     in_doubt: bool,
-    /// Whether the user has been told that a batch is tried again.
+    /// Whether the user has been warned about retries.
     told: bool,
 }
 
 impl Producer {
-    /// A producer for the topic `name`, which the broker may make. A batch is tried again for
-    /// `retry_limit` while the broker is away.
+    /// Creates a producer for the topic `name`, which the broker may auto-create. Batches are
+    /// retried for `retry_limit` while the broker is unavailable.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -88,7 +88,7 @@ impl Producer {
     ) -> Result<Self, ClientError> {
         let deadline = Instant::now() + TIMEOUT;
         let (cluster, topic) = loop {
-            // A topic made by this very request has no leader for a moment.
+            // A topic auto-created by this request briefly has no leader.
             match client.topic(name, true) {
                 Ok(found) => break found,
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
@@ -126,7 +126,7 @@ impl Producer {
         })
     }
 
-    /// Whether the last batch with which [`Producer::write`] failed may be in the log nevertheless.
+    /// Whether the batch of the last failed [`Producer::write`] may have been appended anyway.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
         self.in_doubt
@@ -138,7 +138,7 @@ impl Producer {
         self.topic.partitions.len()
     }
 
-    /// Writes `records` to `partition` as one batch; tries again while the error may pass.
+    /// Writes `records` to `partition` as one batch, retrying transient errors.
     ///
     /// # Errors
     /// See [`ClientError`]: the batch is then not acknowledged.
@@ -159,10 +159,10 @@ impl Producer {
             .expect("below 2^31");
         let wire = batch::write(&batch, self.codec).freeze();
         let started = Instant::now();
-        // The error of an earlier try that may have appended the batch.
+        // The error of an earlier attempt that may have appended the batch.
         let mut doubt = None;
         loop {
-            // If the newest metadata lacks the partition, too, waiting does not help.
+            // If the refreshed metadata lacks the partition too, retrying does not help.
             if !self.has(partition) {
                 self.refresh();
             }
@@ -183,10 +183,10 @@ impl Producer {
                 return Err(error);
             }
             if started.elapsed() >= QUIET_MAX && !std::mem::replace(&mut self.told, true) {
-                // A failure is ignored: there is no other place to tell the user.
+                // Ignore write errors: there is nowhere else to report them.
                 let _ = writeln!(
                     io::stderr(),
-                    "Still trying, for up to {} s: {error}",
+                    "Retrying for up to {} s: {error}",
                     self.retry_limit.as_secs()
                 );
             }
@@ -194,13 +194,13 @@ impl Producer {
                 doubt = Some(error);
             }
             thread::sleep(RETRY_PAUSE);
-            // The leader may have moved, or may come back.
+            // The leader may have changed or come back.
             self.refresh();
         }
     }
 
-    /// Whether the same batch can be sent again without being written twice. Without a producer id
-    /// only if it was not sent at all.
+    /// Whether the batch can be retried without risking a duplicate. Without a producer id, that
+    /// holds only if it was never sent.
     fn may_retry(&self, error: &ClientError) -> bool {
         error.is_unreachable() || self.identity.is_some() && error.is_retriable()
     }
@@ -210,7 +210,7 @@ impl Producer {
         known.any(|known| known.index == partition)
     }
 
-    /// Reads the topic's metadata again; keeps the old one when no broker answers.
+    /// Refreshes the topic's metadata; keeps the old metadata on failure.
     fn refresh(&mut self) {
         if let Ok((cluster, topic)) = self.client.topic(&self.topic.name, false) {
             (self.cluster, self.topic) = (cluster, topic);
@@ -241,7 +241,7 @@ impl Producer {
             Acks::Leader => 1,
             Acks::All => -1,
         };
-        // Without a producer id a batch is not sent again, so it gets more time.
+        // Without a producer id a batch is not retried, so it gets a longer timeout.
         let (answer_limit, ack_limit) = match self.identity {
             Some(_) => (ANSWER_LIMIT, ACK_LIMIT_MS),
             None => (TIMEOUT, 2 * ACK_LIMIT_MS),
@@ -274,7 +274,7 @@ impl Producer {
         let answer = answers.find(|answer| answer.index == partition);
         let answer = answer.ok_or_else(|| ClientError::Malformed {
             addr: leader,
-            why: "it says nothing of the batch".to_owned(),
+            why: "the response omits the partition".to_owned(),
         })?;
         let message = answer.error_message.map(|text| text.to_string());
         ClientError::check(what(), answer.error_code, message)?;
@@ -285,7 +285,8 @@ impl Producer {
     }
 }
 
-/// Fails if the topic `name` is not made for want of brokers: Metadata only says that it is unknown.
+/// Fails if auto-creation of the topic `name` fails for lack of brokers. Metadata only reports such
+/// a topic as unknown.
 fn check_replicas(client: &mut Client, name: &str) -> Result<(), ClientError> {
     let topic = NewTopic {
         name: name.to_owned(),

@@ -1,4 +1,4 @@
-//! Requests that move leaderships and replicas.
+//! Requests for leader elections and partition reassignments.
 
 use std::collections::BTreeMap;
 
@@ -18,24 +18,24 @@ const ELECT_LEADERS_MAX: i16 = 2;
 const ALTER_REASSIGNMENTS_MAX: i16 = 1;
 const LIST_REASSIGNMENTS_MAX: i16 = 0;
 
-/// Kafka's error for a leader that leads already.
+/// The error code for a partition that already has the requested leader.
 const ELECTION_NOT_NEEDED: i16 = 84;
 
-/// Which replica is to lead.
+/// The type of a leader election. Kafka: ElectionType.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first one.
+    /// Elect the preferred (first) replica.
     Preferred,
-    /// Any live replica, if no complete one is left: records may be lost.
+    /// Elect any live replica if no ISR or ELR member is available. Records may be lost.
     Unclean,
 }
 
-/// A move of a partition's replicas that is under way.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Move {
-    /// Brokers that get a replica.
+    /// Brokers that gain a replica.
     pub adding: Vec<i32>,
-    /// Brokers that lose their replica once the new ones are complete.
+    /// Brokers that lose their replica once the new replicas have caught up.
     pub removing: Vec<i32>,
 }
 
@@ -43,11 +43,11 @@ pub struct Move {
 pub type Outcome = ((String, i32), Result<(), ClientError>);
 
 impl Client {
-    /// Elects leaders of `partitions`, by topic and number. A replica that leads already is a
+    /// Elects leaders for `partitions`, given as topic and index. ELECTION_NOT_NEEDED counts as
     /// success.
     ///
     /// # Errors
-    /// See [`ClientError`]; refusals of single partitions are in the answer.
+    /// See [`ClientError`]. Per-partition errors are returned in the outcomes.
     pub fn elect(
         &mut self,
         election: Election,
@@ -87,11 +87,11 @@ impl Client {
         Ok(outcomes)
     }
 
-    /// Moves the replicas of each partition to the given brokers, the preferred leader first;
-    /// `None` cancels a move that is under way. Answers when the moves have begun.
+    /// Reassigns each partition to the given brokers, preferred leader first; `None` cancels a
+    /// reassignment in progress. Returns once the reassignments have started.
     ///
     /// # Errors
-    /// See [`ClientError`]; refusals of single partitions are in the answer.
+    /// See [`ClientError`]. Per-partition errors are returned in the outcomes.
     pub fn reassign(
         &mut self,
         moves: &BTreeMap<(String, i32), Option<Vec<i32>>>,
@@ -114,20 +114,20 @@ impl Client {
             .with_timeout_ms(timeout_ms());
         let answer = self.ask(&request, ALTER_REASSIGNMENTS_MAX)?;
         let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check("move replicas", answer.error_code, message)?;
+        ClientError::check("reassign partitions", answer.error_code, message)?;
         let mut outcomes = Vec::new();
         for topic in answer.responses {
             for result in topic.partitions {
                 let place = (topic.name.to_string(), result.partition_index);
                 let message = result.error_message.map(|text| text.to_string());
-                let what = format!("move replicas of {}-{}", place.0, place.1);
+                let what = format!("reassign {}-{}", place.0, place.1);
                 outcomes.push((place, ClientError::check(what, result.error_code, message)));
             }
         }
         Ok(outcomes)
     }
 
-    /// Every partition whose replicas are being moved.
+    /// Lists the reassignments in progress.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -137,7 +137,7 @@ impl Client {
             .with_timeout_ms(timeout_ms());
         let answer = self.ask(&request, LIST_REASSIGNMENTS_MAX)?;
         let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check("list moves of replicas", answer.error_code, message)?;
+        ClientError::check("list partition reassignments", answer.error_code, message)?;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
         let mut moves = BTreeMap::new();
         for topic in answer.topics {
@@ -159,6 +159,6 @@ fn name(topic: &str) -> TopicName {
 }
 
 fn timeout_ms() -> i32 {
-    // Less than this client waits, so that the broker's reason arrives.
+    // Shorter than the client's timeout, so that the broker's error arrives first.
     i32::try_from((TIMEOUT * 5 / 6).as_millis()).expect("half a minute")
 }

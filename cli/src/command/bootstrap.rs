@@ -1,6 +1,6 @@
-//! Where the brokers are, as the user writes it.
+//! Parsing of the `--bootstrap` address list.
 
-/// The port of a broker whose address names none.
+/// The default port, for an address without one.
 const PORT: u16 = 9092;
 
 /// One or more addresses, each as `host:port`.
@@ -13,11 +13,11 @@ impl Addresses {
     }
 }
 
-/// Reads addresses with commas between them; `PLAINTEXT://` before one and a missing port are
-/// allowed, as in Kafka's `bootstrap.servers`.
+/// Parses a comma-separated address list. As in Kafka's `bootstrap.servers`, an address may have a
+/// `PLAINTEXT://` prefix and may omit the port.
 ///
 /// # Errors
-/// What is wrong with which part.
+/// A message that describes the first invalid address.
 pub(super) fn parse(text: &str) -> Result<Addresses, String> {
     let parts = text
         .split(',')
@@ -25,7 +25,7 @@ pub(super) fn parse(text: &str) -> Result<Addresses, String> {
         .filter(|part| !part.is_empty());
     let addresses: Vec<String> = parts.map(parse_one).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
-        return Err("write it as HOST:PORT".to_owned());
+        return Err("expected HOST:PORT".to_owned());
     }
     Ok(Addresses(addresses))
 }
@@ -35,7 +35,7 @@ fn parse_one(part: &str) -> Result<String, String> {
         Some((protocol, addr)) if protocol.eq_ignore_ascii_case("PLAINTEXT") => addr,
         Some((protocol, _)) => {
             return Err(format!(
-                "{protocol:?} is not spoken; use PLAINTEXT or nothing"
+                "protocol {protocol:?} is not supported; use PLAINTEXT or omit the protocol"
             ));
         }
         None => part,
@@ -55,7 +55,7 @@ fn parse_one(part: &str) -> Result<String, String> {
         },
     };
     if host.is_empty() {
-        return Err(format!("{part:?} has no host; write it as HOST:PORT"));
+        return Err(format!("{part:?} has no host; expected HOST:PORT"));
     }
     let port = match port {
         None => PORT,
@@ -63,7 +63,7 @@ fn parse_one(part: &str) -> Result<String, String> {
             .parse()
             .ok()
             .filter(|port| *port > 0)
-            .ok_or_else(|| format!("{port:?} is no port; a port is from 1 to 65535"))?,
+            .ok_or_else(|| format!("invalid port {port:?}; expected 1 to 65535"))?,
     };
     Ok(format!("{host}:{port}"))
 }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_usual_way_to_write_addresses_is_read() {
+    fn common_address_forms_are_parsed() {
         for (text, read) in [
             ("127.0.0.1:9093", &["127.0.0.1:9093"][..]),
             ("127.0.0.1", &["127.0.0.1:9092"]),
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused() {
+    fn invalid_addresses_are_rejected() {
         for text in [
             "",
             ",",

@@ -1,4 +1,4 @@
-//! `highwater cluster`: what a cluster looks like, and who leads and holds what in it.
+//! `highwater cluster`: cluster status, leader elections and replica reassignment.
 
 mod drain;
 mod elect;
@@ -19,39 +19,39 @@ use super::failure::Failure;
 use super::output::{self, Output};
 use crate::client::Outcome;
 
-/// How many partitions of each kind are named.
+/// Maximum number of partitions listed by name in each category.
 const NAMED_MAX: usize = 5;
 
 const EXAMPLES: &str = "\
 Examples:
   highwater cluster status
-  highwater cluster drain 2                          before a stop of broker 2
-  highwater cluster undrain 2                        when it is back
+  highwater cluster drain 2                          before stopping broker 2
+  highwater cluster undrain 2                        after restarting it
   highwater cluster reassign orders --to 1,2,4 --wait";
 
-/// What to do with a cluster.
+/// The `cluster` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum ClusterCommand {
-    /// Show brokers, the quorum, and partitions in trouble.
+    /// Show the brokers, the metadata quorum and unhealthy partitions.
     #[command(after_help = status::EXAMPLES)]
     Status(status::StatusArgs),
-    /// Let a broker lead nothing that another one can lead.
+    /// Move partition leadership off a broker.
     #[command(after_help = drain::DRAIN_EXAMPLES)]
     Drain(drain::DrainArgs),
-    /// Let a drained broker lead again, and give it back what it should lead.
+    /// Undo a drain and restore the broker's preferred leaderships.
     #[command(after_help = drain::UNDRAIN_EXAMPLES)]
     Undrain(drain::UndrainArgs),
-    /// Give the leadership of a partition to another replica, for good.
+    /// Make another replica the leader and preferred leader of a partition.
     #[command(after_help = transfer::EXAMPLES)]
     TransferLeader(transfer::TransferArgs),
-    /// Move the replicas of a topic to other brokers.
+    /// Reassign the replicas of a topic to other brokers.
     #[command(after_help = reassign::EXAMPLES)]
     Reassign(reassign::ReassignArgs),
-    /// Forget a broker that is gone for good.
+    /// Remove a decommissioned broker from the cluster.
     #[command(after_help = remove::EXAMPLES)]
     Remove(remove::RemoveArgs),
-    /// Let the first replica of each partition lead it.
+    /// Run a preferred (or unclean) leader election.
     #[command(after_help = elect::EXAMPLES)]
     Elect(elect::ElectArgs),
 }
@@ -72,20 +72,20 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
     }
 }
 
-/// What every command that moves something takes.
+/// Options shared by the commands that change leaders or replicas.
 #[derive(Args)]
 struct Moving {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Only show what would move.
+    /// Show what would change, without changing it.
     #[arg(long)]
     dry_run: bool,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
-/// One partition before and after a move: its leader or its replicas.
+/// A partition's leader or replicas, before and after a change.
 struct Moved {
     topic: String,
     partition: i32,
@@ -94,12 +94,12 @@ struct Moved {
 }
 
 impl Moving {
-    /// Prints which leaders changed, or would change; `nothing` is said when none.
+    /// Prints the leader changes, actual or planned, or `nothing` if there are none.
     fn print_leaders(&self, moved: &[Moved], nothing: &str) -> Result<(), Failure> {
         self.print("leader", "now", moved, nothing)
     }
 
-    /// Prints which leaders changed, and `end` below them for people.
+    /// Prints the leader changes, followed in table output by the line `end`.
     fn print_with(&self, moved: &[Moved], end: &str) -> Result<(), Failure> {
         self.print_leaders(moved, end)?;
         if !moved.is_empty() && self.output == Output::Table {
@@ -108,8 +108,8 @@ impl Moving {
         Ok(())
     }
 
-    /// Prints what moved, or would move; `what` is a leader or replicas, `now` the header of the
-    /// column with the new state, `nothing` the sentence for people when nothing moved.
+    /// Prints the changes, actual or planned. `what` is "leader" or "replicas", `now` is the header
+    /// of the column with the new state, and `nothing` replaces an empty table.
     fn print(&self, what: &str, now: &str, moved: &[Moved], nothing: &str) -> Result<(), Failure> {
         if moved.is_empty() && self.output == Output::Table {
             return Ok(writeln!(io::stdout(), "{nothing}")?);
@@ -144,7 +144,7 @@ impl Moving {
     }
 }
 
-/// The first of `names` and how many more there are.
+/// Lists the first [`NAMED_MAX`] of `names`, followed by the count of the rest.
 fn first_of(names: &[String]) -> String {
     let (first, more) = names.split_at(names.len().min(NAMED_MAX));
     match more.len() {
@@ -153,7 +153,7 @@ fn first_of(names: &[String]) -> String {
     }
 }
 
-/// The first refusal's exit code with the messages of all.
+/// Merges per-partition errors into one failure, with all messages and the first exit code.
 fn check_all(outcomes: Vec<Outcome>) -> Result<(), Failure> {
     let refused = outcomes
         .into_iter()

@@ -1,4 +1,5 @@
-//! `highwater config`: the settings a broker takes, a check of a file, a running broker's settings.
+//! `highwater config`: prints defaults, checks a settings file, and reads or changes the settings
+//! of running brokers.
 
 mod running;
 
@@ -33,7 +34,7 @@ Examples:
   highwater config check highwater.toml -c num.partitions=8
   highwater config check highwater.toml -o json";
 
-/// What to do with settings.
+/// The `config` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum ConfigCommand {
@@ -46,7 +47,7 @@ pub enum ConfigCommand {
     /// Show the settings of a running broker.
     #[command(after_help = running::GET_EXAMPLES)]
     Get(running::GetArgs),
-    /// Change settings of all brokers while they run.
+    /// Change cluster-wide settings at runtime.
     #[command(after_help = running::SET_EXAMPLES)]
     Set(running::SetArgs),
 }
@@ -54,7 +55,7 @@ pub enum ConfigCommand {
 /// Arguments of `config default`.
 #[derive(Args)]
 pub struct DefaultArgs {
-    /// How to write it; a table is TOML here.
+    /// Output format; `table` prints TOML.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -62,12 +63,12 @@ pub struct DefaultArgs {
 /// Arguments of `config check`.
 #[derive(Args)]
 pub struct CheckArgs {
-    /// The file.
+    /// The settings file.
     file: PathBuf,
-    /// A setting above the file's; may be given several times.
+    /// Override a setting of the file; may be repeated.
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
     c: Vec<(String, String)>,
-    /// How to write the settings that the file sets.
+    /// Output format for the resulting settings.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -105,10 +106,10 @@ fn default(args: &DefaultArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Every key commented out, so that the file changes nothing until one is set.
+/// The default settings file. Every key is commented out, so the file changes nothing as printed.
 fn default_file() -> String {
     let mut text = "# Settings of a Highwater broker: `highwater start --config FILE`.\n\
-                    # Every line is a default; take the `#` away to change it.\n"
+                    # Every line shows a default; remove the `#` to change it.\n"
         .to_owned();
     for key in BROKER_KEYS {
         let (doc, bounds) = (
@@ -129,8 +130,8 @@ fn default_file() -> String {
 
 fn changes(key: &Key) -> &'static str {
     match key.update {
-        Update::Dynamic => "while the broker runs",
-        Update::AtStart => "at the next start",
+        Update::Dynamic => "at runtime",
+        Update::AtStart => "on restart",
     }
 }
 
@@ -154,7 +155,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
     if rows.is_empty() && args.output == Output::Table {
         writeln!(
             io::stdout(),
-            "ok, nothing is set: every setting has its default"
+            "ok: no settings are overridden, all defaults apply"
         )?;
         return Ok(());
     }
@@ -167,16 +168,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_file_with_every_line_active_is_accepted() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+    fn the_default_file_is_valid_with_every_line_uncommented() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let path = folder.path().join("highwater.toml");
         let active = |line: &str| match line.strip_prefix('#') {
             Some(rest) if !rest.starts_with(' ') => rest.to_owned(),
             _ => String::new(),
         };
         let text: Vec<String> = default_file().lines().map(active).collect();
-        std::fs::write(&path, text.join("\n")).expect("it can be written");
-        let placed = settings_file::placed(&path).expect("it is TOML");
+        std::fs::write(&path, text.join("\n")).expect("the file is writable");
+        let placed = settings_file::placed(&path).expect("valid TOML");
         assert!(placed.len() > 20, "{placed:?}");
         let settings = settings_file::check(&[placed]).expect("every default is allowed");
         assert_eq!(settings.value("log.retention.ms"), None);

@@ -1,18 +1,18 @@
-//! A question before something is lost.
+//! The confirmation prompt for destructive commands.
 
 use std::io::{self, IsTerminal, Write};
 
 use super::failure::Failure;
 
-/// Asks whether to `verb` what `plan` names.
+/// Prompts "`verb` `plan`?" and returns whether the user confirmed.
 ///
 /// # Errors
-/// [`Failure::usage`] when nobody can answer.
+/// [`Failure::usage`] if standard input is not a terminal.
 pub(super) fn confirmed(verb: &str, plan: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(format!(
-            "nobody can be asked whether to {verb} {plan}: standard input is no terminal. \
-             Add --yes to {verb} without asking, or --dry-run to see what would happen."
+            "cannot ask for confirmation to {verb} {plan}: standard input is not a terminal. Add \
+             --yes to {verb} without confirmation, or --dry-run to preview the change."
         )));
     }
     write!(io::stderr(), "{verb} {plan}? [y/N] ")?;

@@ -1,4 +1,4 @@
-//! `highwater consume`: records of a topic to standard output.
+//! `highwater consume`: writes the records of a topic to standard output.
 
 mod sink;
 
@@ -22,15 +22,16 @@ Examples:
   highwater consume greetings -o -10 -e            the last 10 of each partition, then stop
   highwater consume orders -o @2026-11-30T10:00 -f '%D %p/%o %k: %v\\n'
   highwater consume orders -o @-1h                 the last hour, then wait for more
-  highwater consume orders -o start --output jsonl -e    one JSON object a line
+  highwater consume orders -o start --output jsonl -e    one JSON object per line
 
--o takes where to begin: start, end, OFFSET, -COUNT (before the end) or @TIME. A time is RFC 3339 in
-UTC, -1h (an hour ago; s, m, h, d), or milliseconds since 1970. As elsewhere, -o also takes how to
-write, lines, table, jsonl or json; it may be given twice.";
+-o sets the start position: start, end, OFFSET, -COUNT (before the end) or @TIME. TIME is RFC 3339
+in UTC, a relative time such as -1h (units s, m, h, d), or milliseconds since 1970. As in other
+commands, -o also accepts an output format (lines, table, jsonl or json), so it may be given
+twice.";
 
-/// How long the broker waits for a first record.
+/// The `max_wait_ms` of each Fetch request.
 const WAIT_MS: i32 = 500;
-/// Kafka's code of an offset that is not there.
+/// Kafka's OFFSET_OUT_OF_RANGE error code.
 const OUT_OF_RANGE: i16 = 1;
 const CORRUPT: i16 = 2;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -43,30 +44,30 @@ pub struct ConsumeArgs {
     bootstrap: Bootstrap,
     /// The topic.
     topic: String,
-    /// Where to begin [default: end].
+    /// Start position [default: end].
     #[arg(short, long = "offset", value_name = "WHERE")]
     #[arg(allow_hyphen_values = true, value_parser = parse_o)]
     o: Vec<O>,
-    /// How to write [default: lines].
+    /// Output format [default: lines].
     #[arg(long, value_enum)]
     output: Option<Style>,
-    /// Only these partitions; may be given several times.
+    /// Consume only these partitions; may be repeated.
     #[arg(short, long = "partition", value_name = "PARTITION")]
     partitions: Vec<i32>,
     /// Stop after this many records.
     #[arg(short = 'n', long)]
     count: Option<u64>,
-    /// Stop at the end, as it is when the command starts.
+    /// Exit on reaching the end offsets as of the start of the command.
     #[arg(short, long)]
     exit: bool,
-    /// How to write a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers,
-    /// %T milliseconds, %D date, %K and %V lengths.
+    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp
+    /// in milliseconds, %D date, %K key length, %V value length.
     #[arg(short, long)]
     format: Option<String>,
-    /// As `-o start`, for hands that know Kafka's console consumer.
+    /// Same as `-o start`, for users of Kafka's console consumer.
     #[arg(long, hide = true)]
     from_beginning: bool,
-    /// Taken only to say that no group is joined.
+    /// Accepted only to explain that `consume` does not join a group.
     #[arg(long, hide = true)]
     group: Option<String>,
 }
@@ -80,11 +81,11 @@ enum O {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Style {
-    /// The value of each record, on a line.
+    /// One record value per line.
     Lines,
-    /// For people.
+    /// A human-readable table.
     Table,
-    /// One JSON object a line; `produce -i jsonl` reads it back.
+    /// One JSON object per line; `produce -i jsonl` reads it back.
     Jsonl,
     /// One JSON array.
     Json,
@@ -104,8 +105,9 @@ fn parse_o(text: &str) -> Result<O, String> {
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     if let Some(group) = &args.group {
         return Err(Failure::usage(format!(
-            "`consume` joins no group: it reads every partition from where -o says and commits nothing. \
-             `highwater group describe {group}` shows where the group is, `highwater group reset` moves it."
+            "`consume` does not join a consumer group: it reads every partition from the position \
+             given by -o and commits no offsets. Use `highwater group describe {group}` to see the \
+             group's offsets, and `highwater group reset` to change them."
         )));
     }
     let style = args.output.or_else(|| args.style());
@@ -147,7 +149,7 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
 }
 
 impl ConsumeArgs {
-    /// The output style that `-o` names last.
+    /// The last output style given with `-o`.
     fn style(&self) -> Option<Style> {
         self.o.iter().rev().find_map(|o| match o {
             O::Style(style) => Some(*style),
@@ -156,7 +158,7 @@ impl ConsumeArgs {
     }
 }
 
-/// Refuses an offset that a partition does not hold, before anything is written.
+/// Rejects an offset that is out of range for any partition, before any output is written.
 fn refuse_outside(
     client: &mut Client,
     cluster: &Cluster,
@@ -181,7 +183,7 @@ fn refuse_outside(
 }
 
 fn held(start: i64, end: i64) -> String {
-    format!("the partition holds [{start}, {end})")
+    format!("the partition's offset range is [{start}, {end})")
 }
 
 fn positions(
@@ -231,7 +233,7 @@ impl Reader<'_> {
                     written?;
                     trouble = None;
                 }
-                // The broker may restart, or another one lead: try again for a while.
+                // The broker may be restarting or the leader may have changed: retry for a while.
                 Err(error) if may_pass(&error) => {
                     if trouble.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
                         return Err(error.into());
@@ -251,8 +253,8 @@ impl Reader<'_> {
         self.args.exit && self.wanted().is_empty()
     }
 
-    /// Where to read on in each partition; with `--exit` only partitions that are not at their end
-    /// yet.
+    /// The next fetch offset of each partition. With `--exit`, omits partitions that have reached
+    /// their end.
     fn wanted(&self) -> BTreeMap<i32, i64> {
         let open = |(index, at): &(&i32, &i64)| {
             !self.args.exit || self.ends.get(index).is_some_and(|end| *at < end)
@@ -278,7 +280,7 @@ impl Reader<'_> {
             let position = self
                 .positions
                 .get_mut(&partition)
-                .expect("only what was asked");
+                .expect("only requested partitions are returned");
             for batch in &found.batches {
                 let plain = if batch.is_control() {
                     &[][..]
@@ -325,8 +327,8 @@ impl Reader<'_> {
 }
 
 fn may_pass(error: &ClientError) -> bool {
-    // Offset out of range is retriable for a consumer that may reset itself; this one was told
-    // where to begin.
+    // OFFSET_OUT_OF_RANGE is retriable only for a consumer with a reset policy. Here the user chose
+    // the start position.
     let out_of_range = matches!(
         error,
         ClientError::Refused {
@@ -334,7 +336,7 @@ fn may_pass(error: &ClientError) -> bool {
             ..
         }
     );
-    // A broker answers this only if no replica has the records undamaged.
+    // A broker returns CORRUPT_MESSAGE only if no replica has an intact copy of the records.
     let damaged = matches!(error, ClientError::Refused { code: CORRUPT, .. });
     !out_of_range && !damaged && (error.is_retriable() || error.is_unreachable())
 }
@@ -344,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_two_meanings_of_o_do_not_meet() {
+    fn the_two_meanings_of_o_do_not_overlap() {
         let start = Place::Named(OffsetSpec::Start);
         assert_eq!(parse_o("start"), Ok(O::Place(start)));
         assert_eq!(parse_o("jsonl"), Ok(O::Style(Style::Jsonl)));

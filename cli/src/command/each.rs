@@ -1,11 +1,11 @@
-//! One action on several names: after a failure the other names are still tried.
+//! Applies one operation to several names, continuing after failures.
 
 use super::failure::{Failure, exit};
 
-/// Does `verb` with each of `names`.
+/// Calls `verb` for each of `names`.
 ///
 /// # Errors
-/// Every failure's message, with the exit code of the first one.
+/// One failure with all messages and the exit code of the first.
 pub fn each(
     names: &[String],
     mut verb: impl FnMut(&String) -> Result<(), Failure>,
@@ -13,7 +13,7 @@ pub fn each(
     let mut first: Option<Failure> = None;
     for name in names {
         let Err(failure) = verb(name) else { continue };
-        // No broker answers: the other names would only wait for the same.
+        // No broker responds, so the remaining names would fail the same way.
         let ends = matches!(failure.code, exit::NO_CONNECTION | exit::TIMED_OUT);
         match &mut first {
             None => first = Some(failure),
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_is_tried_and_every_failure_named() {
+    fn every_name_is_tried_and_every_failure_is_reported() {
         let names = ["a", "b", "c"].map(str::to_owned);
         let mut tried = Vec::new();
         let failure = each(&names, |name| {

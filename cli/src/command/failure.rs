@@ -1,4 +1,4 @@
-//! A command that failed: what it says, and its exit code.
+//! Command failures: an error message and an exit code.
 
 use std::fmt;
 use std::io;
@@ -12,15 +12,15 @@ use crate::client::ClientError;
 pub mod exit {
     /// The operation failed.
     pub const FAILED: u8 = 1;
-    /// The command line, or a setting in it, is wrong.
+    /// Invalid command line or setting.
     pub const USAGE: u8 = 2;
-    /// No broker answers.
+    /// No broker is reachable.
     pub const NO_CONNECTION: u8 = 3;
-    /// The broker does not allow it.
+    /// The broker denied authentication or authorisation.
     pub const NOT_AUTHORISED: u8 = 4;
-    /// No answer in time.
+    /// The operation timed out.
     pub const TIMED_OUT: u8 = 5;
-    /// Data on disk is damaged.
+    /// Data on disk is corrupt.
     pub const DAMAGED: u8 = highwater_real_runtime::process::EXIT_CORRUPT;
 }
 
@@ -43,7 +43,7 @@ impl Failure {
         }
     }
 
-    /// The command line is wrong.
+    /// The command line is invalid.
     #[must_use]
     pub fn usage(message: impl Into<String>) -> Self {
         Self {
@@ -110,7 +110,7 @@ fn refused(code: i16) -> u8 {
 }
 
 impl From<io::Error> for Failure {
-    /// For standard input and output only: the terminal or pipe went away.
+    /// For errors on standard input and output only, such as a closed terminal or pipe.
     fn from(error: io::Error) -> Self {
         Self::failed(format!(
             "cannot read the input or write the output: {error}"

@@ -1,4 +1,4 @@
-//! The format of `consume -f`: one record as text.
+//! The format string of `consume -f`, which renders a record as text.
 
 use std::io::{self, Write};
 
@@ -30,10 +30,10 @@ enum Field {
 }
 
 impl Format {
-    /// Parses `text`: `%t` and so on, `\n`, `\t`, `\r`, `\0`, `\\`, `%%`.
+    /// Parses `text`: fields such as `%t`, and the escapes `\n`, `\t`, `\r`, `\0`, `\\` and `%%`.
     ///
     /// # Errors
-    /// A sign that means nothing.
+    /// A usage failure for an unknown field or escape.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
@@ -67,10 +67,10 @@ impl Format {
         Ok(Self(pieces))
     }
 
-    /// Writes `record` as the format says. A null key or value is empty.
+    /// Writes `record` in this format. A null key or value is written as empty.
     ///
     /// # Errors
-    /// When `out` takes no more.
+    /// If writing to `out` fails.
     pub fn write(
         &self,
         out: &mut impl Write,
@@ -113,9 +113,9 @@ fn plain_byte(letter: char, next: Option<char>) -> Result<Vec<u8>, Failure> {
         ('%' | '\\', next) => {
             let sign: String = std::iter::once(letter).chain(next).collect();
             return Err(Failure::usage(format!(
-                "{sign:?} in the format means nothing. Use %t topic, %p partition, %o offset, \
-                 %k key, %K its length, %v value, %V its length, %T milliseconds, %D date, \
-                 %h headers, %% and \\n \\t \\r \\0 \\\\."
+                "unknown sequence {sign:?} in the format. Use %t topic, %p partition, %o offset, \
+                 %k key, %K key length, %v value, %V value length, %T milliseconds, %D date, %h \
+                 headers, %% and \\n \\t \\r \\0 \\\\."
             )));
         }
         (letter, _) => letter,
@@ -123,10 +123,10 @@ fn plain_byte(letter: char, next: Option<char>) -> Result<Vec<u8>, Failure> {
     Ok(plain.to_string().into_bytes())
 }
 
-/// The headers of `record` in a cell of a table; `-` for none.
+/// The headers of `record` as a table cell; `-` if there are none.
 pub(super) fn headers(record: &WireRecord) -> String {
     let mut bytes = Vec::new();
-    write_headers(&mut bytes, record).expect("memory takes every write");
+    write_headers(&mut bytes, record).expect("writing to a Vec cannot fail");
     if bytes.is_empty() {
         return "-".to_owned();
     }
@@ -152,13 +152,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_written_as_the_format_says() {
+    fn a_record_is_rendered_according_to_the_format() {
         let record = WireRecord::new(0, None, Some("v".into()));
-        let format = Format::parse(r"%t-%p\t%o %K:%k %v %T %D 100%%\n").expect("it is right");
+        let format = Format::parse(r"%t-%p\t%o %K:%k %v %T %D 100%%\n").expect("a valid format");
         let mut out = Vec::new();
         format
             .write(&mut out, "a", 3, &record)
-            .expect("memory takes it");
+            .expect("writing to a Vec cannot fail");
         assert_eq!(
             String::from_utf8_lossy(&out),
             "a-3\t0 -1: v 0 1970-01-01T00:00:00.000Z 100%\n"
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sign_without_meaning_is_refused() {
+    fn an_unknown_sequence_is_rejected() {
         assert!(Format::parse("%x").is_err());
         assert!(Format::parse("100%").is_err());
     }

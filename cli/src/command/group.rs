@@ -32,7 +32,7 @@ Examples:
   highwater group describe billing shipping
   highwater group describe billing -o json | jq '.[0].lag'";
 
-/// What to do with groups.
+/// The `group` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum GroupCommand {
@@ -42,10 +42,10 @@ pub enum GroupCommand {
     /// Show members, committed offsets and lag of groups.
     #[command(after_help = DESCRIBE_EXAMPLES)]
     Describe(DescribeArgs),
-    /// Set where a group reads on.
+    /// Reset the committed offsets of a group.
     #[command(after_help = change::RESET_EXAMPLES)]
     Reset(change::ResetArgs),
-    /// Remove groups with their committed offsets.
+    /// Delete groups and their committed offsets.
     #[command(after_help = change::DELETE_EXAMPLES)]
     Delete(change::DeleteArgs),
 }
@@ -55,7 +55,7 @@ pub enum GroupCommand {
 pub struct ListArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -65,7 +65,7 @@ pub struct ListArgs {
 pub struct DescribeArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
     /// The groups.
@@ -121,18 +121,18 @@ fn existing(client: &mut Client, name: &str) -> Result<GroupDetail, Failure> {
     let group = client.group(name)?;
     if is_missing(&group) {
         return Err(Failure::failed(format!(
-            "there is no group {name:?}. `highwater group list` shows the groups."
+            "group {name:?} does not exist. `highwater group list` shows the groups."
         )));
     }
     Ok(group)
 }
 
-/// Whether there is no such group: the coordinator describes any name.
+/// Whether the group does not exist. DescribeGroups reports an unknown group as `Dead`.
 fn is_missing(group: &GroupDetail) -> bool {
     group.state == "Dead" && group.committed.is_empty()
 }
 
-/// One partition of a group: what it committed and how far that is from the end.
+/// A group's committed offset, end offset and assigned member for one partition.
 struct Row {
     topic: String,
     partition: i32,
@@ -142,13 +142,14 @@ struct Row {
 }
 
 impl Row {
-    /// Not known for a commit behind the log end: the log has lost records, or was made anew.
+    /// The consumer lag. `None` if the committed offset is past the log end, which means that the
+    /// log lost records or was recreated.
     fn lag(&self) -> Option<i64> {
         Some(self.end? - self.committed?).filter(|lag| *lag >= 0)
     }
 }
 
-/// The sum of the lags that are known, if any is.
+/// The sum of the known lags; `None` if none is known.
 fn lag(rows: &[Row]) -> Option<i64> {
     rows.iter()
         .filter_map(Row::lag)
@@ -173,7 +174,7 @@ fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
     for name in topics {
         let (cluster, topic) = match client.topic(name, false) {
             Ok(found) => found,
-            // The topic was deleted since: its offsets are shown without an end.
+            // The topic has been deleted: show its committed offsets without end offsets.
             Err(ClientError::Refused { .. }) => continue,
             Err(error) => return Err(error.into()),
         };

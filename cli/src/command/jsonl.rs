@@ -1,11 +1,11 @@
-//! Records as JSON, one a line: what `consume -o jsonl` writes, `produce -i jsonl` reads back
-//! byte by byte.
+//! Records as JSON Lines. `produce -i jsonl` reads the output of `consume -o jsonl` back without
+//! loss.
 //!
 //! ```text
 //! {"topic":"t","partition":0,"offset":7,"timestamp":1796069847123,
 //!  "key":"k","value":null,"headers":[{"key":"h","value_base64":"/w=="}]}
 //! ```
-//! Bytes that are UTF-8 stand as they are under `key` and `value`; others in base 64 under
+//! Valid UTF-8 is stored as a string under `key` and `value`; other bytes as base64 under
 //! `key_base64` and `value_base64`. `null` and a missing field both mean null.
 
 use bytes::Bytes;
@@ -13,11 +13,11 @@ use highwater_metadata::settings::nearest;
 use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
 use serde_json::{Map, Value, json};
 
-/// What a line looks like, for the message about a wrong one.
-pub const SHAPE: &str = r#"A line is such as {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}."#;
+/// An example line, appended to the error for an invalid one.
+pub const SHAPE: &str = r#"Example line: {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}."#;
 
-/// The fields of a record. `topic` and `offset` only say where it was read, and are ignored when it
-/// is written back.
+/// The fields of a record. `topic` and `offset` describe where the record was read, and are ignored
+/// on input.
 const FIELDS: &[&str] = &[
     "topic",
     "partition",
@@ -56,26 +56,26 @@ pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Value {
     Value::Object(fields)
 }
 
-/// The record of one line, and its partition when the line names one. A record without a
+/// Parses one line into a record and, if the line has one, a partition. A record without a
 /// timestamp gets `now_ms`.
 ///
 /// # Errors
-/// What is wrong with the line.
+/// A message that describes why the line is invalid.
 pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), String> {
     let value: Value = serde_json::from_slice(line).map_err(|error| not_json(&error))?;
     let Value::Object(fields) = value else {
-        return Err("it is no JSON object".to_owned());
+        return Err("expected a JSON object".to_owned());
     };
     only(FIELDS, &fields, "")?;
     let timestamp = match fields.get("timestamp") {
         None | Some(Value::Null) => now_ms,
-        Some(value) => value.as_i64().ok_or("timestamp is no whole number")?,
+        Some(value) => value.as_i64().ok_or("timestamp is not an integer")?,
     };
     let partition = match fields.get("partition") {
         None | Some(Value::Null) => None,
         Some(value) => {
             let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
-            Some(number.ok_or("partition is no partition number")?)
+            Some(number.ok_or("partition is not a valid partition number")?)
         }
     };
     let mut record = WireRecord::new(timestamp, take(&fields, "key")?, take(&fields, "value")?);
@@ -83,7 +83,7 @@ pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), Strin
         None | Some(Value::Null) => {}
         Some(Value::Array(headers)) => {
             for header in headers {
-                let header = header.as_object().ok_or("a header is no JSON object")?;
+                let header = header.as_object().ok_or("a header is not a JSON object")?;
                 only(HEADER_FIELDS, header, " of a header")?;
                 let key = take(header, "key")?.ok_or("a header has no key")?;
                 record.headers.push(WireHeader {
@@ -92,19 +92,19 @@ pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), Strin
                 });
             }
         }
-        Some(_) => return Err("headers is no array".to_owned()),
+        Some(_) => return Err("headers is not an array".to_owned()),
     }
     Ok((record, partition))
 }
 
-/// The parser's words without its line number, which is always 1.
+/// The parser's error message without its line number, which is always 1.
 fn not_json(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let what = text.split(" at line ").next().unwrap_or(&text);
-    format!("it is not JSON, at column {}: {what}", error.column())
+    format!("invalid JSON at column {}: {what}", error.column())
 }
 
-/// Refuses unknown fields: the content of a mistyped one would be lost.
+/// Rejects unknown fields, so that the content of a mistyped field is not silently dropped.
 fn only(
     known: &'static [&'static str],
     fields: &Map<String, Value>,
@@ -133,11 +133,11 @@ fn take(fields: &Map<String, Value>, name: &str) -> Result<Option<Bytes>, String
         (None | Some(Value::Null), None | Some(Value::Null)) => Ok(None),
         (Some(Value::String(text)), None) => Ok(Some(Bytes::from(text.clone()))),
         (None, Some(Value::String(text))) => {
-            let bytes = from_base64(text).ok_or(format!("{encoded} is not base 64"))?;
+            let bytes = from_base64(text).ok_or(format!("{encoded} is not valid base64"))?;
             Ok(Some(Bytes::from(bytes)))
         }
         (Some(_), Some(_)) => Err(format!("both {name} and {encoded} are set")),
-        _ => Err(format!("{name} is no text")),
+        _ => Err(format!("{name} is not a string")),
     }
 }
 
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_record_comes_back_as_it_was() {
+    fn records_round_trip() {
         let bytes = |bytes: &'static [u8]| Some(Bytes::from_static(bytes));
         let mut record = WireRecord::new(-1, bytes(b"\xff\x00k"), bytes(b""));
         record.headers.push(WireHeader {
@@ -208,7 +208,7 @@ mod tests {
 
     /// Source: RFC 4648, section 10.
     #[test]
-    fn base_64_is_the_usual_one() {
+    fn base64_matches_the_rfc_test_vectors() {
         for (bytes, text) in [
             ("", ""),
             ("f", "Zg=="),
@@ -225,10 +225,10 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_says_what_is_wrong_with_it() {
+    fn an_invalid_line_gets_a_specific_error() {
         for (line, why) in [
-            ("[]", "it is no JSON object"),
-            (r#"{"key":1}"#, "key is no text"),
+            ("[]", "expected a JSON object"),
+            (r#"{"key":1}"#, "key is not a string"),
             (
                 r#"{"key":"a","key_base64":"YQ=="}"#,
                 "both key and key_base64 are set",
@@ -243,10 +243,7 @@ mod tests {
                 r#"{"headers":[{"key":"h","vlue":"x"}]}"#,
                 r#"unknown field "vlue" of a header; did you mean "value"?"#,
             ),
-            (
-                r#"{"key" "a"}"#,
-                "it is not JSON, at column 8: expected `:`",
-            ),
+            (r#"{"key" "a"}"#, "invalid JSON at column 8: expected `:`"),
         ] {
             assert_eq!(read(line.as_bytes(), 0), Err(why.to_owned()), "{line}");
         }

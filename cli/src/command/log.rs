@@ -1,5 +1,5 @@
-//! `highwater log`: dump and verify; the other commands are in `log/`. They need no broker, and
-//! only repair changes anything.
+//! `highwater log`: dump and verify; the other subcommands are in `log/`. They need no broker, and
+//! only `repair` modifies files.
 
 mod diff;
 mod repair;
@@ -30,7 +30,7 @@ Examples:
   highwater log verify highwater-data
   highwater log dump highwater-data/orders-0 --records
 
-A broker may run on the folder meanwhile, except for `repair`.";
+All commands except `repair` are safe to run while a broker is using the directory.";
 
 const DUMP_EXAMPLES: &str = "\
 Examples:
@@ -44,26 +44,26 @@ Examples:
   highwater log verify highwater-data/orders-0
   highwater log verify highwater-data -o json | jq '.damage'
 
-Exit code 6 when something is damaged. A torn tail of the last segment is no damage: no part of
-it was acknowledged at durability=fsync, and the next start cuts it.";
+Exit code 6 if corruption is found. A torn tail in the last segment is not corruption: none of it
+was acknowledged at durability=fsync, and the next startup truncates it.";
 
-/// What to look for in a data folder.
+/// The `log` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum LogCommand {
-    /// Show the segments, batches and records of a folder.
+    /// Print the segments, batches and records in a directory.
     #[command(after_help = DUMP_EXAMPLES)]
     Dump(DumpArgs),
-    /// Check every checksum and offset of a folder.
+    /// Verify all checksums and offsets in a directory.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(VerifyArgs),
-    /// Compare the replicas in two folders.
+    /// Compare the replicas in two directories.
     #[command(after_help = diff::EXAMPLES)]
     Diff(diff::DiffArgs),
-    /// Compare sealed segments with what the cluster has on record.
+    /// Check sealed segments against the checksums in the cluster metadata.
     #[command(after_help = scrub::EXAMPLES)]
     Scrub(scrub::ScrubArgs),
-    /// Copy damaged sealed segments anew from another broker's folder.
+    /// Replace corrupt sealed segments with copies from another broker's directory.
     #[command(after_help = repair::EXAMPLES)]
     Repair(repair::RepairArgs),
 }
@@ -71,21 +71,21 @@ pub enum LogCommand {
 /// Arguments of `log dump`.
 #[derive(Args)]
 pub struct DumpArgs {
-    /// A data folder, or a partition's folder in it.
+    /// A data directory or a partition directory.
     folder: PathBuf,
-    /// Also the records of each batch.
+    /// Also print the records of each batch.
     #[arg(long)]
     records: bool,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: DumpOutput,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum DumpOutput {
-    /// For people.
+    /// A human-readable table.
     Table,
-    /// One JSON object a batch.
+    /// One JSON object per batch.
     #[value(alias = "json")]
     Jsonl,
 }
@@ -93,9 +93,9 @@ enum DumpOutput {
 /// Arguments of `log verify`.
 #[derive(Args)]
 pub struct VerifyArgs {
-    /// A data folder, or a partition's folder in it.
+    /// A data directory or a partition directory.
     folder: PathBuf,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -114,13 +114,13 @@ pub fn run(command: LogCommand) -> Result<(), Failure> {
     }
 }
 
-/// Refuses the folder of several brokers, and names one of theirs.
+/// Rejects a parent directory of several data directories, and suggests one of them.
 fn refuse_several(folder: &Path) -> Result<(), Failure> {
     let Some(one) = inspect::data_folder_in(folder) else {
         return Ok(());
     };
     Err(Failure::failed(format!(
-        "{} is no broker's data folder, but holds some. Name one of them, such as {}.",
+        "{} is not a data directory, but contains some. Specify one of them, such as {}.",
         folder.display(),
         one.display()
     )))
@@ -130,12 +130,12 @@ fn open(folder: &Path) -> Result<Logs, Failure> {
     refuse_several(folder)?;
     Logs::open(folder).map_err(|error| {
         let text = match &error {
-            // The error's own text names a flag that only `start` has.
+            // The error's own message mentions a flag that only `start` has.
             LogsError::Open(OpenError::Failed { why, .. } | OpenError::NoRight { why, .. }) => {
                 let folder = folder.display();
                 format!(
-                    "{folder} cannot be read: {why}. Name a data folder, or a partition's folder \
-                     such as highwater-data/orders-0."
+                    "cannot read {folder}: {why}. Specify a data directory, or a partition \
+                     directory such as highwater-data/orders-0."
                 )
             }
             other => other.to_string(),
@@ -175,13 +175,13 @@ fn dump(args: &DumpArgs) -> Result<(), Failure> {
 fn to_text(part: &Part<'_>, with_records: bool) -> String {
     match part {
         Part::Header(header) => format!(
-            "  {:>10}  header  starts at offset {}, made {}\n",
+            "  {:>10}  header  starts at offset {}, created {}\n",
             0,
             header.start_offset,
             time::rfc3339(header.created_ms)
         ),
-        Part::Tail { at, len } => format!("  {:>10}  tail  {len} bytes of no whole batch\n", at.0),
-        Part::Damage(corrupt) => format!("  {:>10}  DAMAGE  {}\n", corrupt.at.0, corrupt.reason),
+        Part::Tail { at, len } => format!("  {:>10}  tail  {len} bytes (incomplete batch)\n", at.0),
+        Part::Damage(corrupt) => format!("  {:>10}  CORRUPT  {}\n", corrupt.at.0, corrupt.reason),
         Part::Batch(batch) => {
             let facts = &batch.head.facts;
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
@@ -201,7 +201,7 @@ fn to_text(part: &Part<'_>, with_records: bool) -> String {
             }
             text.push('\n');
             if let Err(corrupt) = batch.verify() {
-                let _ = writeln!(text, "  {:>10}  DAMAGE  {}", corrupt.at.0, corrupt.reason);
+                let _ = writeln!(text, "  {:>10}  CORRUPT  {}", corrupt.at.0, corrupt.reason);
             } else if with_records {
                 for record in records(batch) {
                     let show = |bytes: &Option<bytes::Bytes>| match bytes {
@@ -282,7 +282,7 @@ fn to_json(segment: &SegmentFile, part: &Part<'_>, with_records: bool) -> Value 
     }
 }
 
-/// The records of a batch as a consumer gets them; none of a placeholder.
+/// The records of a batch as a consumer receives them. A placeholder batch has none.
 fn records(stored: &StoredBatch<'_>) -> Vec<WireRecord> {
     let mut wire = BytesMut::new();
     let from = stored.head.base_offset();
@@ -332,7 +332,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
                 }
                 verdict
             }
-            // A running broker removed it since the folder was listed.
+            // A running broker deleted the segment after the directory was listed.
             Err(error) if error.kind == DiskErrorKind::NotFound => continue,
             Err(error) => inspect::Verdict {
                 damage: vec![error.to_string()],
@@ -356,7 +356,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             if verdict.damage.is_empty() {
                 "good"
             } else {
-                "DAMAGED"
+                "CORRUPT"
             }
             .to_owned(),
         ]);
@@ -391,10 +391,10 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     }
     let what = damage.join("\n  ");
     let message = format!(
-        "the logs in {} are damaged:\n  {what}\nThe broker serves everything before it. In a \
-         cluster it copies what is damaged from another replica once it runs and somebody reads there; for a stopped \
-         one `highwater log repair` does so with sealed segments. Else restore the file from a copy, or delete and \
-         create the topic again.",
+        "the logs in {} are corrupt:\n  {what}\nThe broker serves all records before the \
+         corruption. In a cluster, a running broker repairs corrupt data from another replica when \
+         a client reads it; for a stopped broker, `highwater log repair` repairs sealed segments. \
+         Otherwise restore the file from a backup, or delete and recreate the topic.",
         args.folder.display()
     );
     Err(Failure {
@@ -403,8 +403,8 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     })
 }
 
-/// Says which records are missing before `first`, the first segment of its log; `bytes` are its
-/// content.
+/// Reports records missing between the log start offset and `first`, the log's first segment.
+/// `bytes` is the segment's content.
 fn missing_front(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> Option<String> {
     let header = SegmentHeader::decode(bytes).ok()??;
     let of = (header.topic_id, header.partition);
@@ -417,15 +417,16 @@ fn missing_front(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> O
     })
 }
 
-/// Says whose `segment` is, if it lies in another partition's folder of a data folder. A
-/// partition's folder that is named alone may be a copy, with any name.
+/// Reports a segment that is in another partition's directory. A partition directory passed
+/// directly is not checked: it may be a copy with any name.
 fn misplaced(segment: &SegmentFile, bytes: &[u8]) -> Option<String> {
     let found = SegmentHeader::decode(bytes).ok()??.partition;
     let named: u32 = folder_of(&segment.path).rsplit_once('-')?.1.parse().ok()?;
-    (found != named).then(|| format!("it belongs to partition {found}, and is not served here"))
+    (found != named).then(|| format!("segment belongs to partition {found} and is not served here"))
 }
 
-/// The folder of a segment's file; empty if the file is directly in the folder that was asked for.
+/// The directory part of a segment's path; empty if the file is directly in the inspected
+/// directory.
 fn folder_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
 }

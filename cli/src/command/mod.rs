@@ -1,7 +1,7 @@
-//! The command line: nouns first, the same verbs everywhere.
+//! The command line. Commands are `highwater NOUN VERB`, with the same verbs for every noun.
 //!
-//! What a command answers goes to standard output, everything else to standard error. Exit codes
-//! are in [`failure`].
+//! Results go to standard output, everything else to standard error. Exit codes are defined in
+//! [`failure`].
 
 mod bootstrap;
 pub mod cluster;
@@ -28,7 +28,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::client::Client;
 use failure::Failure;
 
-/// The environment variable that says where the brokers are.
+/// The environment variable that holds the bootstrap brokers.
 pub const BOOTSTRAP: &str = "HIGHWATER_BOOTSTRAP";
 
 const EXAMPLES: &str = "\
@@ -37,10 +37,10 @@ Examples:
   echo hello | highwater produce greetings         write one record to topic greetings
   highwater consume greetings -o start             read it, and wait for more
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 cannot connect, 4 not authorised, 5 timed out,
-6 data damaged.";
+Exit codes: 0 success, 1 failure, 2 usage error, 3 cannot connect, 4 not authorised, 5 timed out,
+6 corrupt data.";
 
-/// A message broker: Kafka clients read and write it, one binary runs it.
+/// A Kafka-compatible message broker in a single binary.
 #[derive(Parser)]
 #[command(name = "highwater", version, after_help = EXAMPLES, max_term_width = 100)]
 #[command(arg_required_else_help = true)]
@@ -56,20 +56,20 @@ enum Command {
     /// List, describe, create, alter and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Write records from standard input to a topic.
+    /// Produce records from standard input to a topic.
     Produce(produce::ProduceArgs),
-    /// Read records of a topic.
+    /// Consume records from a topic.
     Consume(consume::ConsumeArgs),
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Show a cluster, move leaderships and replicas in it.
+    /// Show cluster status, transfer leadership and reassign replicas.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Look into a data folder without a broker, and repair it from another one.
+    /// Inspect and repair a data directory without a running broker.
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Show, check and change the broker's settings.
+    /// Show, check and change broker settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Print the version.
@@ -77,17 +77,17 @@ enum Command {
 }
 
 impl Cli {
-    /// Whether it runs a broker.
+    /// Whether the command runs a broker.
     #[must_use]
     pub fn is_start(&self) -> bool {
         matches!(self.command, Command::Start(_))
     }
 }
 
-/// Where the broker is.
+/// The `--bootstrap` option, shared by all client commands.
 #[derive(Args)]
 pub struct Bootstrap {
-    /// Any brokers of the cluster, with commas between them; the first that answers is asked.
+    /// Comma-separated bootstrap brokers; the first one that responds is used.
     #[arg(
         long,
         short,
@@ -107,10 +107,10 @@ impl Bootstrap {
     }
 }
 
-/// Runs what the arguments say.
+/// Runs the parsed command.
 ///
 /// # Errors
-/// [`Failure`]: its message for standard error, its exit code.
+/// [`Failure`], with the message for standard error and the exit code.
 pub fn run(cli: Cli) -> Result<(), Failure> {
     match cli.command {
         Command::Start(args) => start::run(&args),

@@ -1,4 +1,4 @@
-//! Tables for people, JSON for scripts.
+//! Command output: tables for people and JSON for scripts.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -7,10 +7,10 @@ use clap::ValueEnum;
 pub use highwater_real_runtime::text::count;
 use serde_json::Value;
 
-/// How an answer is written.
+/// The output format of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// A human-readable table.
     Table,
     /// One JSON value.
     Json,
@@ -19,7 +19,7 @@ pub enum Output {
 /// Writes `json`, or the rows under `header`.
 ///
 /// # Errors
-/// When standard output is gone.
+/// If writing to standard output fails.
 pub fn print(
     output: Output,
     json: &Value,
@@ -35,14 +35,14 @@ pub fn print(
 /// Writes one JSON value.
 ///
 /// # Errors
-/// When standard output is gone.
+/// If writing to standard output fails.
 pub fn print_json(json: &Value) -> io::Result<()> {
     let mut out = io::stdout().lock();
     serde_json::to_writer_pretty(&mut out, json)?;
     writeln!(out)
 }
 
-/// Columns as wide as their widest cell, two spaces between them.
+/// Renders a table. Each column is as wide as its widest cell, with two spaces between columns.
 #[must_use]
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
@@ -64,7 +64,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Numbers with commas between them, in brackets.
+/// A bracketed, comma-separated list: `[1,2,3]`.
 #[must_use]
 pub fn list(numbers: &[i32]) -> String {
     let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();

@@ -1,4 +1,4 @@
-//! Which partition a record goes to: where Kafka's own producer would put it.
+//! Key-based partitioning, compatible with Kafka's default partitioner.
 
 /// The partition of `key` among `partitions`.
 ///
@@ -36,7 +36,7 @@ mod tests {
 
     /// Source: Kafka, `UtilsTest.testMurmur2`.
     #[test]
-    fn hashes_are_kafkas() {
+    fn hashes_match_kafka() {
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

@@ -1,21 +1,21 @@
-//! A place in a partition, as the user writes it.
+//! Parsing of positions in a partition: `start`, `end`, `OFFSET`, `-COUNT` or `@TIME`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::client::OffsetSpec;
 use highwater_real_runtime::time;
 
-/// A number with fewer digits is not taken for milliseconds since 1970: it would be in the first 11
-/// days.
+/// Minimum digits of a timestamp in milliseconds. A shorter number would fall in the first 11 days
+/// of 1970 and is rejected.
 const MS_DIGITS_MIN: usize = 10;
 
-const TIME_HINT: &str = "a time is such as @2026-11-30T10:00 (UTC), @-1h (an hour ago; s, m, h, d) or \
-    @1796069847123 (milliseconds since 1970, at least 10 digits)";
+const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (an hour ago; s, m, \
+    h, d) or @1796069847123 (milliseconds since 1970, at least 10 digits)";
 
-/// Where to begin.
+/// A position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// A place that the broker looks up.
+    /// An offset that the broker resolves with ListOffsets.
     Named(OffsetSpec),
     /// At this offset.
     At(i64),
@@ -23,10 +23,10 @@ pub enum Place {
     BeforeEnd(i64),
 }
 
-/// Reads a place.
+/// Parses a position.
 ///
 /// # Errors
-/// A text that says how to write a place.
+/// A message that describes the accepted syntax.
 pub fn parse(text: &str) -> Result<Place, String> {
     Ok(match text {
         "start" | "beginning" | "earliest" => Place::Named(OffsetSpec::Start),
@@ -38,7 +38,7 @@ pub fn parse(text: &str) -> Result<Place, String> {
             }
             let number: i64 = text
                 .parse()
-                .map_err(|_| "use start, end, OFFSET, -COUNT or @TIME".to_owned())?;
+                .map_err(|_| "expected start, end, OFFSET, -COUNT or @TIME".to_owned())?;
             if number < 0 || text.starts_with('-') {
                 Place::BeforeEnd(number.saturating_neg())
             } else {
@@ -48,7 +48,8 @@ pub fn parse(text: &str) -> Result<Place, String> {
     })
 }
 
-/// Milliseconds since 1970. `text` is a date, that number itself, or a time before `now_ms`.
+/// Parses `text` into milliseconds since 1970. Accepts a date, such a number, or a duration before
+/// `now_ms`.
 fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         return (text.len() >= MS_DIGITS_MIN).then(|| text.parse().ok())?;
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read() {
+    fn positions_are_parsed() {
         assert_eq!(parse("start"), Ok(Place::Named(OffsetSpec::Start)));
         assert_eq!(parse("42"), Ok(Place::At(42)));
         assert_eq!(parse("-10"), Ok(Place::BeforeEnd(10)));
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_a_date_a_number_of_milliseconds_or_before_now() {
+    fn a_time_is_a_date_epoch_milliseconds_or_relative_to_now() {
         const NOW: i64 = 1_796_069_847_123;
         for (text, ms) in [
             ("1796069847123", Some(NOW)),

@@ -1,4 +1,4 @@
-//! `highwater produce`: records from standard input to a topic.
+//! `highwater produce`: writes records from standard input to a topic.
 
 mod input;
 mod tally;
@@ -24,17 +24,17 @@ const EXAMPLES: &str = r#"Examples:
   echo 21.5 | highwater produce sensors -k kitchen -H unit=C
   highwater consume orders -o start -o jsonl -e | highwater produce copy -i jsonl
 
-A jsonl line is what `consume -o jsonl` writes; every field is optional; topic, offset and,
-without --same-partition, partition are ignored. Bytes that are not UTF-8 stand in base 64 under
+jsonl input has the format of `consume -o jsonl`. Every field is optional. topic and offset are
+ignored, and so is partition unless --same-partition is given. Bytes that are not UTF-8 go in
 key_base64 and value_base64:
   {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}
   {"key":"k","value_base64":"/wA="}
 
-Records are acknowledged when they are as durable as the topic's setting says. While the broker
-restarts, a batch is sent again and is not doubled. A failure says what is acknowledged and from
-which line of the input to go on."#;
+Records are acknowledged once they meet the topic's durability setting. During a broker restart,
+batches are retried without creating duplicates. On failure, the error reports how many records
+were acknowledged and the input line to resume from."#;
 
-/// A batch is sent when it holds this much.
+/// A batch is sent when it reaches either of these limits.
 const BATCH_BYTES: usize = 256 * 1024;
 const BATCH_RECORDS: usize = 10_000;
 
@@ -44,37 +44,37 @@ const BATCH_RECORDS: usize = 10_000;
 pub struct ProduceArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topic; a missing one is made if auto.create.topics.enable is true.
+    /// The topic; created if it is missing and auto.create.topics.enable is true.
     topic: String,
     /// The key of every record.
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// What stands between key and value on a line.
+    /// The separator between key and value on each line.
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_separator: Option<String>,
-    /// A header of every record; may be given several times.
+    /// A header to add to every record; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = key_value)]
     headers: Vec<(String, String)>,
     /// The partition of every record [default: by key, as Kafka's producer does].
     #[arg(short, long)]
     partition: Option<i32>,
-    /// Put each record into the partition that its jsonl line names.
+    /// Send each record to the partition given in its jsonl line.
     #[arg(long, conflicts_with = "partition")]
     same_partition: bool,
-    /// How to read standard input.
+    /// Input format.
     #[arg(short, long, value_enum, default_value = "lines")]
     input: Input,
-    /// How to compress.
+    /// Compression codec.
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Compression,
-    /// Which acknowledgement to wait for.
+    /// Required acknowledgements.
     #[arg(short, long, value_enum, default_value = "all")]
     acks: AcksArg,
-    /// How long a batch is tried again when its broker goes away, in seconds. One broker must be there
-    /// at the start.
+    /// How long to retry a batch while its leader is unavailable. At least one broker must be
+    /// reachable at startup.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     delivery_timeout: u64,
-    /// How to write the summary.
+    /// Output format of the summary.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -90,12 +90,12 @@ enum Compression {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum AcksArg {
-    /// Of every in-sync replica.
+    /// Wait for all in-sync replicas.
     All,
-    /// The leader's.
+    /// Wait for the leader only.
     #[value(name = "1")]
     Leader,
-    /// None.
+    /// Do not wait.
     #[value(name = "0")]
     None,
 }
@@ -103,7 +103,7 @@ enum AcksArg {
 /// Runs `produce`.
 ///
 /// # Errors
-/// See [`Failure`]: its message says which records before it are acknowledged.
+/// See [`Failure`]. The message reports which records were acknowledged before the failure.
 pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
     let mut session = Session {
         args,
@@ -136,7 +136,7 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
 /// One run of the command.
 struct Session<'a> {
     args: &'a ProduceArgs,
-    /// `None` from the first record on, when the producer is made: an empty input creates no topic.
+    /// Moved into the producer at the first record, so that empty input creates no topic.
     client: Option<Client>,
     producer: Option<Producer>,
     lines: Lines,
@@ -151,7 +151,7 @@ struct Session<'a> {
 #[derive(Default)]
 struct Round {
     batches: BTreeMap<i32, Batch>,
-    /// What is wrong with the next line, if anything.
+    /// The error for the line that follows this round, if it is invalid.
     bad: Option<Failure>,
 }
 
@@ -159,11 +159,11 @@ struct Round {
 #[derive(Default)]
 struct Batch {
     records: Vec<WireRecord>,
-    /// The line of each record.
+    /// The input line number of each record.
     lines: Vec<u64>,
 }
 
-/// A run that stopped before its input's end.
+/// A run that failed before the end of the input.
 struct Stopped {
     failure: Failure,
     resume: Resume,
@@ -228,7 +228,7 @@ impl Session<'_> {
         Ok(round)
     }
 
-    /// The producer. It is made with the first record, because making it may create the topic.
+    /// Returns the producer, creating it on first use: creating it may auto-create the topic.
     fn producer(&mut self) -> Result<&mut Producer, Stopped> {
         if let Some(mut client) = self.client.take() {
             let args = self.args;
@@ -263,11 +263,14 @@ impl Session<'_> {
             }
             self.producer = Some(producer);
         }
-        Ok(self.producer.as_mut().expect("made from the client"))
+        Ok(self
+            .producer
+            .as_mut()
+            .expect("the producer was created above"))
     }
 
-    /// Writes `records` to `partition`, in halves if the topic takes no batch of this size. After a
-    /// failure answers how many records were written, and the error.
+    /// Writes `records` to `partition`, splitting the batch in half on MESSAGE_TOO_LARGE. The inner
+    /// error carries the number of records written before the failure.
     fn write(
         &mut self,
         partition: i32,
@@ -291,7 +294,7 @@ impl Session<'_> {
         Ok(Ok(()))
     }
 
-    /// Sends the records of `round`, then fails if a bad line follows them.
+    /// Sends the records of `round`, then fails if an invalid line follows them.
     fn send(&mut self, round: Round) -> Result<(), Stopped> {
         let mut acknowledged: Vec<u64> = Vec::new();
         let mut batches = round.batches.into_iter();
@@ -333,12 +336,13 @@ impl Session<'_> {
     }
 }
 
-/// Tells that the broker has made `topic`: its name may be mistyped.
+/// Warns that the broker auto-created `topic`, in case the name was mistyped.
 fn tell_made(topic: &str, partitions: usize) {
-    // A failure is ignored: there is no other place to tell the user.
+    // Ignore write errors: there is nowhere else to report them.
     let _ = writeln!(
         io::stderr(),
-        "There was no topic {topic:?}, so it was made, with {}. If that is a slip: `highwater topic delete {topic}`.",
+        "Topic {topic:?} did not exist and was created with {}. If this was a mistake, run \
+         `highwater topic delete {topic}`.",
         output::count(partitions as u64, "partition")
     );
 }

@@ -1,4 +1,4 @@
-//! `highwater start`: a broker, alone or of a cluster, until a signal ends it.
+//! `highwater start`: runs a broker, single-node or in a cluster, until it receives a signal.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -21,56 +21,56 @@ Examples:
   highwater start --nodes 3                                  three brokers, to try a cluster
   highwater start --node-id 1 --cluster 1@a:7001,2@b:7001,3@c:7001 --secret-file cluster.secret
 
-Settings, lowest to highest: default, --config FILE, -c KEY=VALUE, the other flags, what `highwater
-config set` changed. Names are Kafka's; `highwater config default` lists all. SIGTERM, SIGHUP or Ctrl-C stops cleanly, a
-second one at once; kill -9 loses nothing that was acknowledged at durability=fsync.
+Setting precedence, lowest to highest: default, --config FILE, -c KEY=VALUE, other flags,
+`highwater config set`. Settings use Kafka's names; `highwater config default` lists them all.
+SIGTERM, SIGHUP or Ctrl-C shuts down cleanly, and a second signal exits immediately. kill -9 loses
+nothing that was acknowledged at durability=fsync.
 
-A node of a cluster waits until more than half of the nodes are up; a new cluster begins when all are.";
+A cluster node waits until a majority of the nodes is up; a new cluster waits for all of them.";
 
 /// Arguments of `start`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct StartArgs {
-    /// The folder that holds everything [default: ./highwater-data, with --nodes
-    /// ./highwater-cluster].
-    #[arg(short, long, value_name = "FOLDER", conflicts_with = "ephemeral")]
+    /// The data directory [default: ./highwater-data, or ./highwater-cluster with --nodes].
+    #[arg(short, long, value_name = "DIR", conflicts_with = "ephemeral")]
     data_dir: Option<PathBuf>,
-    /// Where to serve Kafka clients; port 0 picks a free one [default: 127.0.0.1:9092].
+    /// Listen address for Kafka clients; port 0 picks a free port [default: 127.0.0.1:9092].
     #[arg(short, long, value_name = "HOST:PORT")]
     kafka: Option<String>,
-    /// Where clients are told to connect [default: where the broker serves].
+    /// Address advertised to clients [default: the listen address].
     #[arg(short, long, value_name = "HOST:PORT")]
     advertised: Option<String>,
     /// Write addresses and pid to this file as JSON when the broker is ready.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// Settings, as TOML.
+    /// Settings file, in TOML.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// One setting; may be given several times.
+    /// Override one setting; may be repeated.
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
     c: Vec<(String, String)>,
-    /// Keep the data in a temporary folder that is removed at the end.
+    /// Use a temporary data directory that is removed on exit.
     #[arg(long)]
     ephemeral: bool,
-    /// Run 2 to 9 brokers in this process, on ports from that of --kafka on.
+    /// Run 2 to 9 brokers in this process, on consecutive ports starting at the --kafka port.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(2..=9))]
     nodes: Option<u8>,
-    /// This node's number in its cluster.
+    /// This node's id in the cluster.
     #[arg(long, value_name = "NUMBER", help_heading = "Cluster")]
     node_id: Option<u32>,
-    /// Every node, this one among them, and where each listens for the others.
+    /// All nodes, including this one, with their inter-broker addresses.
     #[arg(long, value_name = "1@HOST:PORT,2@...", help_heading = "Cluster")]
     cluster: Option<String>,
-    /// Where to listen for the other nodes [default: this node's address in --cluster].
+    /// Inter-broker listen address [default: this node's address in --cluster].
     #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
     internal: Option<String>,
-    /// The secret by which the nodes know each other; needed between machines.
+    /// File with the shared secret that authenticates nodes; required for non-loopback addresses.
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     secret_file: Option<PathBuf>,
 }
 
-/// Runs a broker until a signal ends it.
+/// Runs a broker until it receives a signal.
 ///
 /// # Errors
 /// See [`Failure`].
@@ -88,7 +88,7 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
 }
 
 impl StartArgs {
-    /// The settings of file and flags, checked; every wrong one is named.
+    /// Merges and validates the settings from the file and the flags, reporting every invalid one.
     fn settings(&self) -> Result<StaticSettings, Failure> {
         let file = match &self.config {
             Some(path) => {
@@ -133,7 +133,8 @@ impl StartArgs {
     }
 }
 
-/// Names a wrong value by its flag, because nobody typed the name of the setting behind it.
+/// Formats a settings error. A value passed by flag is reported under the flag's name, since the
+/// user never typed the setting's name.
 fn refused(error: &FileError) -> String {
     match error {
         FileError::Refused {

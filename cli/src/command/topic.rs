@@ -34,14 +34,13 @@ Examples:
   highwater topic describe orders payments
   highwater topic describe orders -o json | jq '.[0].partitions[].end_offset'
 
-Of the settings it shows how long records are kept, how durable they are, and what was changed; -o json
-has all.";
+The table shows the retention and durability settings, and any setting that is not at its default.
+Use -o json to see all settings.";
 
-/// Settings that are shown even at their defaults, because they decide how safe records are and how
-/// long they are kept.
+/// Settings that are shown even at their defaults, because they determine durability and retention.
 const ALWAYS_SHOWN: [&str; 3] = ["durability", "retention.bytes", "retention.ms"];
 
-/// What to do with topics.
+/// The `topic` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum TopicCommand {
@@ -51,16 +50,16 @@ pub enum TopicCommand {
     /// Show partitions, offsets and settings of topics.
     #[command(after_help = DESCRIBE_EXAMPLES)]
     Describe(DescribeArgs),
-    /// Make topics.
+    /// Create topics.
     #[command(after_help = change::CREATE_EXAMPLES)]
     Create(change::CreateArgs),
-    /// Remove topics with all their records.
+    /// Delete topics and all their records.
     #[command(after_help = change::DELETE_EXAMPLES)]
     Delete(change::DeleteArgs),
     /// Change settings or the number of partitions of a topic.
     #[command(after_help = alter::EXAMPLES)]
     Alter(alter::AlterArgs),
-    /// Remove the oldest records of partitions.
+    /// Delete the records of a partition before an offset.
     #[command(after_help = delete_records::EXAMPLES)]
     DeleteRecords(delete_records::DeleteRecordsArgs),
 }
@@ -70,10 +69,10 @@ pub enum TopicCommand {
 pub struct ListArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
-    /// Also the topics in which the broker keeps its own records.
+    /// Include internal topics.
     #[arg(long)]
     internal: bool,
 }
@@ -83,7 +82,7 @@ pub struct ListArgs {
 pub struct DescribeArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
     /// The topics.
@@ -91,12 +90,12 @@ pub struct DescribeArgs {
     topics: Vec<String>,
 }
 
-/// Takes `KEY=VALUE` apart.
+/// Parses `KEY=VALUE`.
 ///
 /// # Errors
 /// When there is no `=`.
 pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write it as KEY=VALUE")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.to_owned()))
 }
 

@@ -1,4 +1,4 @@
-//! The binary as a user runs it: arguments in, output and exit code out.
+//! Runs the binary as a user does: passes arguments, and captures the output and exit code.
 
 #![allow(dead_code, reason = "each test file uses a part")]
 
@@ -10,12 +10,12 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a start may take on a loaded machine.
+/// How long startup may take on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// How long a broker may take to end after a signal.
+/// How long a broker may take to exit after a signal.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// The binary, without the environment variables of whoever runs the tests.
+/// Returns a command for the binary, without the inherited environment variables that affect it.
 pub fn highwater(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
     command
@@ -26,7 +26,7 @@ pub fn highwater(args: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub fn run(args: &[&str]) -> Output {
     highwater(args).output().expect("the binary starts")
 }
@@ -47,19 +47,19 @@ pub fn run_with_input(args: &[&str], input: &str) -> Output {
     child.wait_with_output().expect("it ends")
 }
 
-/// Standard output of a command that must succeed.
+/// Runs a command that must succeed, and returns its standard output.
 pub fn stdout_of(args: &[&str]) -> String {
     succeeded(args, run(args))
 }
 
-/// Standard output of `output`, which must be a success.
+/// Asserts that the command succeeded, and returns its standard output.
 pub fn succeeded(args: &[&str], output: Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{args:?} failed: {stderr}");
     String::from_utf8(output.stdout).expect("it writes text")
 }
 
-/// Exit code and standard error of a command.
+/// Runs a command, and returns its exit code and standard error.
 pub fn failure_of(args: &[&str]) -> (Option<i32>, String) {
     let output = run(args);
     (
@@ -71,9 +71,9 @@ pub fn failure_of(args: &[&str]) -> (Option<i32>, String) {
 /// A running broker; it is killed when dropped.
 pub struct Broker {
     child: Child,
-    /// Where it serves Kafka clients; the first one's address, when several run in the process.
+    /// The Kafka listener's address; the first broker's if the process runs several.
     pub addr: String,
-    /// Where each broker of the process serves.
+    /// The Kafka listener address of each broker in the process.
     pub all: Vec<String>,
 }
 
@@ -83,7 +83,7 @@ impl Broker {
         Self::start_at(folder, "127.0.0.1:0", more)
     }
 
-    /// Starts a broker at `addr`, such as the address of one that has ended.
+    /// Starts a broker at `addr`, such as the address of one that has exited.
     pub fn start_at(folder: &Path, addr: &str, more: &[&str]) -> Self {
         Self::start_with_log(folder, addr, more, Stdio::inherit())
     }
@@ -93,7 +93,7 @@ impl Broker {
         Self::start_at_terminal(folder, addr, more, log, Stdio::null())
     }
 
-    /// Starts a broker that reads what is typed from `keys`.
+    /// Starts a broker with `keys` as its standard input.
     pub fn start_at_terminal(
         folder: &Path,
         addr: &str,
@@ -104,13 +104,13 @@ impl Broker {
         let mut command = Self::command(folder, addr, more);
         command.stdin(keys).stderr(log);
         let launched = Self::launch(command, folder);
-        launched.unwrap_or_else(|ended| panic!("the broker ended: {ended}"))
+        launched.unwrap_or_else(|ended| panic!("the broker exited: {ended}"))
     }
 
-    /// The command that starts a broker with its data in `folder`, for [`Broker::launch`].
+    /// Returns the command that starts a broker with its data in `folder`, for [`Broker::launch`].
     pub fn command(folder: &Path, addr: &str, more: &[&str]) -> Command {
         let ready = folder.join("ready.json");
-        // A killed broker leaves its ready file: remove it, to wait for that of the new one.
+        // A killed broker leaves its ready file behind. Remove it, to wait for the new broker's.
         let _ = fs::remove_file(&ready);
         let (data, ready_arg) = (text(&folder.join("data")), text(&ready));
         let mut args = vec![
@@ -125,8 +125,8 @@ impl Broker {
         args.extend(more);
         let mut command = highwater(&args);
         command.stdout(Stdio::piped());
-        // SAFETY: one system call, which is allowed between fork and exec. Under nohup the broker
-        // would inherit that SIGHUP is ignored.
+        // SAFETY: `signal` is async-signal-safe, so it may be called between fork and exec. Under
+        // nohup the broker would otherwise inherit an ignored SIGHUP.
         unsafe {
             command.pre_exec(|| {
                 libc::signal(libc::SIGHUP, libc::SIG_DFL);
@@ -136,7 +136,7 @@ impl Broker {
         command
     }
 
-    /// Starts a broker and waits until it serves. If it ends before that, answers how.
+    /// Starts a broker and waits until it is ready. Returns the exit status if it exits first.
     pub fn launch(mut command: Command, folder: &Path) -> Result<Self, ExitStatus> {
         let ready = folder.join("ready.json");
         let mut child = command.spawn().expect("the binary starts");
@@ -167,26 +167,26 @@ impl Broker {
         Ok(Self { child, addr, all })
     }
 
-    /// The broker's process number.
+    /// Returns the broker's process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Kills it, as a crash does; answers what it wrote.
+    /// Kills the broker with SIGKILL, and returns its standard output.
     pub fn kill(mut self) -> String {
         self.child.kill().expect("it is our child");
         self.wait().1
     }
 
-    /// Asks it to stop; answers its exit code and what it wrote.
+    /// Stops the broker with SIGTERM, and returns its exit code and standard output.
     pub fn stop(self) -> (Option<i32>, String) {
         self.signal(libc::SIGTERM)
     }
 
-    /// Sends it a signal that ends it; answers its exit code and what it wrote.
+    /// Sends a terminating signal, and returns the broker's exit code and standard output.
     pub fn signal(mut self, signal: libc::c_int) -> (Option<i32>, String) {
-        let pid = libc::pid_t::try_from(self.child.id()).expect("a process number");
-        // SAFETY: a plain call; the process is our child and not waited for yet.
+        let pid = libc::pid_t::try_from(self.child.id()).expect("a valid pid");
+        // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
         self.wait()
     }
@@ -197,7 +197,7 @@ impl Broker {
         while self.child.try_wait().expect("it is our child").is_none() {
             if began.elapsed() > STOP_LIMIT {
                 self.child.kill().expect("it is our child");
-                panic!("the broker does not end");
+                panic!("the broker did not exit in time");
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -211,15 +211,13 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // After a stop the process has ended already.
+        // After a stop, the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// `path` as an argument.
+/// Converts `path` to a command-line argument.
 pub fn text(path: &Path) -> String {
-    path.to_str()
-        .expect("a temporary folder has a plain name")
-        .to_owned()
+    path.to_str().expect("temporary paths are UTF-8").to_owned()
 }

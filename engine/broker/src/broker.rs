@@ -1,4 +1,4 @@
-//! The broker: what every connection of every core shares.
+//! The broker state that all connections on all cores share.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use crate::limits::request_memory::Arriving;
 use crate::limits::response_memory::Unsent;
 use crate::peer::Peers;
 
-/// How many damage messages are remembered, so that each is logged once.
+/// How many corruption messages are remembered, so that each is logged once.
 const TOLD_MAX: usize = 1_000;
 
 /// One broker. Shared by all cores.
@@ -37,33 +37,33 @@ pub struct Broker<R: Runtime> {
     pub(crate) unsent: Unsent,
     pub(crate) arriving: Arriving,
     pub(crate) connections: AtomicUsize,
-    /// The log line about connections that are refused because too many are open.
+    /// Rate limit for the log line about connections rejected at `max.connections`.
     pub(crate) full: Seldom,
     pub(crate) disk_full: AtomicBool,
-    /// So little disk space is free that no records are copied from leaders either.
+    /// Free disk space is so low that followers stop replicating too.
     pub(crate) no_room: Arc<AtomicBool>,
     pub(crate) page_cache: Arc<PageCacheTrust>,
     /// Names of topics that were deleted in this run.
     pub(crate) deleted: Mutex<BTreeSet<Arc<str>>>,
-    /// Damage messages that were logged.
+    /// Corruption messages that have been logged.
     pub(crate) told: Mutex<BTreeSet<String>>,
     pub(crate) stopping: AtomicBool,
-    /// Whether the sweeper is doing its duties: see [`Broker::end_sweep`].
+    /// Whether the scheduler is running its jobs: see [`Broker::end_sweep`].
     pub(crate) sweeping: AtomicBool,
 }
 
 impl<R: Runtime> Broker<R> {
-    /// The world that the broker runs in: clock, disk, network and tasks.
+    /// The broker's runtime: clock, disk, network and tasks.
     pub fn runtime(&self) -> &R {
         &self.runtime
     }
 
-    /// The effective settings of this broker, at this moment.
+    /// A snapshot of this broker's effective settings.
     pub fn settings(&self) -> Arc<BrokerSettings> {
         Arc::clone(&self.settings.lock().expect("no panic holds this lock"))
     }
 
-    /// The topics that this broker serves at this moment.
+    /// A snapshot of the topics that this broker serves.
     pub fn catalog(&self) -> Arc<Catalog<R>> {
         Arc::clone(&self.catalog.lock().expect("no panic holds this lock"))
     }
@@ -93,7 +93,7 @@ impl<R: Runtime> Broker<R> {
         &self.unsent
     }
 
-    /// This broker's number.
+    /// This broker's node id.
     pub fn node_id(&self) -> i32 {
         i32::try_from(self.settings().node_id).expect("a node id is a positive 32-bit number")
     }
@@ -103,12 +103,12 @@ impl<R: Runtime> Broker<R> {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// The host and port that clients are told to connect to.
+    /// The host and port advertised to clients.
     pub fn advertised(&self) -> (String, u16) {
         self.advertised.clone()
     }
 
-    /// The live partition `index` of the topic called `name`.
+    /// Looks up the local replica of partition `index` of the topic `name`.
     pub fn partition_by_name(
         &self,
         name: &str,
@@ -121,7 +121,7 @@ impl<R: Runtime> Broker<R> {
         partition_of(&topic.partitions, index)
     }
 
-    /// The live partition `index` of the topic with identity `id`.
+    /// Looks up the local replica of partition `index` of the topic with id `id`.
     pub fn partition_by_id(
         &self,
         id: TopicId,
@@ -141,17 +141,17 @@ impl<R: Runtime> Broker<R> {
             .is_some_and(|topic| topic.internal)
     }
 
-    /// Whether so little space is left that nothing may be appended.
+    /// Whether appends are rejected because free disk space is low.
     pub fn disk_is_full(&self) -> bool {
         self.disk_full.load(Ordering::Relaxed)
     }
 
-    /// Whether producers' batches are kept for readers at the tail.
+    /// Whether the tail cache is enabled.
     pub fn keeps_tails(&self) -> bool {
         self.tails.keeps_any()
     }
 
-    /// Logs that stored bytes are damaged or cannot be read: once, however often clients read them.
+    /// Logs that stored data is corrupt or unreadable, once however often clients read it.
     pub fn log_corrupt(&self, place: &str, error: &dyn std::error::Error) {
         let what = format!("{place}: {error}");
         let mut told = self.told.lock().expect("no panic holds this lock");
@@ -160,12 +160,12 @@ impl<R: Runtime> Broker<R> {
         }
         if told.insert(what.clone()) {
             let way_out = match self.cluster.is_alone() {
-                true => "Restore the file from a copy, or let readers go on behind it",
-                false => "The segment is checked, and copied anew from another replica",
+                true => "Restore the file from a backup, or move consumers past these offsets",
+                false => "The segment will be verified and repaired from another replica",
             };
             self.runtime.log(format_args!(
-                "{what}; readers there get an error, other records are served. {way_out}; \
-                 `highwater log verify` says more"
+                "{what}; reads of these records fail, other records are served. {way_out}; \
+                 run `highwater log verify` for details"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! The topics that this broker serves, by name and by id, with their live partitions.
+//! The catalog: the topics that this broker serves, by name and by id, with their local replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,18 +8,18 @@ use highwater_partition::{Partition, PartitionKey};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
-/// One topic with its live partitions. Replaced as a whole when anything of it changes.
+/// One topic with its local replicas. Immutable: any change replaces the whole entry.
 #[derive(Debug)]
 pub struct TopicEntry<R: Runtime> {
     /// The topic's name.
     pub name: Arc<str>,
-    /// The topic's identity.
+    /// The topic id.
     pub id: TopicId,
     /// Whether it is an internal topic, in which the broker keeps its own records.
     pub internal: bool,
     /// The effective settings.
     pub settings: TopicSettings,
-    /// The partitions by number.
+    /// The partitions, by index.
     pub partitions: Vec<Place<R>>,
 }
 
@@ -40,12 +40,12 @@ pub enum PartitionLookupError {
     NotAReplica,
 }
 
-/// Where a partition is, as seen from this broker.
+/// The state of a partition on this broker. Kafka: HostedPartition.
 #[derive(Debug)]
 pub enum Place<R: Runtime> {
-    /// This broker has a replica, which may lead or follow.
+    /// This broker has an open replica, as leader or follower.
     Here(Arc<Partition<R>>),
-    /// This broker should have a replica, but could not make or open it. It tries again.
+    /// This broker is assigned a replica but could not create or open it, and keeps retrying.
     Missing,
     /// Only other brokers have replicas.
     Elsewhere,
@@ -62,7 +62,7 @@ impl<R: Runtime> Clone for Place<R> {
 }
 
 impl<R: Runtime> Place<R> {
-    /// The replica that this broker has.
+    /// The local replica, if it is open.
     pub fn here(&self) -> Option<&Arc<Partition<R>>> {
         match self {
             Self::Here(partition) => Some(partition),
@@ -70,14 +70,14 @@ impl<R: Runtime> Place<R> {
         }
     }
 
-    /// Whether a replica should be here and is not.
+    /// Whether the assigned replica could not be created or opened.
     pub fn is_missing(&self) -> bool {
         matches!(self, Self::Missing)
     }
 }
 
 impl<R: Runtime> TopicEntry<R> {
-    /// The replicas that this broker has.
+    /// The topic's open local replicas.
     pub fn here(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
         self.partitions.iter().filter_map(Place::here)
     }
@@ -95,7 +95,7 @@ impl<R: Runtime> Clone for TopicEntry<R> {
     }
 }
 
-/// The topics of one moment. Cheap to clone; never changed in place.
+/// An immutable snapshot of the topics. Cheap to clone.
 #[derive(Debug)]
 pub struct Catalog<R: Runtime> {
     by_name: BTreeMap<Arc<str>, Arc<TopicEntry<R>>>,
@@ -126,22 +126,22 @@ impl<R: Runtime> Catalog<R> {
         self.by_name.get(name)
     }
 
-    /// The topic with identity `id`.
+    /// The topic with id `id`.
     pub fn with_id(&self, id: TopicId) -> Option<&Arc<TopicEntry<R>>> {
         self.by_id.get(&id)
     }
 
-    /// Every topic, by name.
+    /// All topics, ordered by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicEntry<R>>> {
         self.by_name.values()
     }
 
-    /// Every live partition, by topic name and number.
+    /// All open local replicas, ordered by topic name and partition index.
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
         self.by_name.values().flat_map(|topic| topic.here())
     }
 
-    /// This broker's replica of a partition, by topic id and number.
+    /// The local replica of a partition, by topic id and partition index.
     pub fn with_key(&self, (topic, partition): PartitionKey) -> Option<&Arc<Partition<R>>> {
         let partitions = &self.by_id.get(&topic)?.partitions;
         partitions.get(partition as usize)?.here()

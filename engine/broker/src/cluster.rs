@@ -20,51 +20,52 @@ use crate::replication::follower_fetch::Supply;
 use crate::controller::sessions::Sessions;
 use crate::peer::Peers;
 
-/// The settings of a broker that is part of a cluster.
+/// Cluster settings of a broker.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// The nodes that the cluster starts with, including this one, each with the address
-    /// (`host:port`) where it listens for the others. More may join later.
+    /// The initial nodes of the cluster, including this one, each with its peer address
+    /// (`host:port`). More may join later.
     pub nodes: Vec<(BrokerId, String)>,
-    /// Where this node listens for the others: `host:port`.
+    /// The address (`host:port`) on which this node listens for peers.
     pub internal: String,
     /// The secret that all nodes share; may be empty if all of them run on one machine.
     pub secret: Vec<u8>,
 }
 
-/// What a broker knows about the other nodes, and the state of its cluster tasks.
+/// A broker's peer connections and the state of its cluster tasks.
 pub(crate) struct Cluster<R: Runtime> {
-    /// Connections to the other nodes; `None` for a lone broker.
+    /// Connections to the other nodes; `None` for a single-node broker.
     pub(crate) peers: Option<Arc<Peers<R>>>,
-    /// Where this node listens for the others; empty for a lone one.
+    /// This node's peer address; empty for a single-node broker.
     pub(crate) address: String,
-    /// When the leadership lease ends (`lease`): until then nobody else leads what this broker
-    /// leads.
+    /// When the leadership lease expires. Until then no other broker leads this broker's
+    /// partitions.
     pub(crate) awaited_until: Mutex<Duration>,
-    /// Leaderships that this broker gave away, by topic and partition.
+    /// The leader epochs from which this broker resigned, by topic and partition.
     pub(crate) given_away: Mutex<BTreeMap<(TopicId, u32), LeaderEpoch>>,
-    /// This broker is stopping and gives its leaderships away.
+    /// Set during a controlled shutdown.
     pub(crate) leaving: AtomicBool,
-    /// This node lost its vote, or is about to, although no operator asked for that.
+    /// This node was, or is about to be, demoted to learner although no operator requested that.
     pub(crate) lost_vote: AtomicBool,
-    /// The logs are open, and the controller knows what they lost.
+    /// Set once recovery has finished and data loss is reported. Until then, queries for log end
+    /// offsets are rejected.
     pub(crate) gives_ends: AtomicBool,
-    /// The controller's view of the brokers.
+    /// The controller's broker sessions.
     pub(crate) sessions: Mutex<Sessions>,
-    /// The positions of the replicas that copy from this broker, by connection.
+    /// The fetch sessions of this broker's followers, by connection.
     pub(crate) supplies: Mutex<BTreeMap<u64, Arc<Supply>>>,
-    /// The leaders that this broker copies from, each with the bell that wakes its task.
+    /// The leaders that this broker fetches from, each with the ready set that wakes its fetcher.
     pub(crate) copied: Mutex<BTreeMap<BrokerId, Arc<Bell>>>,
-    /// Partitions whose in-sync set may have to change now.
+    /// Partitions whose ISR may have to change now.
     pub(crate) wishes: Arc<Bell>,
-    /// Partitions with a sealed segment that may be damaged.
+    /// Partitions with a sealed segment that may be corrupt.
     pub(crate) damage: Arc<Bell>,
-    /// Damaged segments that no replica could repair yet.
+    /// Corrupt segments that could not be repaired from any replica yet.
     pub(crate) unrepaired: Mutex<Unrepaired>,
 }
 
 impl<R: Runtime> Cluster<R> {
-    /// A broker that reaches others by `peers`, and listens at `address`.
+    /// Creates the state for a broker that connects through `peers` and listens at `address`.
     pub(crate) fn new(peers: Option<Arc<Peers<R>>>, address: String) -> Self {
         Self {
             peers,
@@ -83,13 +84,13 @@ impl<R: Runtime> Cluster<R> {
         }
     }
 
-    /// Whether this is a lone broker. It cannot become part of a cluster before its next start.
+    /// Whether this is a single-node broker. It cannot join a cluster without a restart.
     pub(crate) fn is_alone(&self) -> bool {
         self.peers.is_none()
     }
 }
 
-/// The quorum's messages travel as notices.
+/// The quorum's transport: sends Raft messages as peer notices.
 pub(crate) struct QuorumPost<R: Runtime>(pub(crate) Arc<Peers<R>>);
 
 impl<R: Runtime> Post for QuorumPost<R> {

@@ -1,19 +1,18 @@
-//! What a broker is started with.
+//! A broker's startup configuration.
 
 use highwater_metadata::StaticSettings;
 
 use crate::cluster::ClusterConfig;
 
-/// What a broker is started with; everything else is in its data folder.
+/// A broker's startup configuration; all other state is in its data directory.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
-    /// Settings from the file and the command line, checked.
+    /// Validated settings from the configuration file and the command line.
     pub settings: StaticSettings,
-    /// Where clients are told to connect: host and port. A port of 0 means the bound one.
+    /// The host and port advertised to clients. Port 0 means the bound port.
     pub advertised: (String, u16),
-    /// The other nodes; `None` for a broker that stays alone.
+    /// The cluster settings; `None` for a single-node broker.
     pub cluster: Option<ClusterConfig>,
-    /// Bytes of producers' batches kept in memory for readers at the tail, over all partitions;
-    /// 0 keeps none.
+    /// Size of the tail cache in bytes, over all partitions; 0 disables it.
     pub tail_bytes: usize,
 }

@@ -1,4 +1,5 @@
-//! The sweeper: a broker's one task for everything that happens because time passes.
+//! The scheduler: one task that runs the broker's periodic jobs, such as retention, flushes and
+//! checkpoints.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,34 +10,34 @@ use highwater_runtime::{Disk, Runtime};
 
 use crate::Broker;
 
-/// The sweeper looks around this often; each duty has its own interval on top.
+/// How often the scheduler wakes up; each job has its own interval on top of this.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Below this much free space nothing is appended any more: what is left serves checkpoints,
-/// metadata and deletion.
+/// Below this much free space, appends are rejected. The rest is reserved for checkpoints, metadata
+/// and deletion.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// Below this much free space no records are copied from leaders either. The limit is lower, so
-/// that followers still get what leaders accepted before they stopped.
+/// Below this much free space, followers stop replicating too. The limit is lower, so that
+/// followers still get the records that leaders accepted before they stopped.
 const FREE_BYTES_COPY_MIN: u64 = 32 << 20;
 
-/// Above this much free space appends are taken again; the gap keeps it from flapping.
+/// Above this much free space, appends are accepted again; the gap prevents flapping.
 const FREE_BYTES_RESUME: u64 = 96 << 20;
 
-/// How often the sweeper looks for segments that must roll because of their age.
+/// How often the scheduler checks for segments that must roll because of their age.
 const ROLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Tails and buffers that nobody used for this long give their memory back.
+/// Tail caches and buffers that are unused for this long release their memory.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the sweeper retries partitions that could not be made or opened.
+/// How often the scheduler retries partitions that could not be created or opened.
 const MISSING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the index is synced. A power loss may take newer entries: a read rebuilds them by a
-/// scan.
+/// How often the index store is synced. A power loss may lose newer entries, which a read rebuilds
+/// by scanning.
 const INDEX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// When each duty was done last.
+/// When each job last ran.
 #[derive(Default)]
 struct Done {
     retention: Duration,
@@ -49,7 +50,7 @@ struct Done {
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Runs until the broker stops.
+    /// Runs the scheduler until the broker stops.
     pub(crate) async fn sweep(self: Arc<Self>) {
         let start = self.runtime.mono();
         let mut done = Done {
@@ -63,8 +64,8 @@ impl<R: Runtime> Broker<R> {
         };
         loop {
             self.runtime.sleep(TICK).await;
-            // First `sweeping` is set, then `stopping` is read. `stop` does the reverse, so one of
-            // them sees the other.
+            // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
+            // one of them sees the other.
             self.sweeping.store(true, Ordering::SeqCst);
             if !self.stopping.load(Ordering::SeqCst) {
                 self.do_duties(&mut done).await;
@@ -76,8 +77,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Waits until the sweeper has finished its duties: afterwards nothing changes the logs that a
-    /// clean stop writes down.
+    /// Waits until the scheduler has finished its current jobs, so that nothing changes the logs
+    /// while a clean shutdown checkpoints them.
     pub(crate) async fn end_sweep(&self) {
         while self.sweeping.load(Ordering::SeqCst) {
             self.runtime.sleep(TICK / 10).await;
@@ -100,8 +101,9 @@ impl<R: Runtime> Broker<R> {
         };
         let retention = Duration::from_millis(settings.retention_check_interval_ms);
         let now_ms = self.runtime.wall_ms();
-        // Retention waits for its interval even if timestamps are old: whoever copies an old topic
-        // into this one can read the copy first. With a full disk it does not wait so long.
+        // Retention waits for its interval even if timestamps are old, so that a user who copies an
+        // old topic into this one can read the copy first. The interval is shorter while the disk
+        // is full.
         let full = self.disk_full.load(Ordering::Relaxed);
         if due(
             &mut done.retention,
@@ -149,7 +151,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Stops appends while the disk is nearly full, and takes them again when space was freed.
+    /// Rejects appends while the disk is nearly full, and accepts them again once space is freed.
     pub(crate) fn look_at_disk(&self) {
         // Free space is unknown: on a full disk the append itself fails.
         let Ok(free) = self.runtime.disk().free_bytes() else {
@@ -169,9 +171,9 @@ impl<R: Runtime> Broker<R> {
         if is != was {
             self.disk_full.store(is, Ordering::Relaxed);
             let state = if is {
-                "produce is refused"
+                "rejecting produce requests"
             } else {
-                "produce is taken again"
+                "accepting produce requests again"
             };
             self.runtime.log(format_args!(
                 "{} MiB or inodes free on the disk: {state}",

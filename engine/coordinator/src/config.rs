@@ -1,45 +1,48 @@
-//! The settings of a coordinator.
+//! Group coordinator configuration.
 
-/// Limits and intervals of one coordinator. Times are milliseconds.
+/// The limits and intervals of one coordinator. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// How long an empty group waits for more members (`group.initial.rebalance.delay.ms`).
     pub initial_rebalance_delay_ms: u64,
-    /// The shortest session a member may ask for (`group.min.session.timeout.ms`).
+    /// The minimum session timeout that a member may request (`group.min.session.timeout.ms`).
     pub session_timeout_ms_min: u64,
-    /// The longest session a member may ask for (`group.max.session.timeout.ms`).
+    /// The maximum session timeout that a member may request (`group.max.session.timeout.ms`).
     pub session_timeout_ms_max: u64,
-    /// Members that a group may have (`group.max.size`).
+    /// The maximum number of members in a group (`group.max.size`).
     pub group_size_max: usize,
-    /// Assignors that one member may name: those of all members are compared with each other.
+    /// The maximum number of protocols (assignors) per member. Bounds the cost of comparing the
+    /// members' protocols with each other.
     pub protocols_max: usize,
-    /// Bytes of metadata that one member may send for the leader, over all its protocols.
+    /// The maximum size in bytes of one member's metadata, summed over its protocols.
     pub member_bytes_max: usize,
-    /// Bytes of metadata that the members of all groups may have sent; beyond that nobody new may
-    /// join.
+    /// The maximum total size in bytes of member metadata in all groups; beyond it, new members are
+    /// rejected.
     pub told_bytes_max: usize,
-    /// Bytes that the record of a group may have, with its members and their assignments. Replicas
-    /// get the record in one message of at most 64 MiB, together with other records.
+    /// The maximum size in bytes of a group's record, including members and assignments. The record
+    /// is replicated, together with others, in one message of at most 64 MiB.
     pub group_bytes_max: usize,
-    /// Groups that clients have joined, but of which the log holds nothing yet.
+    /// The maximum number of groups that clients have joined but that have no record in the log
+    /// yet.
     pub unwritten_groups_max: usize,
-    /// Member ids that a group may have given out and that no client has joined with yet.
+    /// The maximum number of pending members per group: member ids that were issued but not yet
+    /// used in a JoinGroup.
     pub promised_max: usize,
-    /// How long an assignment may take to become durable before its members are told to join again.
+    /// How long an assignment may take to become durable before the members must rejoin.
     pub write_timeout_ms: u64,
-    /// The longest metadata of a committed offset, in bytes (`offset.metadata.max.bytes`).
+    /// The maximum size in bytes of a committed offset's metadata (`offset.metadata.max.bytes`).
     pub metadata_bytes_max: usize,
-    /// How long offsets outlive the last use of their group (`offsets.retention.minutes`).
+    /// How long offsets are retained after their group was last used (`offsets.retention.minutes`).
     pub offsets_retention_ms: u64,
-    /// How often expired offsets are looked for (`offsets.retention.check.interval.ms`).
+    /// The interval between checks for expired offsets (`offsets.retention.check.interval.ms`).
     pub retention_check_interval_ms: u64,
-    /// How long a new member may wait in its first join. It does not know its id yet and cannot
-    /// send heartbeats, and nobody notices when its connection is gone.
+    /// How long a new member may wait in its first JoinGroup. It does not know its id yet, so it
+    /// cannot send heartbeats, and a lost connection would go unnoticed.
     pub new_member_join_timeout_ms: u64,
 }
 
 impl Default for Config {
-    /// Kafka's defaults, and limits of our own where Kafka has none.
+    /// Kafka's defaults, plus our own limits where Kafka has none.
     fn default() -> Self {
         Self {
             initial_rebalance_delay_ms: 3_000,
@@ -61,11 +64,11 @@ impl Default for Config {
     }
 }
 
-/// The two clocks at the moment of an event.
+/// The monotonic and wall-clock time of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds since the process started: sessions and rebalances.
+    /// Milliseconds since process start; used for sessions and rebalances.
     pub mono_ms: u64,
-    /// Milliseconds since 1970: when an offset was committed.
+    /// Milliseconds since the Unix epoch; used for commit timestamps.
     pub wall_ms: i64,
 }

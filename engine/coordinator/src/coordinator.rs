@@ -1,4 +1,4 @@
-//! The groups of one partition of `__consumer_offsets`: events in, effects out.
+//! The group coordinator state machine for one partition of `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,33 +16,35 @@ use crate::{
     GroupState, Join, Leave, Now, Record, Token,
 };
 
-/// The groups of one partition of `__consumer_offsets`.
+/// The group coordinator for one partition of `__consumer_offsets`. Kafka: GroupCoordinator.
 ///
-/// [`Coordinator::handle`] takes an event and says what must be done; it never waits.
-/// [`crate::Replay`] makes a coordinator from the partition's records. The offsets and assignments
-/// that it shows are always those that a replay of the durable records would give.
+/// [`Coordinator::handle`] turns an event into effects and never blocks. [`crate::Replay`] builds a
+/// coordinator from the partition's records. The offsets and assignments that it exposes always
+/// equal those that a replay of the durable records would produce.
 #[derive(Debug)]
 pub struct Coordinator {
     config: Config,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     timers: Timers,
     log: PendingLog,
-    /// Offsets that must be deleted, but whose deletion could not be written. The next check for
-    /// expired offsets tries again, unless newer ones were committed by then.
+    /// Offsets whose tombstones could not be written. The next expiry check retries, unless newer
+    /// offsets have been committed by then.
     owed: Vec<(Arc<str>, Vec<Owed>)>,
     is_rewriting: bool,
-    /// An upper bound of the unwritten groups: their last count, plus all that were begun since.
+    /// An upper bound on the number of groups without a record: the last exact count, plus all
+    /// groups created since.
     unwritten: usize,
-    /// An upper bound of the metadata that all members sent, in bytes: its last count, plus what
-    /// every join brought since.
+    /// An upper bound on the total size of member metadata in bytes: the last exact sum, plus the
+    /// size of every JoinGroup since.
     told_bytes: usize,
 }
 
-/// An offset to delete: topic, partition, and what was committed when that was decided.
+/// An offset whose deletion must be retried: topic, partition, and its value when the deletion
+/// failed.
 pub(crate) type Owed = (Arc<str>, u32, Committed);
 
 impl Coordinator {
-    /// A coordinator of `groups`, as a replay left them.
+    /// Creates a coordinator for the `groups` recovered by a replay.
     pub(crate) fn new(config: Config, groups: BTreeMap<Arc<str>, Group>, now: Now) -> Self {
         let mut coordinator = Self {
             config,
@@ -68,18 +70,19 @@ impl Coordinator {
         coordinator
     }
 
-    /// Takes over changed settings; running sessions and rebalances keep theirs.
+    /// Applies a new configuration; running sessions and rebalances keep their timeouts.
     pub fn configure(&mut self, config: Config) {
         self.config = config;
     }
 
-    /// When [`Event::Tick`] is due, in monotonic milliseconds.
+    /// Returns when the next [`Event::Tick`] is due, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         self.timers.next()
     }
 
-    /// Runs to completion: no await, no clock, no lock.
+    /// Handles `event` and appends the resulting effects. Never awaits, reads a clock or takes a
+    /// lock.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Join(token, join) => self.join(now, token, &join, effects),
@@ -137,7 +140,7 @@ impl Coordinator {
         )
     }
 
-    /// Runs `run` on the group `id`, and checks the group after it.
+    /// Runs `run` on the group `id`, then checks the group's invariants.
     fn in_group<T>(
         &mut self,
         now: Now,
@@ -189,8 +192,8 @@ impl Coordinator {
         group.check();
     }
 
-    /// Whether one more group may begin. Until its first record a group costs only memory, and
-    /// clients can name new ones without end.
+    /// Whether another group may be created. Until its first record a group exists only in memory,
+    /// and clients could otherwise create an unlimited number.
     fn may_begin_group(&mut self) -> bool {
         let max = self.config.unwritten_groups_max;
         if self.unwritten >= max {
@@ -203,9 +206,8 @@ impl Coordinator {
         may
     }
 
-    /// Whether there is room for the metadata that `join` brings, beside that of all other members.
-    /// Each join has its own limit, but clients can join again and again. An existing member may
-    /// always stay.
+    /// Whether the metadata in `join` fits within the limit for all members. Each request has its
+    /// own limit, but clients can join any number of times. An existing member may always rejoin.
     fn may_tell(&mut self, join: &Join) -> bool {
         let max = self.config.told_bytes_max;
         if self.told_bytes + join.bytes() > max {
@@ -244,7 +246,7 @@ impl Coordinator {
             .or_insert_with(|| Group::new(Arc::clone(&commit.group), now.wall_ms));
         group.commit(&mut step, token, commit);
         group.check();
-        // Nothing was committed, and nothing else makes the group exist.
+        // Nothing was committed, and nothing else keeps the group alive.
         if group.is_unused() {
             groups.remove(&commit.group);
         }
@@ -294,7 +296,7 @@ impl Coordinator {
             .for_each(|group| group.topics_deleted(&mut step, &topics));
     }
 
-    /// Applies every append up to `up_to`, in the order of the log.
+    /// Applies all appends up to `up_to`, in log order.
     fn durable(&mut self, now: Now, up_to: AppendId, effects: &mut Vec<Effect>) {
         while let Some(Pending { id, change, .. }) = self.log.durable(up_to) {
             let (groups, mut step) = self.split(now, effects);
@@ -315,7 +317,7 @@ impl Coordinator {
         }
     }
 
-    /// An append was not written: refuses the request that waits for it.
+    /// Handles a failed append by failing the request that waits for it.
     fn refused(&mut self, now: Now, id: AppendId, effects: &mut Vec<Effect>) {
         let Some(Pending { change, .. }) = self.log.refused(id) else {
             return;
@@ -349,11 +351,11 @@ impl Coordinator {
         group.check();
     }
 
-    /// Appends the whole state, so that everything before it in the log may go.
+    /// Appends the full state, so that all earlier records in the log can be deleted.
     ///
-    /// Appends that are still on their way come first in the log and already count here: each key
-    /// is written once, with its newest value. After a crash the log may hold any part of the
-    /// rewrite. No part of it undoes a later change.
+    /// Pending appends precede the rewrite in the log and are already included in it: each key is
+    /// written once, with its latest value. A crash may leave any part of the rewrite in the log,
+    /// and no part of it reverts a later change.
     fn rewrite(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.is_rewriting {
             return;
@@ -369,7 +371,7 @@ impl Coordinator {
         step.append(Change::Rewrite, records);
     }
 
-    /// The durable state as records: a replay of them gives the same state.
+    /// Returns the durable state as records, whose replay reproduces that state.
     #[must_use]
     pub fn records(&self) -> Vec<Record> {
         let mut records = Vec::new();
@@ -389,7 +391,7 @@ impl Coordinator {
     fn reached(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let (groups, mut step) = self.split(now, effects);
         for group in groups.values_mut() {
-            // One that waits in its first join has longer than a session.
+            // A member in its first JoinGroup has a longer deadline than the session timeout.
             let members = group.members.values_mut().filter(|member| !member.is_new);
             for member in members {
                 member.heard(now.mono_ms);
@@ -430,7 +432,7 @@ impl Coordinator {
                     Box::new(move |group, step| group.promise_over(step, &id)),
                 ),
             };
-            // A group that is gone needs no timer.
+            // Timers of deleted groups are ignored.
             let _ = self.in_group(now, &group, effects, run);
         }
     }
@@ -453,8 +455,8 @@ impl Coordinator {
             .arm(now.mono_ms.saturating_add(interval_ms), Timer::Expire);
     }
 
-    /// Refuses all waiting requests, so that their clients look for the coordinator elsewhere, and
-    /// forgets everything.
+    /// Fails all waiting requests, so that their clients rediscover the coordinator, and drops all
+    /// groups.
     fn lost(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let changes: Vec<Change> = self.log.drain().map(|pending| pending.change).collect();
         let mut groups = std::mem::take(&mut self.groups);
@@ -470,7 +472,7 @@ impl Coordinator {
     }
 }
 
-/// A change is durable.
+/// Applies a change whose append has become durable.
 fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
     match change {
         Change::Commit {
@@ -515,7 +517,7 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
     }
 }
 
-/// A change was not made: answers the request that waits for it with `error`.
+/// Fails the request that waits for `change`, which was not applied, with `error`.
 fn refuse(step: &mut Step<'_>, change: &Change, error: GroupError) {
     match change {
         Change::Commit { token, results, .. } => {

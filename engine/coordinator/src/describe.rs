@@ -1,4 +1,4 @@
-//! What clients can ask about groups and offsets. Nothing here changes anything.
+//! Read-only queries: ListGroups, DescribeGroups and OffsetFetch.
 
 use std::sync::Arc;
 
@@ -7,55 +7,55 @@ use highwater_types::TopicId;
 
 use crate::{Committed, Coordinator, GroupState};
 
-/// A group in a list.
+/// One group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// The group's id.
     pub group: Arc<str>,
-    /// The kind of group; empty when it never had a member.
+    /// The protocol type, such as `consumer`; empty if the group never had a member.
     pub protocol_type: Arc<str>,
-    /// Where it is in its rebalances.
+    /// The group's state.
     pub state: GroupState,
 }
 
-/// A group with its members.
+/// One group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Where it is in its rebalances.
+    /// The group's state.
     pub state: GroupState,
-    /// The kind of group; empty when it never had a member.
+    /// The protocol type, such as `consumer`; empty if the group never had a member.
     pub protocol_type: Arc<str>,
-    /// The chosen assignor; empty unless the group is stable.
+    /// The selected protocol (assignor); empty unless the group is stable.
     pub protocol_name: Arc<str>,
     /// The members.
     pub members: Vec<DescribedMember>,
 }
 
-/// A member in a description.
+/// One member in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
     /// The member's id.
     pub id: Arc<str>,
-    /// The static member's name, if it is one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// What the client calls itself.
+    /// The member's `client.id`.
     pub client_id: Arc<str>,
-    /// Where it connects from.
+    /// The host that the client connected from.
     pub client_host: Arc<str>,
-    /// Its metadata for the chosen assignor; empty unless the group is stable.
+    /// The member's metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// What it was last assigned.
+    /// The member's latest assignment.
     pub assignment: Bytes,
 }
 
 impl Coordinator {
-    /// The durable offset of `group` in a partition.
+    /// Returns the durable committed offset of `group` for a partition.
     #[must_use]
     pub fn offset(&self, group: &str, topic: &str, partition: u32) -> Option<&Committed> {
         self.groups.get(group)?.offsets.get(topic)?.get(&partition)
     }
 
-    /// Every durable offset of `group`, by topic and partition.
+    /// Returns all durable committed offsets of `group`, ordered by topic and partition.
     pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&Arc<str>, u32, &Committed)> {
         let topics = self
             .groups
@@ -69,7 +69,7 @@ impl Coordinator {
         })
     }
 
-    /// The topics that any group has offsets for, by identity, each once.
+    /// Returns the distinct ids of all topics for which any group has offsets.
     #[must_use]
     pub fn topics(&self) -> Vec<TopicId> {
         let mut topics: Vec<TopicId> = self
@@ -83,7 +83,7 @@ impl Coordinator {
         topics
     }
 
-    /// Every group.
+    /// Lists all groups.
     pub fn list(&self) -> impl Iterator<Item = Listed> {
         self.groups.values().map(|group| Listed {
             group: Arc::clone(&group.id),
@@ -92,7 +92,7 @@ impl Coordinator {
         })
     }
 
-    /// The group `id`; `None` when there is none.
+    /// Describes the group `id`; returns `None` if it does not exist.
     #[must_use]
     pub fn describe(&self, id: &str) -> Option<Description> {
         let group = self.groups.get(id)?;

@@ -1,4 +1,4 @@
-//! What a coordinator wants done: answers to send and records to append, in order.
+//! The coordinator's output: responses to send and records to append, in order.
 
 use std::sync::Arc;
 
@@ -6,61 +6,62 @@ use bytes::Bytes;
 
 use crate::{AppendId, GroupError, Record, Token};
 
-/// One thing to do.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Sends the answer to the request that this token names.
+    /// Send the response to the request identified by the token.
     Answer(Token, Answer),
-    /// Appends the records at once, behind all that were appended before. The shell reports
-    /// [`crate::Event::Durable`] when they are durable. If they were not written, it reports
+    /// Append the records immediately, after all earlier appends. The caller reports
+    /// [`crate::Event::Durable`] once they are durable. If they were not written, it reports
     /// [`crate::Event::Refused`] before any event of another kind.
     Append(AppendId, Vec<Record>),
-    /// Everything in the log before the first record of this append may go.
+    /// All log records before the first record of this append may be deleted.
     Trim(AppendId),
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// To [`crate::Event::Join`].
+    /// The response to [`crate::Event::Join`].
     Join(JoinAnswer),
-    /// To [`crate::Event::Sync`].
+    /// The response to [`crate::Event::Sync`].
     Sync(Result<SyncAnswer, GroupError>),
-    /// To [`crate::Event::Heartbeat`].
+    /// The response to [`crate::Event::Heartbeat`].
     Heartbeat(Result<(), GroupError>),
-    /// To [`crate::Event::Leave`]: one result per member, in order.
+    /// The response to [`crate::Event::Leave`]: one result per member, in order.
     Leave(Vec<Result<(), GroupError>>),
-    /// To [`crate::Event::Commit`]: one result per offset, in order.
+    /// The response to [`crate::Event::Commit`]: one result per offset, in order.
     Commit(Vec<Result<(), GroupError>>),
-    /// To [`crate::Event::DeleteGroup`].
+    /// The response to [`crate::Event::DeleteGroup`].
     DeleteGroup(Result<(), GroupError>),
-    /// To [`crate::Event::DeleteOffsets`]: one result per partition, in order.
+    /// The response to [`crate::Event::DeleteOffsets`]: one result per partition, in order.
     DeleteOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
 }
 
-/// The answer to a join.
+/// A JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinAnswer {
-    /// The error, if it was refused.
+    /// The error, if the request was rejected.
     pub error: Option<GroupError>,
-    /// The member's id from now on; empty when it has none.
+    /// The id that the member must use from now on; empty if it has none.
     pub member_id: Arc<str>,
-    /// The generation; -1 when refused.
+    /// The generation; -1 on error.
     pub generation: i32,
-    /// The kind of group.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
-    /// The chosen assignor.
+    /// The selected protocol (assignor).
     pub protocol_name: Option<Arc<str>>,
-    /// The id of the member that assigns.
+    /// The member id of the group leader.
     pub leader: Arc<str>,
-    /// Whether the leader need not assign: it restarted, and nothing changed.
+    /// Whether the leader must skip the assignment, because it is a restarted static member and
+    /// nothing has changed (KIP-814).
     pub skip_assignment: bool,
-    /// For the leader: every member with its metadata.
+    /// All members with their metadata; sent only to the leader.
     pub members: Vec<JoinedMember>,
 }
 
 impl JoinAnswer {
-    /// A refusal.
+    /// Creates an error response.
     #[must_use]
     pub fn refused(error: GroupError, member_id: Arc<str>) -> Self {
         Self {
@@ -76,24 +77,24 @@ impl JoinAnswer {
     }
 }
 
-/// A member as the leader sees it.
+/// One member in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     /// The member's id.
     pub member_id: Arc<str>,
-    /// The static member's name, if it is one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// Its metadata for the chosen assignor.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// A member's assignment.
+/// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncAnswer {
-    /// The kind of group.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
-    /// The chosen assignor.
+    /// The selected protocol (assignor).
     pub protocol_name: Option<Arc<str>>,
-    /// What the leader assigned to this member.
+    /// The assignment that the leader computed for this member.
     pub assignment: Bytes,
 }

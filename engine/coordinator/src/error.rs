@@ -1,54 +1,55 @@
-//! Why a coordinator refuses, and what the client does then.
+//! Group coordinator errors, and how clients should react to them.
 
-/// A refusal. The broker gives each its wire code.
+/// The reason why a request was rejected. The broker maps each variant to a Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// An empty or missing group id. The client must be configured.
+    /// The group id is empty or missing. The client's configuration must be fixed.
     #[error("the group id is not valid")]
     InvalidGroupId,
-    /// A session timeout outside the allowed range. The client must be configured.
+    /// The session timeout is outside the allowed range. The client's configuration must be fixed.
     #[error("the session timeout is outside the allowed range")]
     InvalidSessionTimeout,
-    /// No protocol that every member supports. The client must be configured.
+    /// No protocol is supported by every member. The client's configuration must be fixed.
     #[error("no protocol is supported by every member")]
     InconsistentProtocol,
-    /// A member's metadata is longer than allowed. The client must be configured.
+    /// The member's metadata exceeds the size limit. The client's configuration must be fixed.
     #[error("the member's metadata is too long")]
     MemberTooLarge,
-    /// The group has as many members as it may have, or the coordinator as many new groups.
+    /// The group has reached its member limit, or the coordinator its limit on new groups or member
+    /// metadata.
     #[error("the group is full")]
     GroupFull,
-    /// A first join: join again with the id in the answer.
+    /// The first JoinGroup had no member id: rejoin with the id in the response (KIP-394).
     #[error("join again with the given member id")]
     MemberIdRequired,
-    /// The group has no such member: join again as a new one.
+    /// The group has no such member: rejoin as a new member.
     #[error("the group has no such member")]
     UnknownMember,
-    /// The member's generation is over: join again.
+    /// The member's generation is not the current one: rejoin.
     #[error("the generation is not the current one")]
     IllegalGeneration,
-    /// The group rebalances: join again.
-    #[error("the group rebalances")]
+    /// The group is rebalancing: rejoin.
+    #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// Another process took over this instance id: stop.
+    /// Another process has joined with this `group.instance.id`: the client must stop.
     #[error("another member has taken over the instance id")]
     FencedInstance,
     /// The metadata stored with a committed offset is too long.
     #[error("the metadata of the offset is too long")]
     MetadataTooLarge,
-    /// There is no such group.
+    /// The group does not exist.
     #[error("there is no such group")]
     GroupNotFound,
-    /// The group has members: it cannot be deleted.
+    /// The group cannot be deleted because it has members.
     #[error("the group is not empty")]
     GroupNotEmpty,
-    /// The group reads the topic: its offsets cannot be deleted.
+    /// The offsets cannot be deleted because the group is subscribed to the topic.
     #[error("the group is subscribed to the topic")]
     SubscribedToTopic,
-    /// The record of this change could not be written: try again.
+    /// The record for this change could not be written: retry.
     #[error("the change could not be written")]
     NotWritten,
-    /// The coordinator is not on this broker any more: find it again.
-    #[error("the coordinator is not here")]
+    /// This broker is no longer the group's coordinator: rediscover it with FindCoordinator.
+    #[error("this broker is not the group's coordinator")]
     Moved,
 }

@@ -1,94 +1,96 @@
-//! What happens to a coordinator: requests, finished writes, and time.
+//! The coordinator's input: requests, completed writes and timer ticks.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::TopicId;
 
-/// Names a request that waits for its answer. The shell uses each number once.
+/// Identifies a request that awaits its response. The caller never reuses a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// Names an append, in the order of the log.
+/// Identifies an append; ids increase in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AppendId(pub u64);
 
-/// Something that happened.
+/// An input to [`crate::Coordinator::handle`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A member wants to be in the group's next generation.
+    /// JoinGroup: a member asks to be part of the group's next generation.
     Join(Token, Join),
-    /// A member of the new generation asks for its assignment; the leader brings those of all
-    /// members.
+    /// SyncGroup: a member of the new generation requests its assignment. The leader's request
+    /// carries the assignments of all members.
     Sync(Token, Sync),
-    /// A member's heartbeat.
+    /// Heartbeat: a member keeps its session alive.
     Heartbeat(Token, Heartbeat),
-    /// Members leave.
+    /// LeaveGroup: members leave the group.
     Leave(Token, Leave),
-    /// Offsets to commit.
+    /// OffsetCommit: commits offsets.
     Commit(Token, Commit),
-    /// A group to be deleted with its offsets.
+    /// DeleteGroups: deletes one group and its offsets.
     DeleteGroup(Token, Arc<str>),
-    /// Offsets of a group to be deleted.
+    /// OffsetDelete: deletes some of a group's offsets.
     DeleteOffsets(Token, DeleteOffsets),
-    /// These topics were deleted: their offsets must go, too.
+    /// These topics were deleted, so their offsets must be deleted too.
     TopicsDeleted(Vec<TopicId>),
-    /// Every append up to this one is durable.
+    /// All appends up to and including this one are durable.
     Durable(AppendId),
     /// An append was not written at all, for example because the disk is full.
     Refused(AppendId),
-    /// The partition's log has grown: write the whole state again, so that older records can go.
+    /// The partition's log has grown: write the full state again, so that older records can be
+    /// deleted.
     Rewrite,
-    /// Time passed: see [`crate::Coordinator::next_deadline`].
+    /// A deadline may have passed; see [`crate::Coordinator::next_deadline`].
     Tick,
-    /// For a while no request could reach this coordinator: every member's session begins again.
+    /// The coordinator is reachable again after an outage: every member's session restarts.
     Reached,
-    /// The partition is gone from this broker, or its log has failed.
+    /// This broker no longer has the partition, or its log has failed.
     Lost,
 }
 
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Join {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
-    /// The member's id; empty for a first join.
+    /// The member id; empty in a first JoinGroup.
     pub member_id: Arc<str>,
-    /// The static member's name, if it is one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// What the client calls itself.
+    /// The member's `client.id`.
     pub client_id: Arc<str>,
-    /// Where it connects from.
+    /// The host that the client connected from.
     pub client_host: Arc<str>,
-    /// How long it may be silent.
+    /// How long the member may go without a heartbeat before it is removed.
     pub session_timeout_ms: i32,
-    /// How long it may take to join again; the session timeout when negative (version 0).
+    /// How long the member may take to rejoin; if negative (version 0), the session timeout
+    /// applies.
     pub rebalance_timeout_ms: i32,
-    /// What kind of group it takes this for, such as `consumer`.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: Arc<str>,
-    /// Assignors it supports with its metadata for each, the preferred one first.
+    /// The supported protocols (assignors) with their metadata, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// A first join is refused with a new id to join with (version 4).
+    /// Whether a first JoinGroup is rejected with MEMBER_ID_REQUIRED and a new id (from version 4).
     pub requires_member_id: bool,
-    /// The client understands that a restarted leader need not assign (version 9).
+    /// Whether the client supports `SkipAssignment` for a restarted static leader (from version 9).
     pub may_skip_assignment: bool,
-    /// Randomness for a new member id.
+    /// Random bits for generating a member id.
     pub draw: u128,
 }
 
 impl Join {
-    /// Bytes of the metadata that the member sends for the leader, over all its protocols.
+    /// Returns the size in bytes of the member's metadata, summed over its protocols.
     pub(crate) fn bytes(&self) -> usize {
         self.protocols.iter().map(Protocol::bytes).sum()
     }
 }
 
-/// An assignor's name with a member's metadata for it.
+/// A protocol (assignor) name and a member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
-    /// The assignor.
+    /// The protocol name.
     pub name: Arc<str>,
-    /// The metadata that the leader gets.
+    /// The metadata that is forwarded to the group leader.
     pub metadata: Bytes,
 }
 
@@ -98,62 +100,62 @@ impl Protocol {
     }
 }
 
-/// How a member identifies itself.
+/// The ids with which a request identifies a member.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The member's id.
     pub member_id: Arc<str>,
-    /// The static member's name, if it gave one.
+    /// The `group.instance.id`, if the request has one.
     pub instance_id: Option<Arc<str>>,
 }
 
 /// A SyncGroup request.
 #[derive(Clone, Debug)]
 pub struct Sync {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
-    /// The member that asks.
+    /// The requesting member.
     pub member: Identity,
-    /// The generation it joined.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// The kind of group, if it gave one.
+    /// The protocol type, if the request has one.
     pub protocol_type: Option<Arc<str>>,
-    /// The chosen assignor, if it gave one.
+    /// The selected protocol (assignor), if the request has one.
     pub protocol_name: Option<Arc<str>>,
-    /// From the leader: what each member gets.
+    /// The assignment of each member; sent only by the leader.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
 /// A Heartbeat request.
 #[derive(Clone, Debug)]
 pub struct Heartbeat {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
-    /// The member that sends it.
+    /// The sending member.
     pub member: Identity,
-    /// The generation it is in.
+    /// The member's generation.
     pub generation: i32,
 }
 
 /// A LeaveGroup request.
 #[derive(Clone, Debug)]
 pub struct Leave {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
-    /// The members that leave; a static member may be named by its instance id alone.
+    /// The leaving members; a static member may be identified by its instance id alone.
     pub members: Vec<Identity>,
 }
 
-/// An OffsetCommit request, without the partitions that do not exist.
+/// An OffsetCommit request, with nonexistent partitions filtered out.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
-    /// The member that commits; its id is empty in a commit from outside the group protocol.
+    /// The committing member; its id is empty if the client does not use group management.
     pub member: Identity,
-    /// The generation; negative in a commit from outside the group protocol.
+    /// The generation; negative if the client does not use group management.
     pub generation: i32,
-    /// How long the offsets are kept after this commit, if the client says so (version 2-4).
+    /// The retention time that the client requested for these offsets, if any (versions 2 to 4).
     pub retention_ms: Option<u64>,
     /// The offsets.
     pub offsets: Vec<CommitOffset>,
@@ -164,7 +166,7 @@ pub struct Commit {
 pub struct CommitOffset {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// The topic's identity: a topic created again under this name does not inherit the offset.
+    /// The topic id, which keeps a recreated topic of the same name from inheriting the offset.
     pub topic_id: TopicId,
     /// The partition.
     pub partition: u32,
@@ -172,14 +174,14 @@ pub struct CommitOffset {
     pub offset: i64,
     /// The leader epoch of the last consumed record; -1 when unknown.
     pub leader_epoch: i32,
-    /// Text that the consumer stores with the offset.
+    /// Arbitrary metadata that the consumer stores with the offset.
     pub metadata: Arc<str>,
 }
 
-/// An OffsetDelete request, without the partitions that do not exist.
+/// An OffsetDelete request, with nonexistent partitions filtered out.
 #[derive(Clone, Debug)]
 pub struct DeleteOffsets {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
     /// Topics and partitions.
     pub partitions: Vec<(Arc<str>, u32)>,

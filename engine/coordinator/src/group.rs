@@ -1,4 +1,4 @@
-//! One group: its members, its generation, and the offsets it committed.
+//! The state of one group: its members, generation and committed offsets. Kafka: ClassicGroup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,33 +8,33 @@ use bytes::Bytes;
 use crate::member::Member;
 use crate::{Committed, GroupError, GroupValue, Identity, JoinedMember, subscription};
 
-/// Where a group is in its rebalances.
+/// The state of a group in the rebalance protocol.
 ///
 /// ```text
-///            join                     all joined, or time          leader's sync is durable
+///            join                     all joined, or timeout       leader's sync is durable
 ///  Empty ----------> PreparingRebalance -----------> CompletingRebalance --------> Stable
 ///    ^                  |     ^   ^                          |                       |
-///    '- nobody joined --'     |   '-- join, leave, silence --'                       |
-///                             '------------- join, leave, silence -------------------'
+///    '--- no members ---'     |   '-- join, leave, timeout --'                       |
+///                             '------------- join, leave, timeout -------------------'
 /// ```
-/// A group that was deleted, or that became empty and whose offsets have expired, does not exist
-/// any more: clients see it as Dead.
+/// A group that was deleted, or that is empty and whose offsets have expired, no longer exists:
+/// clients see it as Dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
-    /// No members; perhaps offsets.
+    /// The group has no members, but may have offsets.
     Empty,
-    /// The group waits for its members to join.
+    /// The group is waiting for its members to join.
     PreparingRebalance,
-    /// The members know the new generation; the leader decides on the assignment.
+    /// The members know the new generation, and the group is waiting for the leader's assignment.
     CompletingRebalance,
-    /// Every member can have its assignment.
+    /// The assignment is durable and available to every member.
     Stable,
-    /// There is no such group.
+    /// The group does not exist.
     Dead,
 }
 
 impl GroupState {
-    /// Every state.
+    /// All states.
     pub const ALL: [Self; 5] = [
         Self::Empty,
         Self::PreparingRebalance,
@@ -43,7 +43,7 @@ impl GroupState {
         Self::Dead,
     ];
 
-    /// The state's name, as Kafka's tools show it.
+    /// Returns the state's name as shown by Kafka's tools.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -56,21 +56,22 @@ impl GroupState {
     }
 }
 
-/// How a rebalance waits for members to join.
+/// A rebalance's wait for members to join. Kafka: DelayedJoin.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JoinWait {
-    /// The number of this wait, which differs from those of earlier ones of the group.
+    /// A sequence number that distinguishes this wait from the group's earlier ones.
     pub(crate) number: u64,
-    /// Only for the first rebalance of an empty group: by how much the wait may still be extended.
+    /// How much further the initial rebalance delay may be extended; set only in the first
+    /// rebalance of an empty group.
     pub(crate) initial_left_ms: Option<u64>,
 }
 
-/// One group.
+/// A consumer group.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     pub(crate) state: GroupState,
-    /// When it entered its state, in wall milliseconds.
+    /// When the group entered its current state, in wall-clock milliseconds.
     pub(crate) since_ms: i64,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Arc<str>>,
@@ -79,7 +80,7 @@ pub(crate) struct Group {
     pub(crate) members: BTreeMap<Arc<str>, Member>,
     /// Static members: instance id to member id.
     pub(crate) instances: BTreeMap<Arc<str>, Arc<str>>,
-    /// Ids given out by MEMBER_ID_REQUIRED that have not joined yet.
+    /// Member ids that were issued with MEMBER_ID_REQUIRED and have not joined yet.
     pub(crate) promised: BTreeSet<Arc<str>>,
     pub(crate) join_wait: Option<JoinWait>,
     pub(crate) join_waits: u64,
@@ -89,14 +90,14 @@ pub(crate) struct Group {
     pub(crate) assignment_pending: Option<BTreeMap<Arc<str>, Bytes>>,
     /// Offsets by topic and partition.
     pub(crate) offsets: BTreeMap<Arc<str>, BTreeMap<u32, Committed>>,
-    /// How many appends that concern this group are not durable yet.
+    /// The number of this group's appends that are not durable yet.
     pub(crate) appends: usize,
-    /// The group's newest durable record, if the log holds one.
+    /// The group's latest durable record, if the log has one.
     pub(crate) durable: Option<GroupValue>,
 }
 
 impl Group {
-    /// A group without members.
+    /// Creates an empty group.
     pub(crate) fn new(id: Arc<str>, now_ms: i64) -> Self {
         Self {
             id,
@@ -119,23 +120,24 @@ impl Group {
         }
     }
 
-    /// Enters `state`.
+    /// Transitions to `state`.
     pub(crate) fn enter(&mut self, state: GroupState, now_ms: i64) {
         self.state = state;
         self.since_ms = now_ms;
     }
 
-    /// Whether nothing is left that makes the group exist.
+    /// Whether the group has no members, pending members or records, and so can be dropped.
     pub(crate) fn is_unused(&self) -> bool {
         self.state == GroupState::Empty && self.promised.is_empty() && self.is_unwritten()
     }
 
-    /// Whether the log holds nothing of the group, and nothing is on its way there.
+    /// Whether the group has neither durable records nor pending appends.
     pub(crate) fn is_unwritten(&self) -> bool {
         self.offsets.is_empty() && self.appends == 0 && self.durable.is_none()
     }
 
-    /// Whether a member of type `protocol_type` with the protocols `names` may be in the group.
+    /// Whether a member with `protocol_type` and the protocols `names` is compatible with the
+    /// group.
     pub(crate) fn accepts_protocols(&self, protocol_type: &str, names: &[&str]) -> bool {
         if self.state == GroupState::Empty || self.members.is_empty() {
             return !protocol_type.is_empty() && !names.is_empty();
@@ -146,8 +148,8 @@ impl Group {
                 .any(|name| self.members.values().all(|member| member.supports(name)))
     }
 
-    /// The protocol that most members prefer among those that all support; of several, the one that
-    /// the leader prefers. `None` without members.
+    /// Selects the protocol that most members prefer among those that all support; the leader's
+    /// preference breaks ties. Returns `None` if there are no members.
     pub(crate) fn elected_protocol(&self) -> Option<Arc<str>> {
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         let judge = leader.or_else(|| self.members.values().next())?;
@@ -173,7 +175,8 @@ impl Group {
         Some(Arc::clone(candidates[winner]))
     }
 
-    /// The id of the member that `identity` names; an error if there is none, or if it is fenced.
+    /// Returns the id of the member that `identity` refers to, or an error if it is unknown or
+    /// fenced.
     pub(crate) fn known(&self, identity: &Identity) -> Result<Arc<str>, GroupError> {
         if let Some(instance) = &identity.instance_id {
             let holder = self
@@ -204,7 +207,7 @@ impl Group {
         }
         self.promised.remove(&member.id);
         let replaced = self.members.insert(Arc::clone(&member.id), member);
-        assert!(replaced.is_none(), "a member id was given out twice");
+        assert!(replaced.is_none(), "a member id was issued twice");
     }
 
     /// Removes a member. If it was the leader, another member becomes leader.
@@ -219,7 +222,7 @@ impl Group {
         Some(member)
     }
 
-    /// Whether every member waits in a join, and every promised id was used.
+    /// Whether every member has a JoinGroup waiting and there are no pending members.
     pub(crate) fn all_joined(&self) -> bool {
         self.promised.is_empty()
             && self
@@ -228,7 +231,7 @@ impl Group {
                 .all(|member| member.awaiting_join.is_some())
     }
 
-    /// How long members may take to join again.
+    /// Returns the largest rebalance timeout of any member.
     pub(crate) fn rebalance_timeout_ms(&self) -> u64 {
         let longest = self
             .members
@@ -238,7 +241,7 @@ impl Group {
         u64::from(longest.unwrap_or(0))
     }
 
-    /// The members as the leader sees them.
+    /// Returns the member list for the leader's JoinGroup response.
     pub(crate) fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
         let members = self.members.values();
@@ -251,9 +254,10 @@ impl Group {
             .collect()
     }
 
-    /// The topics that the members read; `None` when that cannot be known.
+    /// Returns the topics that the members subscribe to, or `None` if their metadata cannot be
+    /// parsed.
     ///
-    /// The metadata for every protocol counts: before the first generation none is chosen.
+    /// Uses the metadata of all protocols, because none is selected before the first generation.
     pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<Arc<str>>> {
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
@@ -264,7 +268,8 @@ impl Group {
         Some(topics)
     }
 
-    /// The state that a record keeps; `assignment` gives each member's share.
+    /// Returns the group's state for its log record; `assignment` provides each member's
+    /// assignment.
     pub(crate) fn value(&self, assignment: impl Fn(&Member) -> Bytes) -> GroupValue {
         GroupValue {
             since_ms: self.since_ms,
@@ -280,7 +285,8 @@ impl Group {
         }
     }
 
-    /// Asserted after each event; a violation stops the broker rather than serve wrong data.
+    /// Asserts the group's invariants after each event; a violation stops the broker rather than
+    /// serve wrong data.
     #[track_caller]
     pub(crate) fn check(&self) {
         let id = &self.id;
@@ -288,7 +294,7 @@ impl Group {
         match self.state {
             GroupState::Empty => assert!(!has_members, "{id}: an empty group has members"),
             GroupState::PreparingRebalance => {
-                assert!(self.join_wait.is_some(), "{id}: nothing ends the rebalance");
+                assert!(self.join_wait.is_some(), "{id}: rebalance has no timeout");
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 assert!(has_members, "{id}: {:?} without members", self.state);
@@ -305,23 +311,23 @@ impl Group {
         let preparing = self.state == GroupState::PreparingRebalance;
         assert!(
             preparing || self.join_wait.is_none(),
-            "{id}: a rebalance waits in {:?}",
+            "{id}: a join wait is active in {:?}",
             self.state
         );
         let completing = self.state == GroupState::CompletingRebalance;
         assert!(
             completing || self.assignment_pending.is_none(),
-            "{id}: a stray assignment"
+            "{id}: unexpected pending assignment"
         );
         assert_eq!(
             has_members,
             self.leader.is_some(),
-            "{id}: members and leader go together"
+            "{id}: a group has a leader if and only if it has members"
         );
         if let Some(leader) = &self.leader {
             assert!(
                 self.members.contains_key(leader),
-                "{id}: leader {leader} is no member"
+                "{id}: leader {leader} is not a member"
             );
         }
         self.check_members(preparing, completing);
@@ -335,15 +341,15 @@ impl Group {
             let name = &member.id;
             assert!(
                 preparing || member.awaiting_join.is_none(),
-                "{id}: {name} waits to join"
+                "{id}: {name} has an unexpected JoinGroup waiting"
             );
             assert!(
                 completing || member.awaiting_sync.is_none(),
-                "{id}: {name} waits to sync"
+                "{id}: {name} has an unexpected SyncGroup waiting"
             );
             assert!(
                 !self.promised.contains(name),
-                "{id}: {name} is promised and joined"
+                "{id}: {name} is both pending and a member"
             );
             if let Some(instance) = &member.instance_id {
                 instances += 1;

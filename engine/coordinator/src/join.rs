@@ -1,7 +1,7 @@
-//! Joins: which members a group takes, and when a rebalance begins and ends.
+//! JoinGroup handling: admitting members, and starting and completing rebalances.
 //!
-//! Source: kafka rules 101-103; KIP-62, KIP-134 (initial delay), KIP-345 (static members), KIP-394
-//! (member ids first), KIP-814 (skipped assignment).
+//! Source: KIP-62 (rebalance timeout), KIP-134 (initial delay), KIP-345 (static members), KIP-394
+//! (MEMBER_ID_REQUIRED), KIP-814 (skipped assignment); kafka rules 101-103.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::timers::Timer;
 use crate::{Answer, GroupError, Identity, Join, JoinAnswer, Token};
 
 impl Group {
-    /// A client joins.
+    /// Handles a JoinGroup request.
     pub(crate) fn join(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
         if !self.has_room_for(&join.member_id, step.config.group_size_max) {
             step.refuse_join(token, GroupError::GroupFull, "");
@@ -32,7 +32,7 @@ impl Group {
         }
     }
 
-    /// Whether the group has room for this join.
+    /// Whether `group.max.size` allows this member to join.
     fn has_room_for(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
@@ -48,7 +48,7 @@ impl Group {
         }
     }
 
-    /// A join without a member id.
+    /// Handles a JoinGroup without a member id.
     fn join_new(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
         let id = new_member_id(join);
         match &join.instance_id {
@@ -69,7 +69,7 @@ impl Group {
         }
     }
 
-    /// A join with a member id.
+    /// Handles a JoinGroup with a member id.
     fn join_known(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
         if self.promised.contains(&join.member_id) && join.instance_id.is_none() {
             self.add_member(step, token, join, Arc::clone(&join.member_id));
@@ -91,7 +91,7 @@ impl Group {
         let unchanged = member.protocols == join.protocols;
         let answer_again = match self.state {
             GroupState::Empty | GroupState::Dead | GroupState::PreparingRebalance => false,
-            // The member joins again because the answer was lost: it gets the same one again.
+            // The member retries because the response was lost: send the same response again.
             GroupState::CompletingRebalance => unchanged,
             // The leader rejoins to force a rebalance, for example when topics changed.
             GroupState::Stable => unchanged && !is_leader,
@@ -107,7 +107,7 @@ impl Group {
         self.rebalance_or_complete(step);
     }
 
-    /// Adds a member whose id is `id`.
+    /// Adds a member with the given `id`.
     fn add_member(&mut self, step: &mut Step<'_>, token: Token, join: &Join, id: Arc<str>) {
         if self.members.is_empty() {
             self.protocol_type = Some(Arc::clone(&join.protocol_type));
@@ -127,8 +127,8 @@ impl Group {
         self.rebalance_or_complete(step);
     }
 
-    /// A static member comes back without its member id: it gets a new one, and the old one is
-    /// fenced.
+    /// Handles a static member that rejoins without its member id: assigns a new id and fences the
+    /// old one.
     fn replace_static(
         &mut self,
         step: &mut Step<'_>,
@@ -162,11 +162,11 @@ impl Group {
         }
         self.members.insert(Arc::clone(&id), member);
         if !keeps {
-            // In CompletingRebalance the leader may have been told the old id: start over.
+            // In CompletingRebalance the leader may already have the old id: rebalance again.
             return self.rebalance_or_complete(step);
         }
         if self.elected_protocol() != self.protocol_name {
-            let member = self.members.get_mut(&id).expect("it was just put back");
+            let member = self.members.get_mut(&id).expect("it was just reinserted");
             wait_in_join(step, member, token);
             return self.rebalance_or_complete(step);
         }
@@ -174,7 +174,7 @@ impl Group {
         if join.may_skip_assignment {
             answer.skip_assignment = answer.leader == id;
         } else {
-            // An old client that is told that it leads would make an assignment, and none is
+            // An older client that sees itself as leader would compute an assignment, which is not
             // needed.
             answer.leader = old_leader;
             answer.members.clear();
@@ -194,7 +194,7 @@ impl Group {
         );
     }
 
-    /// What a member is told of the current generation.
+    /// Builds a member's JoinGroup response for the current generation.
     fn join_answer(&self, id: &Arc<str>) -> JoinAnswer {
         let leader = self.leader.clone().unwrap_or_else(|| Arc::from(""));
         let members = if leader == *id {
@@ -214,7 +214,8 @@ impl Group {
         }
     }
 
-    /// The members have changed: starts a rebalance, or ends the running one if nobody is missing.
+    /// After a membership change, starts a rebalance, or completes the running one if all members
+    /// have joined.
     pub(crate) fn rebalance_or_complete(&mut self, step: &mut Step<'_>) {
         if self.state == GroupState::PreparingRebalance {
             self.maybe_complete_join(step);
@@ -223,7 +224,7 @@ impl Group {
         }
     }
 
-    /// Begins a rebalance: every member must join again.
+    /// Starts a rebalance, in which every member must rejoin.
     fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
         if self.state == GroupState::CompletingRebalance {
             self.abandon_assignment(step, GroupError::RebalanceInProgress);
@@ -252,8 +253,8 @@ impl Group {
         step.timers.arm(step.now.mono_ms + for_ms, timer);
     }
 
-    /// Ends the wait early when nobody is missing. The first wait of an empty group always lasts
-    /// its full time: more members may come.
+    /// Completes the join phase early if all members have joined. The initial rebalance delay of an
+    /// empty group always runs to its end, because more members may arrive.
     pub(crate) fn maybe_complete_join(&mut self, step: &mut Step<'_>) {
         let Some(wait) = self.join_wait else {
             return;
@@ -263,7 +264,7 @@ impl Group {
         }
     }
 
-    /// The time of the wait `number` is over.
+    /// Handles the timeout of join wait `number`.
     pub(crate) fn join_wait_over(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(wait) = self.join_wait.filter(|wait| wait.number == number) else {
             return;
@@ -278,7 +279,7 @@ impl Group {
         }
     }
 
-    /// Begins the next generation with the members that joined, and with absent static members.
+    /// Starts the next generation with the members that rejoined, plus absent static members.
     fn complete_join(&mut self, step: &mut Step<'_>) {
         let absent = |member: &&Member| member.awaiting_join.is_none();
         let gone: Vec<Arc<str>> = self
@@ -299,7 +300,7 @@ impl Group {
         {
             match joined {
                 Some(joined) => self.leader = Some(joined),
-                // Only absent static members are left: they stay until their sessions end.
+                // Only absent static members are left; they stay until their sessions expire.
                 None => {
                     let for_ms = self.rebalance_timeout_ms().max(1);
                     return self.wait_for_joins(step, for_ms, None);
@@ -322,12 +323,12 @@ impl Group {
         self.announce_generation(step);
     }
 
-    /// Answers every join, and starts the time in which the members must sync.
+    /// Responds to all waiting JoinGroup requests and starts the SyncGroup timeout.
     fn announce_generation(&mut self, step: &mut Step<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let answer = self.join_answer(&id);
-            let member = self.members.get_mut(&id).expect("the id is a member's");
+            let member = self.members.get_mut(&id).expect("the member exists");
             if let Some(token) = member.awaiting_join.take() {
                 step.answer(token, Answer::Join(answer));
                 member.heard(step.now.mono_ms);
@@ -342,14 +343,14 @@ impl Group {
     }
 }
 
-/// Lets the request `token` of `member` wait for the end of the rebalance.
+/// Parks the JoinGroup request `token` of `member` until the join phase completes.
 fn wait_in_join(step: &mut Step<'_>, member: &mut Member, token: Token) {
     if let Some(earlier) = member.awaiting_join.replace(token) {
         step.refuse_join(earlier, GroupError::RebalanceInProgress, &member.id);
     }
 }
 
-/// Refuses the requests of `member` that still wait.
+/// Fails the waiting JoinGroup and SyncGroup requests of `member` with `error`.
 pub(crate) fn dismiss(step: &mut Step<'_>, member: &mut Member, error: GroupError) {
     if let Some(token) = member.awaiting_join.take() {
         step.refuse_join(token, error, &member.id);
@@ -359,7 +360,7 @@ pub(crate) fn dismiss(step: &mut Step<'_>, member: &mut Member, error: GroupErro
     }
 }
 
-/// Makes sure that a timer fires when the member's session ends, at the latest.
+/// Ensures that a timer fires no later than the member's session deadline.
 pub(crate) fn watch(step: &mut Step<'_>, group: &Arc<str>, member: &mut Member) {
     if member
         .timer_ms
@@ -375,10 +376,10 @@ fn session_ms(join: &Join) -> u64 {
     u64::try_from(join.session_timeout_ms).unwrap_or(0)
 }
 
-/// A member id begins with at most this many bytes of a name: the id must fit into a string.
+/// The maximum length in bytes of a member id's name prefix, so that the id fits in a Kafka string.
 const NAME_BYTES_MAX: usize = 1_000;
 
-/// A new member id: the client's or instance's name and 128 random bits as a UUID.
+/// Generates a member id from the instance id or client id and a random 128-bit UUID.
 fn new_member_id(join: &Join) -> Arc<str> {
     let name = join.instance_id.as_ref().unwrap_or(&join.client_id);
     let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];

@@ -1,9 +1,9 @@
-//! Consumer groups of the classic protocol, and the offsets they commit.
+//! The group coordinator: consumer groups (classic protocol) and their committed offsets.
 //!
-//! A [`Coordinator`] is a pure state machine over one partition of `__consumer_offsets`:
-//! requests, durable appends and time go in as [`Event`]s, answers and records come out as
-//! [`Effect`]s. Recovery is a [`Replay`] of the partition's records. The broker's shell appends,
-//! awaits and answers; it decides nothing.
+//! A [`Coordinator`] is a pure state machine for one partition of `__consumer_offsets`. Requests,
+//! completed appends and time go in as [`Event`]s; responses and records come out as [`Effect`]s.
+//! Recovery is a [`Replay`] of the partition's records. The broker performs the I/O and makes no
+//! decisions.
 
 mod config;
 mod coordinator;

@@ -1,4 +1,4 @@
-//! One member of a group.
+//! The state of one group member.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{Join, MemberValue, Protocol, Token};
 
-/// One member of a group.
+/// A member of a group. Kafka: ClassicGroupMember.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: Arc<str>,
@@ -16,24 +16,24 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: u32,
     pub(crate) rebalance_timeout_ms: u32,
     pub(crate) protocols: Vec<Protocol>,
-    /// What the leader assigned to it, in this or an earlier generation.
+    /// The member's assignment, from this or an earlier generation.
     pub(crate) assignment: Bytes,
-    /// Its join that waits for the rebalance to complete.
+    /// The member's JoinGroup request that is waiting for the join phase to complete.
     pub(crate) awaiting_join: Option<Token>,
-    /// Its sync that waits for the leader's assignment.
+    /// The member's SyncGroup request that is waiting for the leader's assignment.
     pub(crate) awaiting_sync: Option<Token>,
-    /// Whether it does not know its id yet, and so cannot send heartbeats.
+    /// Whether the member does not know its id yet, and so cannot send heartbeats.
     pub(crate) is_new: bool,
-    /// Whether it knows the current generation, but has not synced in it yet.
+    /// Whether the member has yet to send a SyncGroup in the current generation.
     pub(crate) owes_sync: bool,
-    /// When its session ends, in monotonic milliseconds, unless it sends something before.
+    /// When the session expires unless it is renewed, in monotonic milliseconds.
     pub(crate) deadline_ms: u64,
-    /// When its session timer fires; other timers of it are stale.
+    /// When the member's session timer fires; its timers for any other time are stale.
     pub(crate) timer_ms: Option<u64>,
 }
 
 impl Member {
-    /// A member that joins with `join` as `id`.
+    /// Creates the member `id` from a JoinGroup request.
     pub(crate) fn joining(id: Arc<str>, join: &Join) -> Self {
         let mut member = Self {
             id,
@@ -55,7 +55,7 @@ impl Member {
         member
     }
 
-    /// A member as its record describes it.
+    /// Restores a member from its log record.
     pub(crate) fn recovered(value: MemberValue, now_ms: u64) -> Self {
         Self {
             id: value.id,
@@ -75,9 +75,9 @@ impl Member {
         }
     }
 
-    /// Takes over the data of a later join.
+    /// Updates the member from a later JoinGroup request.
     pub(crate) fn update(&mut self, join: &Join) {
-        // Admission has bounded the session timeout; the other one may be anything.
+        // The session timeout has been validated; the rebalance timeout can have any value.
         self.session_timeout_ms = u32::try_from(join.session_timeout_ms).unwrap_or(0);
         self.rebalance_timeout_ms =
             u32::try_from(join.rebalance_timeout_ms).unwrap_or(self.session_timeout_ms);
@@ -86,33 +86,34 @@ impl Member {
         self.client_host = Arc::clone(&join.client_host);
     }
 
-    /// Its metadata for `protocol`; empty when it does not support it.
+    /// Returns the member's metadata for `protocol`; empty if the protocol is not supported.
     pub(crate) fn metadata_for(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|own| &*own.name == protocol);
         found.map(|own| own.metadata.clone()).unwrap_or_default()
     }
 
-    /// Bytes of the metadata that it sent for the leader, over all its protocols.
+    /// Returns the size in bytes of the member's metadata, summed over its protocols.
     pub(crate) fn told_bytes(&self) -> usize {
         self.protocols.iter().map(Protocol::bytes).sum()
     }
 
-    /// Whether it supports `protocol`.
+    /// Whether the member supports `protocol`.
     pub(crate) fn supports(&self, protocol: &str) -> bool {
         self.protocols.iter().any(|own| &*own.name == protocol)
     }
 
-    /// The member was heard from: its session starts again.
+    /// Restarts the member's session timeout.
     pub(crate) fn heard(&mut self, now_ms: u64) {
         self.deadline_ms = now_ms + u64::from(self.session_timeout_ms);
     }
 
-    /// Whether the member may be silent now: it waits for an answer of the coordinator.
+    /// Whether the session must not expire, because the member is waiting for a response from the
+    /// coordinator.
     pub(crate) fn is_shielded(&self) -> bool {
         self.awaiting_sync.is_some() || (self.awaiting_join.is_some() && !self.is_new)
     }
 
-    /// The member as a record.
+    /// Returns the member's state for the group's log record.
     pub(crate) fn value(&self, assignment: Bytes) -> MemberValue {
         MemberValue {
             id: Arc::clone(&self.id),

@@ -1,4 +1,4 @@
-//! What members do between joins: they sync, send heartbeats, leave, or fall silent.
+//! SyncGroup, Heartbeat and LeaveGroup handling, and session expiry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::timers::Timer;
 use crate::{Answer, GroupError, Heartbeat, Identity, Leave, Sync, SyncAnswer, Token};
 
 impl Group {
-    /// A member asks for its assignment.
+    /// Handles a SyncGroup request.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>, token: Token, sync: Sync) {
         let id = match self.may_sync(&sync) {
             Ok(id) => id,
@@ -57,7 +57,7 @@ impl Group {
         }
     }
 
-    /// Appends the leader's assignment; it holds once it is durable.
+    /// Appends the leader's assignment, which takes effect once it is durable.
     fn assign(&mut self, step: &mut Step<'_>, assignments: Vec<(Arc<str>, Bytes)>) {
         let shares: BTreeMap<Arc<str>, Bytes> = assignments
             .into_iter()
@@ -68,7 +68,7 @@ impl Group {
         let record = value.record(&self.id);
         self.assignment_pending = Some(shares);
         if record.len_bytes() > step.config.group_bytes_max {
-            // The record is too large ever to be written: nobody gets an assignment from it.
+            // The record is too large to ever be written, so no member gets this assignment.
             return self.assignment_refused(step, self.generation);
         }
         self.appends += 1;
@@ -86,7 +86,8 @@ impl Group {
         );
     }
 
-    /// The assignment of `generation` is durable: every member may have its share.
+    /// Called when the assignment of `generation` is durable: responds to the waiting SyncGroup
+    /// requests.
     pub(crate) fn assigned(&mut self, step: &mut Step<'_>, generation: i32) {
         if self.generation != generation {
             return;
@@ -109,8 +110,8 @@ impl Group {
         }
     }
 
-    /// The assignment of `generation` could not be written, or not in time: starts over. If it
-    /// becomes durable later, no member gets it: all of them must join again.
+    /// Starts a new rebalance because writing the assignment of `generation` failed or timed out.
+    /// If it becomes durable later, no member receives it: all must rejoin.
     pub(crate) fn assignment_refused(&mut self, step: &mut Step<'_>, generation: i32) {
         if self.generation == generation && self.assignment_pending.is_some() {
             self.abandon_assignment(step, GroupError::NotWritten);
@@ -118,7 +119,7 @@ impl Group {
         }
     }
 
-    /// Refuses every sync that waits, and forgets the leader's assignment.
+    /// Fails all waiting SyncGroup requests and discards the leader's assignment.
     pub(crate) fn abandon_assignment(&mut self, step: &mut Step<'_>, error: GroupError) {
         self.assignment_pending = None;
         for member in self.members.values_mut() {
@@ -137,7 +138,7 @@ impl Group {
         }
     }
 
-    /// Takes a member's heartbeat.
+    /// Handles a Heartbeat request.
     pub(crate) fn heartbeat(
         &mut self,
         step: &mut Step<'_>,
@@ -155,7 +156,7 @@ impl Group {
         }
     }
 
-    /// Starts the member's session again.
+    /// Restarts the session timeout of member `id`.
     pub(crate) fn hear(&mut self, step: &mut Step<'_>, id: &str) {
         let member = self
             .members
@@ -167,7 +168,7 @@ impl Group {
         }
     }
 
-    /// Members leave; one result each, in order.
+    /// Handles a LeaveGroup request; returns one result per member, in order.
     pub(crate) fn leave(
         &mut self,
         step: &mut Step<'_>,
@@ -197,7 +198,7 @@ impl Group {
         results
     }
 
-    /// The member that leaves: a static one may be named by its instance alone.
+    /// Resolves the leaving member; a static member may be identified by its instance id alone.
     fn leaving(&self, identity: &Identity) -> Result<Arc<str>, GroupError> {
         match &identity.instance_id {
             Some(instance) if identity.member_id.is_empty() => self
@@ -209,7 +210,7 @@ impl Group {
         }
     }
 
-    /// Removes a member, if it is one.
+    /// Removes the member `id` if it exists.
     pub(crate) fn drop_member(&mut self, step: &mut Step<'_>, id: &str) {
         if let Some(mut member) = self.remove(id) {
             dismiss(step, &mut member, GroupError::UnknownMember);
@@ -217,14 +218,14 @@ impl Group {
         }
     }
 
-    /// No client joined in time with a promised id.
+    /// Removes a pending member that did not join in time.
     pub(crate) fn promise_over(&mut self, step: &mut Step<'_>, id: &str) {
         if self.promised.remove(id) {
             self.maybe_complete_join(step);
         }
     }
 
-    /// The session timer of a member, set to `at_ms`, fired.
+    /// Handles a member's session timer, which was set for `at_ms`.
     pub(crate) fn session_over(&mut self, step: &mut Step<'_>, id: &str, at_ms: u64) {
         let now_ms = step.now.mono_ms;
         let Some(member) = self.members.get_mut(id) else {
@@ -243,7 +244,7 @@ impl Group {
         self.drop_member(step, id);
     }
 
-    /// The time for the members of `generation` to sync is over: removes those that have not.
+    /// Handles the SyncGroup timeout of `generation`: removes the members that have not sent one.
     pub(crate) fn sync_over(&mut self, step: &mut Step<'_>, generation: i32) {
         let is_running = matches!(
             self.state,

@@ -1,6 +1,6 @@
-//! Committed offsets: which commits are taken, and when offsets are deleted.
+//! Committed offsets: OffsetCommit validation, deletion and expiry.
 //!
-//! Source: kafka rules 104-106, kafka item 39; KIP-211 for expiry.
+//! Source: KIP-211 (expiry); kafka rules 104-106, kafka item 39.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::record::Key;
 use crate::step::Step;
 use crate::{Answer, Commit, CommitOffset, Committed, DeleteOffsets, GroupError, Record, Token};
 
-/// The protocol type of consumers: their metadata names topics.
+/// The protocol type of consumers, whose metadata lists the subscribed topics.
 const CONSUMER: &str = "consumer";
 
 impl Group {
-    /// Commits offsets.
+    /// Handles an OffsetCommit request.
     pub(crate) fn commit(&mut self, step: &mut Step<'_>, token: Token, commit: &Commit) {
         if let Err(error) = self.may_commit(step, commit) {
             let results = vec![Err(error); commit.offsets.len()];
@@ -74,7 +74,7 @@ impl Group {
         Ok(())
     }
 
-    /// Keeps offsets whose records are durable.
+    /// Stores offsets whose records have become durable.
     pub(crate) fn keep(&mut self, offsets: Vec<(Arc<str>, u32, Committed)>) {
         for (topic, partition, committed) in offsets {
             self.offsets
@@ -84,7 +84,7 @@ impl Group {
         }
     }
 
-    /// Forgets offsets; missing ones are no error.
+    /// Removes offsets from memory, ignoring missing ones.
     pub(crate) fn forget(&mut self, keys: &[(Arc<str>, u32)]) {
         for (topic, partition) in keys {
             if let Some(partitions) = self.offsets.get_mut(topic) {
@@ -96,7 +96,7 @@ impl Group {
         }
     }
 
-    /// Deletes offsets of topics that the group does not read.
+    /// Handles an OffsetDelete request; offsets of subscribed topics are not deleted.
     pub(crate) fn delete_offsets(
         &mut self,
         step: &mut Step<'_>,
@@ -130,7 +130,7 @@ impl Group {
         self.drop_offsets(step, keys, Some((token, results)));
     }
 
-    /// Appends records that delete the offsets of `keys`.
+    /// Appends tombstones for the offsets of `keys`.
     pub(crate) fn drop_offsets(
         &mut self,
         step: &mut Step<'_>,
@@ -150,8 +150,8 @@ impl Group {
         );
     }
 
-    /// Appends records that delete the offsets `owed`. Leaves out those that were committed again
-    /// since, or are about to be.
+    /// Retries the tombstones that could not be written. Skips offsets that have been committed
+    /// again since, or have a pending commit.
     pub(crate) fn drop_owed(&mut self, step: &mut Step<'_>, owed: Vec<Owed>) {
         let coming = pending_keys(step.log.iter(), &self.id, |_| true);
         let stands = |(topic, partition, before): &Owed| {
@@ -168,7 +168,7 @@ impl Group {
         }
     }
 
-    /// Appends records that delete the group, with every offset that it has or is about to have.
+    /// Appends tombstones for the group and for all its offsets, including pending commits.
     pub(crate) fn delete(&mut self, step: &mut Step<'_>, token: Option<Token>) {
         let mut keys = self.keys_where(|_, _| true);
         keys.extend(pending_keys(step.log.iter(), &self.id, |_| true));
@@ -179,12 +179,12 @@ impl Group {
         step.append(Change::DeleteGroup { token, group }, records);
     }
 
-    /// Appends records that delete the offsets of deleted topics.
+    /// Appends tombstones for the offsets of deleted topics.
     pub(crate) fn topics_deleted(&mut self, step: &mut Step<'_>, topics: &BTreeSet<TopicId>) {
         let mut keys = self.keys_where(|_, committed| topics.contains(&committed.topic_id));
         let is_hit = |committed: &Committed| topics.contains(&committed.topic_id);
         keys.extend(pending_keys(step.log.iter(), &self.id, is_hit));
-        // A commit on its way may be for a new topic of the same name: that offset must stay.
+        // A pending commit may be for a recreated topic of the same name: keep that offset.
         for key in pending_keys(step.log.iter(), &self.id, |committed| !is_hit(committed)) {
             keys.remove(&key);
         }
@@ -193,15 +193,15 @@ impl Group {
         }
     }
 
-    /// Appends records that delete expired offsets, and the group when nothing is left of it.
+    /// Appends tombstones for expired offsets, and for the group if nothing else is left.
     ///
-    /// Answers whether the log holds nothing of the group, so that it can be dropped at once.
+    /// Returns whether the group has no records in the log, so that it can be dropped immediately.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>) -> bool {
         let is_rebalancing = matches!(
             self.state,
             GroupState::PreparingRebalance | GroupState::CompletingRebalance
         );
-        // An append on its way may commit an offset again that looks expired.
+        // A pending append may recommit an offset that looks expired.
         if is_rebalancing || self.appends > 0 {
             return false;
         }
@@ -227,7 +227,7 @@ impl Group {
         let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
         let is_old = |since_ms: i64| now_ms.saturating_sub(since_ms) >= retention_ms;
         let subscribed = self.subscribed_topics();
-        // No member subscribes to the topic, so none will read on from its offsets.
+        // No member subscribes to the topic, so none will resume from its offsets.
         let is_unused = |topic: &Arc<str>| {
             let is_left = |topics: &BTreeSet<Arc<str>>| !topics.contains(topic);
             self.protocol_type.as_deref() == Some(CONSUMER)
@@ -236,9 +236,9 @@ impl Group {
         self.keys_where(|topic, committed| match committed.expires_ms {
             _ if self.state != GroupState::Empty && !is_unused(topic) => false,
             Some(at_ms) => now_ms >= at_ms,
-            // Offsets of a group that had members expire at the earliest a retention time after the
-            // last member left. Offsets that were only ever committed from outside count from their
-            // commit.
+            // Offsets of a group that had members expire no earlier than the retention time after
+            // the last member left. Offsets committed without group management expire based on
+            // their commit time.
             None if self.state == GroupState::Empty && self.protocol_type.is_some() => {
                 is_old(committed.committed_ms.max(self.since_ms))
             }
@@ -271,7 +271,7 @@ impl Group {
     }
 }
 
-/// The offsets that commits of `group` on their way will set, if `is_hit` accepts them.
+/// Returns the keys of the offsets in the pending commits of `group` that match `is_hit`.
 fn pending_keys<'a>(
     pending: impl Iterator<Item = &'a Pending>,
     group: &str,

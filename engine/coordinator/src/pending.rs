@@ -1,14 +1,14 @@
-//! Appends that are not durable yet, in the order of the log, and what each changes once it is.
+//! The queue of appends that are not durable yet, with the state change that each will cause.
 //!
-//! Clients see the state that a replay of the durable log would give: an append changes it once it
-//! is durable, not before. Only the membership of a group changes at once.
+//! Clients see the state that a replay of the durable log would produce: an append takes effect
+//! only once it is durable. Only group membership changes immediately.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::{AppendId, Committed, GroupError, GroupValue, JoinAnswer, Record, Token};
 
-/// What an append changes once it is durable, and which request that answers.
+/// The state change that an append causes once it is durable, and the request that it completes.
 #[derive(Debug)]
 pub(crate) enum Change {
     /// Offsets are committed.
@@ -18,13 +18,13 @@ pub(crate) enum Change {
         offsets: Vec<(Arc<str>, u32, Committed)>,
         results: Vec<Result<(), GroupError>>,
     },
-    /// The leader's assignment counts.
+    /// The leader's assignment takes effect.
     Assign {
         group: Arc<str>,
         generation: i32,
         value: GroupValue,
     },
-    /// A static member has a new id.
+    /// A static member gets a new member id.
     Replace {
         group: Arc<str>,
         token: Token,
@@ -33,23 +33,23 @@ pub(crate) enum Change {
     },
     /// A group has become empty.
     Empty { group: Arc<str>, value: GroupValue },
-    /// A group is gone with its offsets.
+    /// A group and its offsets are deleted.
     DeleteGroup {
         token: Option<Token>,
         group: Arc<str>,
     },
-    /// Offsets are gone.
+    /// Offsets are deleted.
     DropOffsets {
         group: Arc<str>,
         keys: Vec<(Arc<str>, u32)>,
         answer: Option<(Token, Vec<Result<(), GroupError>>)>,
     },
-    /// The whole state is at the end of the log.
+    /// The full state has been rewritten at the end of the log.
     Rewrite,
 }
 
 impl Change {
-    /// The group that it concerns.
+    /// Returns the affected group, if any.
     pub(crate) fn group(&self) -> Option<&Arc<str>> {
         match self {
             Self::Commit { group, .. }
@@ -79,7 +79,7 @@ pub(crate) struct PendingLog {
 }
 
 impl PendingLog {
-    /// Adds an append; answers its number.
+    /// Queues an append and returns its id.
     pub(crate) fn push(&mut self, change: Change, records: Vec<Record>) -> AppendId {
         let id = AppendId(self.next);
         self.next += 1;
@@ -96,18 +96,18 @@ impl PendingLog {
         self.queue.pop_front_if(|pending| pending.id <= up_to)
     }
 
-    /// Removes the append `id`; `None` when it is not there.
+    /// Removes the failed append `id`; returns `None` if it is not queued.
     pub(crate) fn refused(&mut self, id: AppendId) -> Option<Pending> {
         let at = self.queue.iter().rposition(|pending| pending.id == id)?;
         self.queue.remove(at)
     }
 
-    /// Removes all of them.
+    /// Removes all pending appends.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Pending> {
         std::mem::take(&mut self.queue).into_iter()
     }
 
-    /// All of them, the oldest first.
+    /// Iterates over the pending appends, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Pending> {
         self.queue.iter()
     }

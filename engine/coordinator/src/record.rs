@@ -1,4 +1,4 @@
-//! The records of `__consumer_offsets`; every integer is big-endian.
+//! The record format of `__consumer_offsets`. All integers are big-endian.
 //!
 //! ```text
 //! key:    version u8 = 1 | kind u8 | group str | kind 2: topic str | partition u32
@@ -13,8 +13,8 @@
 //!         | expires_ms i64, -1 for none | metadata str
 //! str: len u16 | UTF-8     opt: a str, or len 0xffff for none     bytes: len u32 | bytes
 //! ```
-//! A record without a value says that its group or offset is gone. Specified in
-//! `docs/format/groups.md`; a change here changes that page and the version.
+//! A record without a value is a tombstone for its group or offset. Specified in
+//! `docs/format/groups.md`; a change here must update that page and the version.
 
 use std::sync::Arc;
 
@@ -33,28 +33,28 @@ const NO_STRING: u16 = u16::MAX;
 /// A record of the coordinator's partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Which group or offset.
+    /// The encoded [`Key`] of a group or an offset.
     pub key: Bytes,
-    /// Its state; `None` when it is gone.
+    /// The encoded state; `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
 impl Record {
-    /// Bytes of key and value.
+    /// Returns the total size of key and value in bytes.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
 
-/// What a record is about.
+/// The key of a `__consumer_offsets` record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
-    /// A group.
+    /// A group's metadata.
     Group(Arc<str>),
-    /// A group's offset in a partition.
+    /// A group's committed offset for a partition.
     Offset {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The topic.
         topic: Arc<str>,
@@ -63,74 +63,75 @@ pub enum Key {
     },
 }
 
-/// A group as its last finished rebalance left it.
+/// A group's state as of its last completed rebalance. Kafka: GroupMetadataValue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupValue {
-    /// When it entered its state, in wall milliseconds.
+    /// When the group entered its current state, in wall-clock milliseconds.
     pub since_ms: i64,
     /// The generation.
     pub generation: i32,
-    /// The kind of group.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
-    /// The chosen assignor; `None` when the group is empty.
+    /// The selected protocol (assignor); `None` if the group is empty.
     pub protocol_name: Option<Arc<str>>,
-    /// The member that assigns; `None` when the group is empty.
+    /// The member id of the group leader; `None` if the group is empty.
     pub leader: Option<Arc<str>>,
-    /// The members with what they were assigned.
+    /// The members and their assignments.
     pub members: Vec<MemberValue>,
 }
 
-/// A member as the last finished rebalance left it.
+/// A member's state as of the last completed rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberValue {
     /// The member's id.
     pub id: Arc<str>,
-    /// The static member's name, if it is one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// What the client calls itself.
+    /// The member's `client.id`.
     pub client_id: Arc<str>,
-    /// Where it connects from.
+    /// The host that the client connected from.
     pub client_host: Arc<str>,
-    /// How long it may be silent.
+    /// How long the member may go without a heartbeat before it is removed.
     pub session_timeout_ms: u32,
-    /// How long it may take to join again.
+    /// How long the member may take to rejoin.
     pub rebalance_timeout_ms: u32,
-    /// Assignors it supports with its metadata for each.
+    /// The supported protocols (assignors) with their metadata.
     pub protocols: Vec<Protocol>,
-    /// What it was assigned.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// A committed offset.
+/// A committed offset. Kafka: OffsetCommitValue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     /// The next offset to be consumed.
     pub offset: i64,
     /// The leader epoch of the last consumed record; -1 when unknown.
     pub leader_epoch: i32,
-    /// The topic's identity when it was committed.
+    /// The topic's id at the time of the commit.
     pub topic_id: TopicId,
-    /// When, in wall milliseconds.
+    /// The commit time, in wall-clock milliseconds.
     pub committed_ms: i64,
-    /// When it expires whatever its group does, if the client said so.
+    /// The expiry time in wall-clock milliseconds, if the client requested its own retention time.
     pub expires_ms: Option<i64>,
-    /// Text that the consumer stored with the offset.
+    /// Arbitrary metadata that the consumer stored with the offset.
     pub metadata: Arc<str>,
 }
 
-/// A record that no version of this codec wrote, or a newer one did.
+/// A record that is corrupt, or was written by a newer version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The bytes end early or go on too long, or a text is not valid UTF-8.
-    #[error("a group record is damaged")]
+    /// The record is truncated, has trailing bytes, or contains invalid UTF-8.
+    #[error("a group record is corrupt")]
     Damaged,
-    /// A newer version wrote it: start that version, or restore a copy of the folder.
+    /// A newer version wrote the record: run that version, or restore a backup of the data
+    /// directory.
     #[error("a group record has version {0}, and this broker reads version 1")]
     Newer(u8),
 }
 
 impl Key {
-    /// The key's bytes.
+    /// Encodes the key.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -154,7 +155,7 @@ impl Key {
         out.freeze()
     }
 
-    /// The record that deletes what this key names.
+    /// Returns the tombstone for this key.
     #[must_use]
     pub fn gone(&self) -> Record {
         Record {
@@ -165,7 +166,7 @@ impl Key {
 }
 
 impl GroupValue {
-    /// The record of this state of `group`.
+    /// Encodes this state as the record of `group`.
     #[must_use]
     pub fn record(&self, group: &Arc<str>) -> Record {
         let mut out = BytesMut::new();
@@ -175,7 +176,7 @@ impl GroupValue {
         put_opt(&mut out, self.protocol_type.as_deref());
         put_opt(&mut out, self.protocol_name.as_deref());
         put_opt(&mut out, self.leader.as_deref());
-        out.put_u32(u32::try_from(self.members.len()).expect("members are counted by an i32"));
+        out.put_u32(u32::try_from(self.members.len()).expect("the member count fits in an i32"));
         for member in &self.members {
             member.put(&mut out);
         }
@@ -195,7 +196,7 @@ impl MemberValue {
         put_str(out, &self.client_host);
         out.put_u32(self.session_timeout_ms);
         out.put_u32(self.rebalance_timeout_ms);
-        out.put_u16(u16::try_from(self.protocols.len()).expect("admission bounds the protocols"));
+        out.put_u16(u16::try_from(self.protocols.len()).expect("the protocol count was validated"));
         for protocol in &self.protocols {
             put_str(out, &protocol.name);
             put_bytes(out, &protocol.metadata);
@@ -205,7 +206,7 @@ impl MemberValue {
 }
 
 impl Committed {
-    /// The record of this offset of `group`.
+    /// Encodes this offset as the record of `group` for a partition.
     #[must_use]
     pub fn record(&self, group: &Arc<str>, topic: &Arc<str>, partition: u32) -> Record {
         let mut out = BytesMut::new();
@@ -235,7 +236,7 @@ fn put_str(out: &mut BytesMut, text: &str) {
     let len = u16::try_from(text.len())
         .ok()
         .filter(|len| *len < NO_STRING);
-    out.put_u16(len.expect("admission bounds every string"));
+    out.put_u16(len.expect("string lengths were validated"));
     out.put_slice(text.as_bytes());
 }
 

@@ -1,4 +1,4 @@
-//! Recovery: makes a coordinator from the records of its partition, in order.
+//! Recovery: builds a coordinator by replaying its partition's records in order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use crate::member::Member;
 use crate::record::Key;
 use crate::{Committed, Config, Coordinator, GroupValue, Now, RecordError};
 
-/// The state that the records read so far give.
+/// The state built from the records replayed so far.
 ///
-/// Nothing may be served from it before the last record is read: [`Replay::finish`].
+/// Nothing may be served from it until all records are applied and [`Replay::finish`] is called.
 #[derive(Debug, Default)]
 pub struct Replay {
     groups: BTreeMap<Arc<str>, Recovered>,
@@ -25,11 +25,11 @@ struct Recovered {
 }
 
 impl Replay {
-    /// Takes the next record; one without a key is skipped.
+    /// Applies the next record; a record without a key is skipped.
     ///
     /// # Errors
-    /// [`RecordError`]: no version up to this one wrote it. The partition's groups must not be
-    /// served: they would be only part of what was acknowledged.
+    /// [`RecordError`] if the record is corrupt or from a newer version. The partition's groups
+    /// must not be served, because acknowledged state would be missing.
     pub fn apply(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), RecordError> {
         let Some(key) = key else {
             return Ok(());
@@ -56,7 +56,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The coordinator. Sessions of recovered members start `now`.
+    /// Returns the recovered coordinator. The sessions of recovered members start at `now`.
     #[must_use]
     pub fn finish(self, config: Config, now: Now) -> Coordinator {
         let mut groups = BTreeMap::new();
@@ -85,7 +85,7 @@ impl Recovered {
         group.generation = value.generation;
         group.protocol_type.clone_from(&value.protocol_type);
         for member in &value.members {
-            // A record with the same member twice was never written; the later one wins.
+            // No valid record lists a member twice; if one does, the later entry wins.
             group.remove(&member.id);
             group.add(Member::recovered(member.clone(), now.mono_ms));
         }

@@ -1,10 +1,10 @@
-//! What one event may touch beside its group: the clock, the settings, timers, log and answers.
+//! The context in which a group handles one event: time, configuration, timers, log and effects.
 
 use crate::pending::{Change, PendingLog};
 use crate::timers::Timers;
 use crate::{Answer, Config, Effect, GroupError, JoinAnswer, Now, Record, Token};
 
-/// What the handling of one event may use.
+/// The coordinator state that is available while handling one event.
 pub(crate) struct Step<'a> {
     pub(crate) now: Now,
     pub(crate) config: &'a Config,
@@ -14,18 +14,18 @@ pub(crate) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Answers a request.
+    /// Responds to a request.
     pub(crate) fn answer(&mut self, token: Token, answer: Answer) {
         self.effects.push(Effect::Answer(token, answer));
     }
 
-    /// Refuses a join.
+    /// Rejects a JoinGroup request.
     pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member_id: &str) {
         let refused = JoinAnswer::refused(error, member_id.into());
         self.answer(token, Answer::Join(refused));
     }
 
-    /// Appends `records`; when they are durable, `change` happens.
+    /// Appends `records`; `change` is applied once they are durable.
     pub(crate) fn append(&mut self, change: Change, records: Vec<Record>) {
         let id = self.log.push(change, records.clone());
         self.effects.push(Effect::Append(id, records));

@@ -1,7 +1,7 @@
-//! Which topics a consumer's metadata names.
+//! Parses the subscribed topics from a consumer's member metadata.
 //!
 //! ```text
-//! version i16 | topic_count i32 | topic_count x (len i16 | name) | more, of later versions
+//! version i16 | topic_count i32 | topic_count x (len i16 | name) | fields of later versions
 //! ```
 //! Source: Kafka's ConsumerProtocolSubscription.
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Buf;
 
-/// The topics; `None` when the bytes are not a consumer's metadata.
+/// Returns the subscribed topics, or `None` if `metadata` is not a valid subscription.
 pub(crate) fn topics(mut metadata: &[u8]) -> Option<BTreeSet<Arc<str>>> {
     let version = metadata.try_get_i16().ok()?;
     let count = metadata.try_get_i32().ok()?;
@@ -35,18 +35,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_and_every_cut_is_refused() {
+    fn topics_are_parsed_and_every_truncation_is_rejected() {
         let metadata = b"\x00\x01\x00\x00\x00\x02\x00\x01a\x00\x02bc";
         let expected = BTreeSet::from([Arc::from("a"), Arc::from("bc")]);
         assert_eq!(topics(metadata), Some(expected));
         for cut in 0..metadata.len() {
-            assert_eq!(topics(&metadata[..cut]), None, "cut at {cut}");
+            assert_eq!(topics(&metadata[..cut]), None, "truncated at {cut}");
         }
         assert_eq!(topics(b"\x00\x01\x7f\xff\xff\xff"), None);
     }
 
     #[test]
-    fn mutated_metadata_never_panics_and_names_no_more_than_it_holds() {
+    fn mutated_metadata_never_panics_and_yields_no_more_bytes_than_the_input() {
         let whole =
             b"\x00\x03\x00\x00\x00\x03\x00\x01a\x00\x02bc\x00\x04\xf0\x90\x8d\x88\xff\xff\xff\xff";
         let mut taken = 0;
@@ -68,6 +68,6 @@ mod tests {
                 taken += 1;
             }
         }
-        assert!(taken > 1000 && taken < 99_000, "{taken} taken");
+        assert!(taken > 1000 && taken < 99_000, "{taken} accepted");
     }
 }

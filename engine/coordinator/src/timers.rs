@@ -1,27 +1,27 @@
-//! Deadlines of one coordinator, in order.
+//! The coordinator's timers, ordered by deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What a deadline is for. A timer for something that no longer exists does nothing.
+/// The purpose of a timer. A timer whose group or member no longer exists has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// A rebalance has lasted long enough. The number tells one rebalance from the next.
+    /// The join phase of a rebalance timed out. The number distinguishes successive waits.
     Join(Arc<str>, u64),
-    /// Members of this generation have had long enough to sync.
+    /// The SyncGroup timeout of this generation expired.
     Sync(Arc<str>, i32),
-    /// The assignment of this generation has had long enough to become durable.
+    /// The write of this generation's assignment timed out.
     Assigned(Arc<str>, i32),
-    /// A member may have been silent for too long.
+    /// A member's session may have expired.
     Session(Arc<str>, Arc<str>),
-    /// A member that was given an id has not joined with it.
+    /// A pending member did not join with its issued id in time.
     Promised(Arc<str>, Arc<str>),
-    /// Offsets may have expired.
+    /// The periodic check for expired offsets is due.
     Expire,
 }
 
 impl Timer {
-    /// What the timer watches. Each subject has one deadline at a time.
+    /// Returns the timer's subject. Each subject has at most one deadline at a time.
     fn subject(&self) -> Subject {
         let (kind, group, member) = match self {
             Self::Join(group, _) => (0, Some(group), None),
@@ -37,17 +37,17 @@ impl Timer {
 
 type Subject = (u8, Option<Arc<str>>, Option<Arc<str>>);
 
-/// The deadlines.
+/// The set of armed timers.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     set: BTreeSet<(u64, Timer)>,
-    /// The timer that is set for each subject. Clients choose some deadlines, even weeks away. So a
-    /// wait that replaces another one must also replace its timer.
+    /// The armed timer of each subject. Clients control some deadlines, which can be weeks away, so
+    /// a new wait must replace the old timer to keep timers from accumulating.
     armed: BTreeMap<Subject, (u64, Timer)>,
 }
 
 impl Timers {
-    /// Fires `timer` at `at_ms` of monotonic time, and drops an earlier timer for the same subject.
+    /// Arms `timer` for monotonic time `at_ms`, replacing any timer for the same subject.
     pub(crate) fn arm(&mut self, at_ms: u64, timer: Timer) {
         let before = self.armed.insert(timer.subject(), (at_ms, timer.clone()));
         if let Some(before) = before {
@@ -56,7 +56,7 @@ impl Timers {
         self.set.insert((at_ms, timer));
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<u64> {
         self.set.first().map(|(at_ms, _)| *at_ms)
     }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_that_follows_another_one_leaves_no_timer_behind() {
+    fn arming_a_timer_replaces_the_previous_one_for_its_subject() {
         let mut timers = Timers::default();
         let group: Arc<str> = "g".into();
         for number in 0..1_000 {

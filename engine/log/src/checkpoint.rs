@@ -1,4 +1,4 @@
-//! What the checkpoint file says of one partition: up to where its log is certainly on the platter.
+//! A partition's entry in the checkpoint file: the point up to which its log is durable.
 //!
 //! ```text
 //! topic_id [16] | partition u32 | clean u8 | segment u64 | position u64 | synced u64
@@ -13,19 +13,19 @@ use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
 use crate::coding::Take;
 
-/// A place in a log up to which everything is on the platter, with what a scan from the
-/// segment's start would have found.
+/// A log's recovery point: everything before it is durable. Also holds the state that a scan from
+/// the start of the segment would rebuild. Kafka: `recovery-point-offset-checkpoint`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogCheckpoint {
-    /// The log was closed at this place: nothing lies behind it.
+    /// The log was closed cleanly at this point, and no data follows it.
     pub clean: bool,
     /// The segment in which the synced part ends.
     pub segment: SegmentNo,
-    /// The byte in it at which the synced part ends; a batch boundary.
+    /// The byte position in `segment` at which the synced part ends; a batch boundary.
     pub position: u64,
     /// The offset at which the synced part ends.
     pub synced: Offset,
-    /// The log start.
+    /// The log start offset.
     pub log_start: Offset,
     /// The lowest segment number that was never used.
     pub next_segment: SegmentNo,
@@ -33,7 +33,7 @@ pub struct LogCheckpoint {
     pub max_timestamp: i64,
     /// The largest timestamp of the segment's first batch; -1 for none.
     pub first_timestamp: i64,
-    /// No producer was remembered at `synced`: replay may start there without a snapshot.
+    /// The producer state was empty at `synced`, so replay may start there without a snapshot.
     pub producers_empty: bool,
     /// The newest leader epoch at `synced`.
     pub epoch_newest: Option<LeaderEpoch>,

@@ -1,4 +1,4 @@
-//! Small files with a checksum: magic, version, body, CRC-32C; and reading them back.
+//! Encoding and decoding of small checksummed files: magic, version, body, CRC-32C.
 //!
 //! ```text
 //! magic [4] | version u8 | body | crc u32 (CRC-32C of all before it)
@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 const FRAME_BYTES: usize = 4 + 1 + 4;
 
-/// Starts a file: the body goes behind.
+/// Returns a buffer with the magic and version. The caller appends the body.
 pub(crate) fn begin(magic: [u8; 4], version: u8) -> BytesMut {
     let mut out = BytesMut::with_capacity(128);
     out.put_slice(&magic);
@@ -16,21 +16,21 @@ pub(crate) fn begin(magic: [u8; 4], version: u8) -> BytesMut {
     out
 }
 
-/// Ends a file with its checksum.
+/// Appends the checksum and returns the file's content.
 pub(crate) fn finish(mut out: BytesMut) -> Bytes {
     let crc = crc32c::crc32c(&out);
     out.put_u32(crc);
     out.freeze()
 }
 
-/// What stands in a small file.
+/// The result of validating a small file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Opened<'a> {
-    /// The body of a file of the asked version.
+    /// The body of a valid file of the requested version.
     Body(&'a [u8]),
-    /// A whole file of another version.
+    /// A valid file of another version.
     OtherVersion(u8),
-    /// Torn, foreign or damaged bytes.
+    /// A torn write, a wrong magic or a checksum mismatch.
     Damaged,
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn open(magic: [u8; 4], version: u8, content: &[u8]) -> Opened<'_> {
     Opened::Body(&body[5..])
 }
 
-/// Takes big-endian numbers off the front; `None` when the bytes end too early.
+/// A cursor that decodes big-endian numbers. Its methods return `None` if the input is too short.
 pub(crate) struct Take<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Take<'a> {
@@ -95,7 +95,7 @@ impl<'a> Take<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// The rest must be empty: longer files were not written by this version.
+    /// Returns `None` if bytes remain: this version never writes trailing bytes.
     pub(crate) fn done(self) -> Option<()> {
         self.0.is_empty().then_some(())
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_cut_and_every_flip_is_damage() {
+    fn every_truncation_and_bit_flip_is_detected() {
         let mut out = begin(*b"TEST", 3);
         out.put_u64(77);
         let whole = finish(out);
@@ -119,7 +119,7 @@ mod tests {
             assert_eq!(
                 open(*b"TEST", 3, &whole[..cut]),
                 Opened::Damaged,
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
         for bit in 0..whole.len() * 8 {

@@ -9,20 +9,21 @@ use crate::LogCheckpoint;
 pub struct LogConfig {
     /// A segment that would grow past this many bytes is rolled (`segment.bytes`).
     pub segment_bytes: u64,
-    /// A segment that holds records this old is rolled, also when idle (`segment.ms`).
+    /// A segment is rolled when its records are this old, even if the log is idle (`segment.ms`).
     pub segment_ms: u64,
     /// Segments whose newest record is older than this are deleted (`retention.ms`); `None` keeps
     /// them.
     pub retention_ms: Option<u64>,
-    /// The oldest segment is deleted while the others have at least this size (`retention.bytes`).
+    /// The oldest segment is deleted while the remaining ones total at least this many bytes
+    /// (`retention.bytes`).
     pub retention_bytes: Option<u64>,
-    /// At least this many bytes lie between two entries of the position index.
+    /// The minimum number of bytes between two entries of the position index.
     pub index_bytes: u64,
     /// How far a record's timestamp may be ahead of the clock (`message.timestamp.after.max.ms`).
     pub timestamp_after_max_ms: u64,
-    /// A producer idle for this long is forgotten (`producer.id.expiration.ms`).
+    /// A producer's state expires after this much idle time (`producer.id.expiration.ms`).
     pub producer_expiry_ms: u64,
-    /// Files of deleted segments stay this long (`file.delete.delay.ms`).
+    /// The delay before the files of deleted segments are removed (`file.delete.delay.ms`).
     pub file_delete_delay_ms: u64,
 }
 
@@ -42,20 +43,19 @@ impl Default for LogConfig {
     }
 }
 
-/// How to open an existing log.
+/// Options for opening an existing log.
 #[derive(Clone, Debug)]
 pub struct OpenOptions {
-    /// The topic that the folder must belong to.
+    /// The topic that the directory must belong to.
     pub topic_id: TopicId,
-    /// The settings.
+    /// The log's settings.
     pub config: LogConfig,
-    /// The clean-shutdown marker was found. If the checkpoint is clean too and fits the folder, it
-    /// is trusted, and nothing is scanned.
+    /// The clean-shutdown marker was found. If the checkpoint is also clean and matches the
+    /// directory, recovery is skipped.
     pub clean: bool,
-    /// What the checkpoint file says of this partition. Without it the whole log is scanned.
+    /// This partition's entry in the checkpoint file. Without it the whole log is scanned.
     pub checkpoint: Option<LogCheckpoint>,
-    /// No sync has failed: bytes that the page cache reports as clean are on the platter, and the
-    /// next sync writes all others. If false, recovery writes the unsynced records that it finds
-    /// again.
+    /// No fsync has failed, so clean pages in the page cache are durable and the next fsync writes
+    /// all others. If false, recovery rewrites the unsynced records that it finds.
     pub page_cache_trusted: bool,
 }

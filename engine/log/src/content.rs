@@ -1,6 +1,6 @@
-//! Checks a whole segment as its bytes arrive: every frame, and one checksum over all of them.
+//! Streaming verification of a whole segment: checks every frame and computes one overall checksum.
 //!
-//! It needs no file, so bytes from this disk and from another replica are checked alike.
+//! The verifier needs no file, so it serves both local reads and bytes from another replica.
 
 use highwater_record::{Corrupt, CorruptReason, SegmentHeader, StoredBatch};
 use highwater_runtime::DiskError;
@@ -8,68 +8,69 @@ use highwater_types::{LeaderEpoch, Offset, Position};
 
 use crate::segment::{FIRST_AT, SEGMENT_BYTES_MAX};
 
-/// Header, length and checksum of an undamaged segment.
+/// The header, length and checksum of an intact segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content {
-    /// Its header.
+    /// The segment header.
     pub header: SegmentHeader,
-    /// Its bytes, header included.
+    /// The length in bytes, including the header.
     pub bytes: u32,
-    /// CRC-32C of them.
+    /// The CRC-32C of those bytes.
     pub crc: u32,
 }
 
-/// The first damage in a segment; what lies before it is good.
+/// The first corruption in a segment. The data before it is valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("damaged from offset {from} on, byte {at}: {reason}")]
+#[error("corrupt from offset {from} on, byte {at}: {reason}")]
 pub struct Damage {
     /// The first offset that cannot be read.
     pub from: Offset,
-    /// The position in the file of the frame that holds the damage.
+    /// The file position of the corrupt frame.
     pub at: Position,
-    /// What is wrong there.
+    /// The kind of corruption.
     pub reason: DamageReason,
 }
 
-/// What is wrong with a segment's bytes.
+/// The kind of corruption found in a segment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DamageReason {
-    /// A frame contradicts itself or its neighbours.
+    /// A frame is invalid, or inconsistent with its neighbours.
     #[error("{0}")]
     Record(CorruptReason),
-    /// The content ends before the segment does.
+    /// The data ends before the segment's end offset.
     #[error("records are missing up to offset {0}")]
     Missing(Offset),
-    /// The device cannot give the bytes.
+    /// An I/O error occurred while reading the segment.
     #[error("{0}")]
     Disk(DiskError),
-    /// Every frame is good, but the segment differs from what the cluster has on record.
+    /// Every frame is valid, but the segment's checksum differs from the one in the cluster
+    /// metadata.
     #[error("its checksum is {found:08x}, that of the leader's segment was {expected:08x}")]
     Differs {
-        /// The checksum on record.
+        /// The checksum in the cluster metadata.
         expected: u32,
-        /// The checksum of what is there.
+        /// The checksum of the local data.
         found: u32,
     },
 }
 
-/// Checks the segment that holds `[start, end)`, piece by piece.
+/// Verifies the segment with offsets `[start, end)`, one chunk at a time.
 #[derive(Clone, Debug)]
 pub struct ContentCheck {
     end: Offset,
     header: Option<SegmentHeader>,
     /// The offset that the next batch must start with.
     next: Offset,
-    /// Bytes of whole frames that were good, and their checksum.
+    /// The total length and the checksum of the frames verified so far.
     good: u64,
     crc: u32,
-    /// The bytes so far of a batch that is not whole yet.
+    /// The buffered bytes of an incomplete batch.
     rest: Vec<u8>,
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl ContentCheck {
-    /// A check that has seen nothing yet.
+    /// Creates a verifier for the segment with offsets `[start, end)`.
     #[must_use]
     pub fn new(start: Offset, end: Offset) -> Self {
         Self {
@@ -83,14 +84,14 @@ impl ContentCheck {
         }
     }
 
-    /// The leader epochs of the batches that were seen, each with the first offset that has it.
+    /// The leader epochs of the verified batches, each with its first offset.
     #[must_use]
     pub fn epochs(&self) -> &[(LeaderEpoch, Offset)] {
         &self.epochs
     }
 
-    /// Whether everything up to the segment's end was seen: a truncation may have left other bytes
-    /// behind it, and they do not count.
+    /// Whether the segment is verified up to its end offset. Bytes that a truncation left after
+    /// that offset are ignored.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.header.is_some() && self.next >= self.end
@@ -102,10 +103,10 @@ impl ContentCheck {
         self.next
     }
 
-    /// Takes the next bytes.
+    /// Verifies the next chunk of the segment.
     ///
     /// # Errors
-    /// [`Damage`]; the check is over.
+    /// [`Damage`] at the first corruption. The verifier must not be used afterwards.
     pub fn add(&mut self, piece: &[u8]) -> Result<(), Damage> {
         if self.is_done() {
             return Ok(());
@@ -134,10 +135,10 @@ impl ContentCheck {
         Ok(())
     }
 
-    /// No more bytes come.
+    /// Ends the input and returns the segment's header, length and checksum.
     ///
     /// # Errors
-    /// [`Damage`]: the content ended early.
+    /// [`Damage`] if the data ended before the segment's end offset.
     pub fn finish(self) -> Result<Content, Damage> {
         match self.header {
             Some(header) if self.next >= self.end => Ok(Content {
@@ -153,8 +154,8 @@ impl ContentCheck {
         }
     }
 
-    /// Checks the header or batch at the front of `bytes`; answers its length, `None` when it is
-    /// not whole.
+    /// Verifies the header or batch at the start of `bytes`. Returns its length, or `None` if it is
+    /// incomplete.
     fn front(&mut self, bytes: &[u8]) -> Result<Option<usize>, Damage> {
         let at = Position(self.good);
         if self.header.is_none() {

@@ -1,15 +1,15 @@
-//! The data folder as a whole: whose it is, what the last run left, and which partitions are in it.
+//! The data directory: its identity, the state left by the previous run, and its partitions.
 //!
 //! ```text
-//! highwater.meta    whose folder this is: format version, node, cluster
-//! checkpoint        per partition, up to where its log is on the platter; replaced atomically
-//! checkpoint.before the one before it, for when it cannot be read
-//! clean-shutdown    written last by a clean stop, removed before anything is loaded
-//! no-failed-sync    there while the page cache can be believed
-//! starts            the starts of this broker of which its cluster may have registered the last one
-//! doubted           partitions that may lack acknowledged records, until the controller knows
-//! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted one, being removed
-//!                                          +{topic id}-{n}/   of an unknown topic, kept
+//! highwater.meta    identity: format version, node id, cluster id
+//! checkpoint        the recovery point of each partition; replaced atomically
+//! checkpoint.before the previous checkpoint file, used if the current one is unreadable
+//! clean-shutdown    written last in a clean shutdown, removed before anything is loaded
+//! no-failed-sync    exists while the page cache can be trusted
+//! starts            this broker's recent incarnation ids
+//! doubted           partitions that may have lost acknowledged records, until that is reported
+//! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted partition, being removed
+//!                                          +{topic id}-{n}/   of an unknown topic; kept
 //! ```
 //!
 //! Specified in `docs/format/log.md`.
@@ -36,77 +36,80 @@ use possible_loss::Doubts;
 
 const META: &str = "highwater.meta";
 const CHECKPOINT: &str = "checkpoint";
-/// The previous checkpoint file. An older checkpoint only costs a longer scan. Without any, old
-/// damage would look like the torn end of a log, and the records behind it would be cut.
+/// The previous checkpoint file. An older checkpoint only costs a longer scan. Without any,
+/// recovery would mistake old corruption for a torn tail and truncate the records after it.
 const CHECKPOINT_BEFORE: &str = "checkpoint.before";
 const MARKER: &str = "clean-shutdown";
-/// The names of deleted partitions' folders begin with this character; no topic name has it.
+/// The name prefix of deleted partitions' directories. Topic names cannot contain this character.
 const DELETED: char = '~';
-/// As [`DELETED`], for folders that nothing removes.
+/// Like [`DELETED`], for stray directories that are never removed automatically.
 const KEPT: char = '+';
 
-/// How to open a data folder.
+/// Options for opening a data directory.
 #[derive(Clone, Debug)]
 pub struct DataDirOptions {
-    /// This broker's number: the folder must belong to it.
+    /// This broker's id. The directory must belong to it.
     pub node_id: BrokerId,
-    /// The cluster that the folder must belong to; `None` takes any, and makes a new id for a
-    /// new folder.
+    /// The cluster that the directory must belong to. `None` accepts any cluster, and generates an
+    /// id for a new directory.
     pub cluster_id: Option<String>,
-    /// Names that may be in a folder that is not a data folder yet, such as a lock file. Names
-    /// that begin with a dot and `lost+found` always may.
+    /// File names allowed in an uninitialized directory, such as a lock file. `lost+found` and
+    /// names that begin with a dot are always allowed.
     pub ignored: Vec<String>,
 }
 
-/// A data folder cannot be used.
+/// The reason why a data directory cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DataDirError {
-    /// The disk refuses: the operator must act.
+    /// An I/O error that the operator must resolve.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The folder has files but no `highwater.meta`: choose an empty folder.
-    #[error("the data folder has {found:?} in it and no file \"highwater.meta\": it is not ours")]
+    /// The directory has files but no `highwater.meta`. Choose an empty directory.
+    #[error(
+        "the data directory contains {found:?} but no \"highwater.meta\": use an empty directory \
+         or an existing Highwater data directory"
+    )]
     Foreign {
         /// One of the files.
         found: String,
     },
-    /// A newer release wrote it: start that one.
-    #[error("file {file:?} has format version {version}, which this release does not know")]
+    /// A newer release wrote the file. Run that release.
+    #[error("file {file:?} has format version {version}, which requires a newer release")]
     Newer {
         /// The file.
         file: String,
         /// Its version.
         version: u8,
     },
-    /// `highwater.meta` is damaged: restore it from a copy.
-    #[error("file {file:?} is damaged")]
+    /// `highwater.meta` is corrupt. Restore it from a backup.
+    #[error("file {file:?} is corrupt: restore it from a backup")]
     Damaged {
         /// The file.
         file: String,
     },
-    /// It belongs to another broker.
-    #[error("file {file:?} says node {found}, this is node {expected}")]
+    /// The directory belongs to another broker.
+    #[error("file {file:?} belongs to node {found}, but this is node {expected}")]
     OtherNode {
         /// The file.
         file: String,
-        /// The one that the file names.
+        /// The broker id in the file.
         found: BrokerId,
-        /// This broker.
+        /// This broker's id.
         expected: BrokerId,
     },
-    /// It belongs to another cluster.
-    #[error("file {file:?} says cluster {found:?}, this is cluster {expected:?}")]
+    /// The directory belongs to another cluster.
+    #[error("file {file:?} belongs to cluster {found:?}, but this is cluster {expected:?}")]
     OtherCluster {
         /// The file.
         file: String,
-        /// The one that the file names.
+        /// The cluster id in the file.
         found: String,
-        /// This cluster.
+        /// The expected cluster id.
         expected: String,
     },
 }
 
-/// One data folder, open. Clones share it.
+/// An open data directory. Clones share the same state. Kafka: a log directory (`log.dirs`).
 #[derive(Clone)]
 pub struct DataDir<R: Runtime> {
     disk: R::Disk,
@@ -124,8 +127,8 @@ pub struct DataDir<R: Runtime> {
 }
 
 impl<R: Runtime> DataDir<R> {
-    /// Opens the folder, making it a data folder when it is empty. The clean-shutdown marker is
-    /// read and durably removed: whatever this run does, only its own clean stop makes it anew.
+    /// Opens the data directory, and initializes it if it is empty. The clean-shutdown marker is
+    /// read and durably removed; only a clean shutdown of this run writes it again.
     ///
     /// # Errors
     /// See [`DataDirError`]; nothing was changed.
@@ -138,10 +141,10 @@ impl<R: Runtime> DataDir<R> {
         let page_cache_trusted = has(page_cache::FILE) || rt.buggify("bug.page-cache-trusted");
         let same_boot = page_cache::same_boot(&disk);
         let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
-        // A clean stop writes the checkpoint before its marker.
+        // A clean shutdown writes the checkpoint before the marker.
         let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
-        // Planted: the marker outlives this start (KAFKA-10471).
-        if clean && !rt.buggify("bug.marker-stays") {
+        // Planted bug: the marker survives this startup (KAFKA-10471).
+        if clean && !rt.buggify("bug.clean-marker-kept") {
             remove_durably(&disk, MARKER).await?;
         }
         Ok(Self {
@@ -160,61 +163,62 @@ impl<R: Runtime> DataDir<R> {
         })
     }
 
-    /// The cluster that the folder belongs to.
+    /// The id of the cluster that the directory belongs to.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// The broker that the folder belongs to.
+    /// The id of the broker that the directory belongs to.
     #[must_use]
     pub fn node_id(&self) -> BrokerId {
         self.node_id
     }
 
-    /// Whether this run made the folder.
+    /// Whether this run initialized the directory.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.created
     }
 
-    /// Whether the last run stopped cleanly.
+    /// Whether the previous run shut down cleanly.
     #[must_use]
     pub fn was_clean(&self) -> bool {
         self.clean
     }
 
-    /// Whether the last run stopped cleanly with every log completely synced. After a disk error it
-    /// may have written the marker of a clean stop although records were only in memory. Without the
-    /// checkpoint nobody would miss a log, or the end of one.
+    /// Whether the previous run shut down cleanly with every log fully synced. The marker alone is
+    /// not enough: after a disk error it may be written while records are only in memory, and
+    /// without the checkpoint a missing log or log tail would go undetected.
     #[must_use]
     pub fn kept_everything(&self) -> bool {
         let is_synced = self.lock_checkpoints().values().all(|point| point.clean);
         self.clean && !self.checkpoint_damaged && is_synced
     }
 
-    /// Whether the machine has not restarted since the last run, and no sync failed in that run:
-    /// all that it wrote is still there. So a log may end in half a batch, but any other damage hit
-    /// a log that was whole.
+    /// Whether the machine has not rebooted since the previous run, and no fsync failed in that
+    /// run. If so, all its writes are still present: a log may end in a partial batch, but any
+    /// other corruption affects data that was completely written.
     #[must_use]
     pub fn same_boot(&self) -> bool {
         self.same_boot
     }
 
-    /// Whether no sync of a log had failed when the last run ended.
+    /// Whether no fsync of a log had failed when the previous run ended.
     #[must_use]
     pub fn trusts_page_cache(&self) -> bool {
         self.page_cache_trusted
     }
 
-    /// Whether the checkpoint file was damaged, or is gone: logs are recovered from the one before
-    /// it, or scanned in full.
+    /// Whether the checkpoint file was corrupt or lost. Logs are then recovered from the previous
+    /// checkpoint file, or scanned in full.
     #[must_use]
     pub fn checkpoint_was_damaged(&self) -> bool {
         self.checkpoint_damaged
     }
 
-    /// A partition's entry in the last run's checkpoint file; `None` once its folder was deleted.
+    /// A partition's entry in the previous run's checkpoint file; `None` once its directory is
+    /// deleted.
     #[must_use]
     pub fn checkpoint_of(&self, topic_id: TopicId, partition: u32) -> Option<LogCheckpoint> {
         let checkpoints = self.lock_checkpoints();
@@ -223,13 +227,14 @@ impl<R: Runtime> DataDir<R> {
 
     fn lock_checkpoints(&self) -> MutexGuard<'_, BTreeMap<(TopicId, u32), LogCheckpoint>> {
         let checkpoints = self.checkpoints.lock();
-        checkpoints.expect("no step on the checkpoints panics")
+        checkpoints.expect("no panic holds this lock")
     }
 
-    /// The partitions that have a folder, by name. A folder may be empty or hold another topic.
+    /// Lists the partitions that have a directory. A directory may be empty or hold another topic
+    /// of the same name.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// An I/O error.
     pub fn partitions(&self) -> Result<Vec<TopicPartition>, DiskError> {
         let folders = self.disk.list("")?.into_iter().filter(|entry| entry.is_dir);
         Ok(folders
@@ -237,10 +242,11 @@ impl<R: Runtime> DataDir<R> {
             .collect())
     }
 
-    /// Replaces the checkpoint file by `logs`. Nothing is written when nothing changed.
+    /// Atomically replaces the checkpoint file with `logs`. Writes nothing if the content is
+    /// unchanged.
     ///
     /// # Errors
-    /// The disk refuses: the old file is there still, and recovery scans more.
+    /// An I/O error. The old file remains, so recovery scans more.
     pub async fn publish_checkpoint(
         &self,
         logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>,
@@ -249,7 +255,7 @@ impl<R: Runtime> DataDir<R> {
         if *self.lock_published() == content {
             return Ok(());
         }
-        // A damaged checkpoint must not replace the previous one, which this start has used.
+        // A corrupt checkpoint must not replace the previous one, which this startup used.
         if !self.checkpoint_damaged || !self.lock_published().is_empty() {
             match self.disk.rename(CHECKPOINT, CHECKPOINT_BEFORE) {
                 Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
@@ -261,11 +267,12 @@ impl<R: Runtime> DataDir<R> {
         Ok(())
     }
 
-    /// The last step of a clean stop, after every log is closed and synced: `logs` are their
-    /// checkpoints. A run that never finished loading must not call it.
+    /// Writes the checkpoints `logs` and the clean-shutdown marker. This is the last step of a
+    /// clean shutdown, after every log is closed and synced. Must not be called if loading never
+    /// finished.
     ///
     /// # Errors
-    /// The disk refuses: the next start recovers.
+    /// An I/O error. The next startup runs recovery.
     pub async fn close(
         &self,
         logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>,
@@ -276,11 +283,11 @@ impl<R: Runtime> DataDir<R> {
             .await
     }
 
-    /// Takes the folder of a deleted partition out of the way, durably, so that its name can be
-    /// used again. Its files go with [`DataDir::remove_deleted`].
+    /// Durably renames the directory of a deleted partition, so that its name can be reused.
+    /// [`DataDir::remove_deleted`] removes the files.
     ///
     /// # Errors
-    /// The disk refuses: the folder may still be there under its name.
+    /// An I/O error. The directory may still have its old name.
     pub async fn delete_partition(
         &self,
         name: &TopicPartition,
@@ -288,7 +295,7 @@ impl<R: Runtime> DataDir<R> {
     ) -> Result<(), DiskError> {
         self.lock_checkpoints().remove(&(topic_id, name.partition));
         let to = format!("{DELETED}{topic_id}-{}", name.partition);
-        // A power loss may bring back what an earlier deletion moved.
+        // A power loss may restore a directory that an earlier deletion renamed.
         remove_folder(&self.disk, &to)?;
         match self.disk.rename(&name.to_string(), &to) {
             Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
@@ -296,11 +303,11 @@ impl<R: Runtime> DataDir<R> {
         }
     }
 
-    /// Takes the folder of a topic that the metadata does not know out of the way, durably, and keeps
-    /// it. Returns its new name.
+    /// Durably renames the directory of a topic that is not in the metadata, and keeps its files.
+    /// Returns the new name. Kafka: a stray partition.
     ///
     /// # Errors
-    /// The disk refuses: the folder may still be there under its name.
+    /// An I/O error. The directory may still have its old name.
     pub async fn set_aside(
         &self,
         name: &TopicPartition,
@@ -313,15 +320,16 @@ impl<R: Runtime> DataDir<R> {
         Ok(to)
     }
 
-    /// As [`DataDir::delete_partition`] for many, which share one sync; answers those that failed.
+    /// Like [`DataDir::delete_partition`] for many partitions, with one fsync. Returns the
+    /// failures.
     pub async fn delete_partitions(
         &self,
         partitions: &[(TopicPartition, TopicId)],
     ) -> Vec<(TopicPartition, DiskError)> {
         let mut failed = Vec::new();
         for (name, topic_id) in partitions {
-            // If this broker gets the replica again, it starts empty. With the old checkpoint it
-            // would seem to have lost records.
+            // If the replica is assigned to this broker again, it starts empty. With the old
+            // checkpoint it would appear to have lost records.
             self.lock_checkpoints().remove(&(*topic_id, name.partition));
             let to = format!("{DELETED}{topic_id}-{}", name.partition);
             let moved = remove_folder(&self.disk, &to)
@@ -343,10 +351,11 @@ impl<R: Runtime> DataDir<R> {
         failed
     }
 
-    /// Removes the files of deleted partitions, also of earlier runs; answers how many there were.
+    /// Removes the directories of deleted partitions, including those of earlier runs. Returns
+    /// their number.
     ///
     /// # Errors
-    /// The disk refuses: the rest goes next time.
+    /// An I/O error. The next call removes the rest.
     pub fn remove_deleted(&self) -> Result<usize, DiskError> {
         let mut count = 0;
         for entry in self.disk.list("")? {
@@ -359,14 +368,11 @@ impl<R: Runtime> DataDir<R> {
     }
 
     fn lock_published(&self) -> std::sync::MutexGuard<'_, Bytes> {
-        self.published
-            .lock()
-            .expect("no step on the published bytes panics")
+        self.published.lock().expect("no panic holds this lock")
     }
 }
 
-/// Removes `file` of the data folder, if it is there, so that no power loss brings it back. A full
-/// disk still does that.
+/// Durably removes `file` from the data directory, if it exists. This also works on a full disk.
 async fn remove_durably<D: Disk>(disk: &D, file: &str) -> Result<(), DiskError> {
     match disk.remove(file) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
@@ -381,11 +387,11 @@ fn remove_folder<D: Disk>(disk: &D, path: &str) -> Result<(), DiskError> {
     }
 }
 
-/// The checkpoints by partition, and whether a file was damaged. If the newest file is damaged or
-/// missing, they come from the one before it. Without any they are empty.
+/// Returns the checkpoints by partition, and whether a checkpoint file was corrupt. Falls back to
+/// the previous file if the current one is corrupt or missing, and to an empty map if both are.
 ///
 /// # Errors
-/// The disk refuses, or a newer version wrote them.
+/// An I/O error, or a newer release wrote the file.
 #[allow(clippy::type_complexity, reason = "a map and a flag")]
 pub fn read_checkpoints<D: Disk>(
     disk: &D,
@@ -427,7 +433,7 @@ fn read_checkpoint<D: Disk>(disk: &D, file: &str) -> Result<Checkpoints, DataDir
     }
 }
 
-/// The partition of a folder's name, such as `orders-3`.
+/// Parses a partition directory name such as `orders-3`.
 fn parse_folder(name: &str) -> Option<TopicPartition> {
     let (topic, digits) = name.rsplit_once('-')?;
     let partition: u32 = digits.parse().ok()?;

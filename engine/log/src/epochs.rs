@@ -1,23 +1,24 @@
-//! The leader epochs of a log: which leader wrote from which offset on.
+//! The leader epoch cache: the start offset of each leader epoch in a log (KIP-101).
 //!
-//! Kafka rules 27-31. Both columns rise strictly. The list is part of `partition.meta`, which is
-//! published before offsets of a new epoch count as synced.
+//! Kafka: `LeaderEpochFileCache` (kafka rules 27-31). Epochs and offsets both increase strictly.
+//! The list is stored in `partition.meta`, which is written before offsets of a new epoch count as
+//! synced.
 
 use bytes::{BufMut, BytesMut};
 use highwater_types::{LeaderEpoch, Offset};
 
 use crate::coding::Take;
 
-/// The answer to "where does this epoch end?".
+/// The end offset of a leader epoch, as in an OffsetsForLeaderEpoch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch in the log that is not after the asked one.
+    /// The largest epoch in the log that is not greater than the requested one.
     pub epoch: LeaderEpoch,
     /// The offset after its last record.
     pub end_offset: Offset,
 }
 
-/// `(epoch, first offset)`, rising in both.
+/// A list of `(epoch, start offset)`, strictly increasing in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
@@ -34,7 +35,8 @@ impl Epochs {
         &self.entries
     }
 
-    /// Records that `epoch` begins at `start` (kafka rule 27); answers whether the list changed.
+    /// Records that `epoch` begins at `start` and drops conflicting entries (kafka rule 27).
+    /// Returns whether the list changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if let Some((newest, known)) = self.entries.last()
             && *newest == epoch
@@ -49,8 +51,8 @@ impl Epochs {
         true
     }
 
-    /// Records that a batch of `epoch` lies in `[base, last]`. The log is the truth: entries that
-    /// contradict it are older than a truncation, and are dropped.
+    /// Records that the log has a batch of `epoch` at `[base, last]`. The log is authoritative:
+    /// conflicting entries predate a truncation and are dropped.
     pub(crate) fn found(&mut self, epoch: LeaderEpoch, base: Offset, last: Offset) {
         let known = (self.epoch_at(base), self.epoch_at(last));
         if known == (Some(epoch), Some(epoch)) {
@@ -62,13 +64,13 @@ impl Epochs {
         }
     }
 
-    /// Adds the epochs of the whole segment `[start, end)`, each with its first offset there;
-    /// answers whether the list changed. The list lacks them if it was rebuilt while the segment
-    /// could not be read.
+    /// Merges the epochs `found` in the segment `[start, end)`, each with its first offset in that
+    /// segment. Returns whether the list changed. The list lacks them if it was rebuilt while the
+    /// segment was unreadable.
     ///
-    /// Epochs that do not fit between their neighbours are ignored. The segment's bytes came from
-    /// the leader, and this log may have diverged from the leader's without being truncated yet:
-    /// with these epochs it would seem to agree.
+    /// Epochs that do not fit between their neighbours are ignored. The segment came from the
+    /// leader, and this log may have diverged without being truncated yet; adding those epochs
+    /// would hide the divergence.
     pub(crate) fn fill(
         &mut self,
         found: &[(LeaderEpoch, Offset)],
@@ -109,28 +111,30 @@ impl Epochs {
         true
     }
 
-    /// The log now ends at `end` (kafka rule 30); answers whether the list changed.
+    /// Removes the entries that start at or after the new log end `end` (kafka rule 30). Returns
+    /// whether the list changed.
     ///
-    /// An entry that starts at `end` goes too: no record has its epoch.
+    /// An entry that starts exactly at `end` is removed because no record has its epoch.
     pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < end);
         self.entries.len() != before
     }
 
-    /// Drops entries that start past `end`: recovery found the log shorter than the list says. An
-    /// entry at `end` stays: its leader has not written yet (kafka rule 28).
+    /// Removes the entries that start after `end`, when recovery finds a shorter log. An entry at
+    /// `end` is kept: its leader has not appended yet (kafka rule 28).
     pub(crate) fn clamp_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start <= end);
         self.entries.len() != before
     }
 
-    /// The log now starts at `start` (kafka rule 30); answers whether the list changed.
+    /// Removes the entries before the new log start `start` (kafka rule 30). Returns whether the
+    /// list changed.
     ///
     /// The epoch of the record before `start` is kept. Another replica's log may end at `start`
-    /// with a different last record there. It must not count as a copy of this log, because its
-    /// producer state differs.
+    /// with a different last record. That divergence must be detected, because its producer state
+    /// differs.
     pub(crate) fn truncate_start(&mut self, start: Offset) -> bool {
         let before = Offset(start.0.saturating_sub(1));
         let after = self.entries.partition_point(|(_, from)| *from <= before);
@@ -146,10 +150,11 @@ impl Epochs {
         true
     }
 
-    /// Where the largest epoch `<= asked` ends (kafka rule 31); `log_end` closes the newest one.
+    /// Returns the end offset of the largest epoch `<= asked` (KIP-279, kafka rule 31). The newest
+    /// epoch ends at `log_end`.
     ///
-    /// `None`: the asked epoch is newer than all, or the list is empty. For an epoch older than
-    /// all, the answer is that epoch with the start of the oldest one.
+    /// Returns `None` if `asked` is newer than all entries or the list is empty. If `asked` is
+    /// older than all entries, returns `asked` with the start offset of the oldest entry.
     pub(crate) fn end_offset_for(&self, asked: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         if asked > self.newest()? {
             return None;
@@ -160,7 +165,7 @@ impl Epochs {
         Some(EpochEnd { epoch, end_offset })
     }
 
-    /// The epoch that wrote `offset`.
+    /// The leader epoch of the record at `offset`.
     pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|(_, start)| *start <= offset);
         after.checked_sub(1).map(|at| self.entries[at].0)
@@ -175,7 +180,7 @@ impl Epochs {
         }
     }
 
-    /// `None` when the bytes end early or the columns do not rise.
+    /// Returns `None` if the input is too short, or the epochs or offsets do not increase.
     pub(crate) fn decode(take: &mut Take<'_>) -> Option<Self> {
         let count = take.u32()?;
         let mut entries: Vec<(LeaderEpoch, Offset)> = Vec::new();
@@ -195,8 +200,8 @@ impl Epochs {
     #[track_caller]
     fn check(&self) {
         for pair in self.entries.windows(2) {
-            assert!(pair[0].0 < pair[1].0, "epochs do not rise: {pair:?}");
-            assert!(pair[0].1 < pair[1].1, "epoch starts do not rise: {pair:?}");
+            assert!(pair[0].0 < pair[1].0, "epochs do not increase: {pair:?}");
+            assert!(pair[0].1 < pair[1].1, "offsets do not increase: {pair:?}");
         }
     }
 }
@@ -219,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn assign_drops_what_the_new_entry_contradicts() {
+    fn assign_drops_conflicting_entries() {
         let mut list = epochs(&[(1, 0), (3, 10), (5, 20)]);
         assert!(!list.assign(LeaderEpoch(5), Offset(25)));
         assert!(list.assign(LeaderEpoch(6), Offset(20)));
@@ -231,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_in_the_log_drops_entries_of_a_tail_that_was_cut() {
+    fn a_batch_in_the_log_drops_entries_of_a_truncated_tail() {
         let list = epochs(&[(1, 0), (3, 15), (4, 30)]);
         let found = |epoch, base, last| {
             let mut list = list.clone();
@@ -249,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_comes_back_brings_the_epochs_that_the_list_lacks() {
+    fn a_repaired_segment_adds_its_missing_epochs() {
         let whole = &[(1, 0), (3, 10), (5, 20)][..];
         // The list before, the segment's offsets and epochs, and the list after.
         let cases = [
@@ -261,7 +266,7 @@ mod tests {
                 whole,
             ),
             (
-                "one goes on",
+                "an epoch continues",
                 &[(5, 25)],
                 (0, 25),
                 &[(1, 0), (3, 10), (5, 20)],
@@ -275,20 +280,14 @@ mod tests {
                 whole,
             ),
             (
-                "a gap up to a border",
+                "a gap up to a boundary",
                 &[(1, 0), (5, 25)],
                 (5, 25),
                 &[(1, 5), (3, 10), (5, 20)],
                 whole,
             ),
-            ("nothing lacks", whole, (5, 15), &[(1, 5), (3, 10)], whole),
-            (
-                "nobody has written since",
-                whole,
-                (15, 20),
-                &[(3, 15)],
-                whole,
-            ),
+            ("none missing", whole, (5, 15), &[(1, 5), (3, 10)], whole),
+            ("no appends since", whole, (15, 20), &[(3, 15)], whole),
             (
                 "the first offsets",
                 &[(3, 10), (5, 20)],
@@ -296,7 +295,7 @@ mod tests {
                 &[(1, 0)],
                 whole,
             ),
-            // This log has diverged behind the segment, whose bytes are the leader's now.
+            // This log diverged after the segment, which now holds the leader's bytes.
             (
                 "a newer branch",
                 &[(0, 0), (2, 18)],
@@ -328,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn every_case_of_rule_31_has_its_answer() {
+    fn end_offset_for_matches_kafka_in_every_case() {
         let list = epochs(&[(2, 0), (4, 10), (5, 20)]);
         assert_eq!(end_of(&Epochs::default(), 1), None);
         assert_eq!(end_of(&list, 5), Some((5, 100)));
@@ -340,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_of_the_record_before_the_moved_log_start_stays() {
+    fn advancing_the_log_start_keeps_the_epoch_of_the_previous_record() {
         let mut list = epochs(&[(2, 0), (4, 10), (5, 20)]);
         assert!(list.truncate_start(Offset(15)));
         assert_eq!(list, epochs(&[(4, 14), (5, 20)]));
@@ -361,13 +360,13 @@ mod tests {
     }
 
     #[test]
-    fn decode_refuses_what_does_not_rise_and_every_cut() {
+    fn decode_rejects_unordered_entries_and_truncated_input() {
         let list = epochs(&[(2, 0), (4, 10)]);
         let mut out = BytesMut::new();
         list.encode(&mut out);
         assert_eq!(Epochs::decode(&mut Take(&out)), Some(list));
         for cut in 0..out.len() {
-            assert_eq!(Epochs::decode(&mut Take(&out[..cut])), None, "cut at {cut}");
+            assert_eq!(Epochs::decode(&mut Take(&out[..cut])), None, "{cut} bytes");
         }
         let mut out = BytesMut::new();
         epochs(&[(4, 0), (2, 10)]).encode(&mut out);

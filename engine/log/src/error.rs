@@ -1,4 +1,4 @@
-//! What can go wrong with a log, by operation; each says who acts next.
+//! The errors of log operations. Each variant documents what the caller should do.
 
 use highwater_record::Corrupt;
 use highwater_runtime::{DiskError, DiskErrorKind};
@@ -13,42 +13,42 @@ pub enum LogError {
     /// partition is offline until it is reopened.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The folder holds another topic of the same name: delete it, then create the partition.
-    #[error("folder {folder:?} holds topic {found}, expected {expected}")]
+    /// The directory holds another topic of the same name. Delete it, then create the partition.
+    #[error("directory {folder:?} holds topic {found}, expected {expected}")]
     OtherTopic {
-        /// The partition's folder.
+        /// The partition's directory.
         folder: String,
         /// The topic id found in it.
         found: TopicId,
-        /// The topic id that was asked for.
+        /// The expected topic id.
         expected: TopicId,
     },
-    /// A segment is of another partition of this topic: somebody moved it here. Put the right one
-    /// back, or copy the log from another replica.
-    #[error("file {file:?} belongs to partition {found}: move it back, and the right one here")]
+    /// A segment file of another partition of this topic was moved here. Restore the correct file,
+    /// or replicate the log from another replica.
+    #[error("file {file:?} belongs to partition {found}: move it back and restore the original")]
     OtherPartition {
         /// The segment's file.
         file: String,
-        /// The partition that its header names.
+        /// The partition in the segment's header.
         found: u32,
     },
-    /// A file of a newer format: start the newer release that wrote it.
-    #[error("file {file:?} has format version {version}, which this release does not know")]
+    /// A file has a newer format. Run the release that wrote it.
+    #[error("file {file:?} has format version {version}, which requires a newer release")]
     NewerFormat {
         /// The file.
         file: String,
         /// Its version.
         version: u8,
     },
-    /// An earlier write or sync failed: reopen the log.
+    /// An earlier write or fsync failed. Reopen the log.
     #[error("the log went offline: {0}")]
     Failed(DiskError),
-    /// The log holds records and ends before the asked offset: call [`crate::Log::restart`].
+    /// The log is not empty and ends before the requested offset. Call [`crate::Log::restart`].
     #[error("offset {asked} is past the log end {end}")]
     PastEnd {
-        /// The offset asked for.
+        /// The requested offset.
         asked: Offset,
-        /// The log end.
+        /// The log end offset.
         end: Offset,
     },
 }
@@ -56,17 +56,17 @@ pub enum LogError {
 /// A batch was not appended. Nothing changed, except after [`AppendError::Failed`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// No space; the producer may try again when some was freed.
+    /// The disk is full. The producer may retry once space is freed.
     #[error("no space for the batch: {0}")]
     Full(DiskError),
-    /// This or an earlier write or sync failed: reopen the log. Synced data stays readable.
+    /// This or an earlier write or fsync failed. Reopen the log; synced data stays readable.
     #[error("the log is offline: {0}")]
     Failed(DiskError),
-    /// The producer's epoch or sequence does not fit what it wrote before.
+    /// The producer's epoch or sequence number is inconsistent with its earlier batches.
     #[error(transparent)]
     Producer(#[from] ProducerRefusal),
-    /// The log has records of a newer leader: this leadership is over.
-    #[error("leader epoch {asked} is over: the log is at epoch {current}")]
+    /// The log has a newer leader epoch, so this broker is no longer the leader.
+    #[error("leader epoch {asked} is stale: the log is at epoch {current}")]
     StaleEpoch {
         /// The newest epoch in the log.
         current: LeaderEpoch,
@@ -76,7 +76,8 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// Sorts a disk's answer to an append: `Full` changed nothing, all else takes the log offline.
+    /// Classifies an I/O error of an append: `Full` changed nothing, any other takes the log
+    /// offline.
     pub(crate) fn of_disk(error: DiskError) -> Self {
         if error.kind == DiskErrorKind::Full {
             Self::Full(error)
@@ -86,13 +87,13 @@ impl AppendError {
     }
 }
 
-/// A leader's batches were not appended. At most a new active segment was opened, except after
-/// [`ReplicaError::Failed`].
+/// A follower failed to append fetched batches. The only possible change is a new active segment,
+/// except after [`ReplicaError::Failed`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
-    /// The bytes are not valid batches, or were damaged on the way. Positions count from the first
-    /// byte received. Fetch them again.
-    #[error("the leader sent no records: {0}")]
+    /// The fetched bytes are not valid batches, or were corrupted in transit. Positions are
+    /// relative to the first byte received. Fetch again.
+    #[error("the leader sent invalid records: {0}")]
     Corrupt(#[from] Corrupt),
     /// The bytes end inside a batch. Fetch them again.
     #[error("the leader's records end early, in the batch at byte {}", .at.0)]
@@ -100,87 +101,87 @@ pub enum ReplicaError {
         /// The position of that batch in the received bytes.
         at: Position,
     },
-    /// A batch does not start where the one before it, or the log, ends. Fetch again from the log
-    /// end.
-    #[error("the leader sent offset {found} where {expected} follows")]
+    /// A batch does not start at the end of the previous batch, or at the log end. Fetch again from
+    /// the log end offset.
+    #[error("the leader sent offset {found}, expected {expected}")]
     NotNext {
-        /// The offset that would follow.
+        /// The expected offset.
         expected: Offset,
-        /// The batch's base offset, or the start of the segment that it lies in.
+        /// The batch's base offset, or the start offset of its segment.
         found: Offset,
     },
-    /// A batch has an older epoch than the record before it: this log and the leader's have
-    /// diverged. Ask the leader where.
-    #[error("the leader sent epoch {found} behind epoch {known}")]
+    /// A batch has an older epoch than the preceding record, so this log has diverged from the
+    /// leader's. Request the divergence point from the leader.
+    #[error("the leader sent epoch {found} after epoch {known}")]
     OldEpoch {
         /// The newest epoch before the batch.
         known: LeaderEpoch,
         /// The batch's epoch.
         found: LeaderEpoch,
     },
-    /// A batch has a newer epoch than the followed leader: a later leader wrote it (kafka rule 37).
-    /// Drop the response.
-    #[error("the leader of epoch {epoch_max} sent epoch {found}")]
+    /// A batch has a newer epoch than the followed leader, so a later leader wrote it (kafka rule
+    /// 37). Discard the response.
+    #[error("the leader of epoch {epoch_max} sent a batch of the newer epoch {found}")]
     NewEpoch {
         /// The epoch of the followed leader.
         epoch_max: LeaderEpoch,
         /// The batch's epoch.
         found: LeaderEpoch,
     },
-    /// The batches do not fit into one segment, although a leader reads them from one.
-    #[error("the leader sent {bytes} bytes as of one segment")]
+    /// The batches exceed the limits of one segment, although a leader reads them from one.
+    #[error("the leader sent {bytes} bytes, which exceed the limits of one segment")]
     TooLarge {
-        /// How many bytes came.
+        /// The number of bytes received.
         bytes: usize,
     },
-    /// A restart or truncation of this log is not durable yet: after a crash, old records could
-    /// reappear in front of these. Run the job of [`crate::Log::begin_sync`], then try again.
-    #[error("the log started over and is not synced since")]
+    /// A truncation of this log is not durable yet, so after a crash old records could reappear
+    /// before the new ones. Run the job from [`crate::Log::begin_sync`], then retry.
+    #[error("the log was truncated and has not been synced since")]
     Unsynced,
-    /// No space; try again when some was freed.
+    /// The disk is full. Retry once space is freed.
     #[error("no space for the leader's records: {0}")]
     Full(DiskError),
-    /// This or an earlier write or sync failed: reopen the log.
+    /// This or an earlier write or fsync failed. Reopen the log.
     #[error("the log is offline: {0}")]
     Failed(DiskError),
 }
 
-/// A read found no answer.
+/// The reason why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The offset is not in the log: the reader resets its position.
+    /// The offset is not in the log. The reader must reset its position.
     #[error("offset {asked} is outside of the log [{start}, {end}]")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         asked: Offset,
-        /// The log start.
+        /// The log start offset.
         start: Offset,
-        /// The log end.
+        /// The log end offset.
         end: Offset,
     },
-    /// Stored bytes are damaged. The rest of the partition is still served.
-    #[error("{file:?} is damaged: {corrupt}")]
+    /// Stored data is corrupt. The rest of the partition is still served.
+    #[error("{file:?} is corrupt: {corrupt}")]
     Corrupt {
         /// The segment.
         segment: SegmentNo,
         /// Its file.
         file: String,
-        /// Where the damage is, and what is wrong there.
+        /// The position and kind of the corruption.
         corrupt: Corrupt,
     },
-    /// The segment's file lacks records that the log should have in it.
+    /// The segment file ends before records that it should contain.
     #[error("{file:?} ends at byte {at}, before offset {offset}")]
     Missing {
         /// The segment.
         segment: SegmentNo,
         /// Its file.
         file: String,
-        /// Where the stored batches end.
+        /// The position at which the stored batches end.
         at: u64,
-        /// The first offset that is not there.
+        /// The first missing offset.
         offset: Offset,
     },
-    /// The disk refuses; a later read may succeed.
+    /// An I/O error. A later read may succeed.
     #[error(transparent)]
     Disk(#[from] DiskError),
 }

@@ -1,7 +1,8 @@
-//! Fuzzing of small files: their bytes are mutated and the checksum is made right again. No content
-//! may make a decoder panic, and content that is accepted must encode to the same bytes.
+//! Fuzzing of small files: mutates their bytes and recomputes the checksum. No input may make a
+//! decoder panic, and accepted input must encode to the same bytes.
 //!
-//! A fixed number of mutations from fixed seeds, so that a failure repeats: each names its round.
+//! The number of mutations and the seeds are fixed, so failures are reproducible. Each failure
+//! reports its round.
 
 use highwater_types::{LeaderEpoch, Offset, SegmentNo, TopicId};
 use rand_chacha::ChaCha8Rng;
@@ -12,7 +13,7 @@ use crate::meta::{MetaRead, PartitionMeta};
 
 const ROUNDS: u64 = 100_000;
 
-/// Changes some bytes of a file, often to extreme values, and makes its checksum right again.
+/// Mutates some bytes of `file`, often to extreme values, and recomputes its checksum.
 fn mutated(file: &[u8], random: &mut ChaCha8Rng) -> Vec<u8> {
     let mut bytes = file[..file.len() - 4].to_vec();
     for _ in 0..1 + random.next_u32() % 3 {
@@ -35,14 +36,14 @@ fn mutated(file: &[u8], random: &mut ChaCha8Rng) -> Vec<u8> {
     bytes
 }
 
-/// Runs `take` on mutations of `file`; it answers whether the bytes were taken.
+/// Runs `take` on mutations of `file`. `take` returns whether the decoder accepted the bytes.
 pub(crate) fn rounds(file: &[u8], take: impl Fn(&[u8], u64) -> bool) {
     let mut taken = 0;
     for round in 0..ROUNDS {
         let mut random = ChaCha8Rng::seed_from_u64(round);
         taken += u64::from(take(&mutated(file, &mut random), round));
     }
-    assert!(taken > 0 && taken < ROUNDS, "{taken} of {ROUNDS} taken");
+    assert!(taken > 0 && taken < ROUNDS, "{taken} of {ROUNDS} accepted");
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! The position index: from an offset or a timestamp to a place in a segment file.
+//! The position index: maps an offset or a timestamp to a position in a segment file.
 //!
-//! One entry stands for a batch: its base offset, its byte position, and the largest timestamp of
-//! the segment before it. Entries lie `index_bytes` apart in memory and [`KV_BYTES`] apart in the
-//! key store, where they outlive the process. An index is a cache: entries from the key store
-//! are checked where they are used, and a segment without good ones is scanned.
+//! An entry describes one batch: its base offset, its byte position, and the largest timestamp
+//! before it in the segment. Entries are `index_bytes` apart in memory and [`KV_BYTES`] apart in
+//! the persistent index store. The index is a cache: stored entries are validated on use, and a
+//! segment without valid entries is scanned. Kafka: `OffsetIndex` and `TimeIndex`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_runtime::{Kv, KvError, KvOp};
@@ -11,33 +11,33 @@ use highwater_types::{Offset, SegmentNo, TopicId};
 
 use crate::coding::Take;
 
-/// Bytes between two entries in the key store.
+/// The number of log bytes between two entries in the index store.
 pub(crate) const KV_BYTES: u64 = 128 << 10;
-/// Most entries read from the key store for one segment: enough for 4 GiB.
+/// The maximum number of entries loaded from the index store for one segment; enough for 4 GiB.
 const KV_ENTRIES_MAX: usize = 40_000;
-/// The position under which a sealed segment's summary is kept.
+/// The position in the key of a sealed segment's summary.
 const SUMMARY: u64 = u64::MAX;
 const KEY_BYTES: usize = 16 + 4 + 8 + 8;
 
-/// One batch that a search can start from.
+/// An indexed batch, from which a search can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     /// The batch's base offset minus the segment's start.
     pub(crate) offset_delta: u32,
-    /// Where the batch starts.
+    /// The batch's byte position in the segment file.
     pub(crate) position: u32,
     /// The largest timestamp in the segment before this batch; `i64::MIN` when there is none.
     pub(crate) max_before: i64,
 }
 
-/// The entries of one segment, complete up to its length when the index was last built or extended.
+/// The sparse index of one segment. It covers the segment as of the last build or append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PositionIndex {
     entries: Vec<IndexEntry>,
 }
 
 impl PositionIndex {
-    /// Takes an entry when it is far enough from the last one.
+    /// Adds `entry` if it is at least `every_bytes` after the last entry.
     pub(crate) fn note(&mut self, entry: IndexEntry, every_bytes: u64) {
         let due = self
             .entries
@@ -56,8 +56,8 @@ impl PositionIndex {
         after.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// Where the batch that holds `offset_delta` may lie: the positions of the last entry with an
-    /// offset `<= offset_delta` and of the one behind it.
+    /// Returns the positions that bound the batch containing `offset_delta`: those of the last
+    /// entry with an offset `<= offset_delta` and of the next entry.
     pub(crate) fn around(&self, offset_delta: u32) -> (Option<u64>, Option<u64>) {
         let after = self
             .entries
@@ -86,13 +86,13 @@ impl PositionIndex {
         self.entries.last().copied()
     }
 
-    /// Forgets every entry at or past `position`.
+    /// Removes every entry at or after `position`.
     pub(crate) fn truncate(&mut self, position: u64) {
         self.entries
             .retain(|entry| u64::from(entry.position) < position);
     }
 
-    /// Bytes of memory that the entries take.
+    /// The memory used by the entries, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<IndexEntry>()
     }
@@ -102,7 +102,7 @@ impl PositionIndex {
     }
 }
 
-/// The index of one partition in the key store.
+/// Access to one partition's entries in the index store.
 ///
 /// Key: `topic_id [16] | partition u32 | segment u64 | position u64`, value:
 /// `offset_delta u32 | max_before i64`. Under position 2^64-1: `len u64 | max_timestamp i64`.
@@ -132,7 +132,7 @@ impl KvIndex {
         }
     }
 
-    /// What is known of a sealed segment of `len` bytes as a whole.
+    /// Returns the operation that stores the length and largest timestamp of a sealed segment.
     pub(crate) fn put_summary(self, segment: SegmentNo, len: u64, max_timestamp: i64) -> KvOp {
         let mut value = BytesMut::with_capacity(16);
         value.put_u64(len);
@@ -143,7 +143,8 @@ impl KvIndex {
         }
     }
 
-    /// Forgets what is known of `segment` from `position` on.
+    /// Returns the operation that deletes the entries of `segment` from `position` on, and its
+    /// summary.
     pub(crate) fn forget(self, segment: SegmentNo, position: u64) -> KvOp {
         KvOp::DeleteRange {
             from: self.key(segment, position),
@@ -159,8 +160,8 @@ impl KvIndex {
         take.i64()
     }
 
-    /// The stored entries of `segment` that are plausible for a file of `len` bytes. None if the
-    /// store fails.
+    /// Loads the stored entries of `segment` that are plausible for a file of `len` bytes. Returns
+    /// an empty index if the index store fails.
     pub(crate) fn load<K: Kv>(self, kv: &K, segment: SegmentNo, len: u64) -> PositionIndex {
         let mut index = PositionIndex::default();
         let (from, to) = (self.key(segment, 0), self.key(segment, len));
@@ -190,15 +191,16 @@ fn decode(key: &[u8], value: &[u8]) -> Option<IndexEntry> {
     })
 }
 
-/// How far `offset` lies into a segment that starts at `start`; the roll rules bound it.
+/// Returns `offset` relative to the segment start `start`. The roll conditions keep it within 32
+/// bits.
 pub(crate) fn delta(offset: Offset, start: Offset) -> u32 {
     u32::try_from(offset.since(start)).unwrap_or(u32::MAX)
 }
 
-/// Removes everything that the key store knows of a deleted partition.
+/// Removes all entries of a deleted partition from the index store.
 ///
 /// # Errors
-/// [`KvError`]: stale keys stay; they hold a topic id that is never used again.
+/// [`KvError`]: stale keys remain. They contain a topic id that is never reused.
 pub fn forget_partition<K: Kv>(kv: &K, topic_id: TopicId, partition: u32) -> Result<(), KvError> {
     let index = KvIndex {
         topic_id,
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_lie_apart_and_every_floor_is_the_last_that_fits() {
+    fn the_index_is_sparse_and_floor_lookups_return_the_last_match() {
         let mut index = PositionIndex::default();
         for at in 0..10 {
             index.note(entry(at * 2, at * 50, i64::from(at) * 10), 100);
@@ -237,7 +239,7 @@ mod tests {
         assert_eq!(
             index.floor_time(40),
             Some(entry(4, 100, 20)),
-            "40 may stand in what follows"
+            "timestamp 40 may occur after this entry"
         );
         index.truncate(200);
         assert_eq!(index.last(), Some(entry(4, 100, 20)));

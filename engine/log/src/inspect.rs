@@ -1,7 +1,7 @@
-//! A partition's folder as text, read without changing anything: for snapshots and for people.
+//! Read-only text dump of a partition directory, for operators and snapshot tests.
 //!
-//! One line a thing: the folder's `partition.meta`, each segment with its batches, what stands
-//! behind the last whole batch, each producer snapshot.
+//! Prints one line for `partition.meta`, each segment, each batch, any bytes after the last
+//! complete batch, and each producer snapshot. Kafka: `kafka-dump-log.sh`.
 
 mod diff;
 
@@ -19,56 +19,56 @@ use crate::segment::{FIRST_AT, name, read_header};
 
 pub use diff::{Comparison, Difference, Differs, Side, diff};
 
-/// Something in a folder that is not as it should be.
+/// A problem found in a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A segment's header or a batch is damaged.
+    /// A segment header or a batch is corrupt.
     Corrupt {
-        /// The file, without its folder.
+        /// The file name, without its directory.
         file: String,
-        /// Where and what.
+        /// The position and kind of the corruption.
         corrupt: Corrupt,
     },
-    /// Bytes behind the last whole batch: a torn or zero tail, cut by the next start.
+    /// A torn or zero-filled tail after the last complete batch. The next startup truncates it.
     Tail {
-        /// The file, without its folder.
+        /// The file name, without its directory.
         file: String,
-        /// Where the tail starts.
+        /// The position at which the tail starts.
         at: u64,
-        /// How long it is.
+        /// The length of the tail in bytes.
         len: u64,
-        /// Only zeros: reserved space.
+        /// The tail is all zeros: preallocated space.
         zeros: bool,
     },
-    /// Offsets that no segment holds although segments before and behind them are there.
+    /// Offsets are missing between two segments.
     Gap {
-        /// The file behind the gap, without its folder.
+        /// The name of the file after the gap, without its directory.
         file: String,
-        /// The offset that should be the file's first.
+        /// The expected start offset of the file.
         expected: Offset,
-        /// The offset that is.
+        /// The actual start offset of the file.
         found: Offset,
     },
-    /// `partition.meta` or a producer snapshot that the next start rebuilds.
+    /// A corrupt `partition.meta` or producer snapshot. The next startup rebuilds it.
     Cache {
-        /// The file, without its folder.
+        /// The file name, without its directory.
         file: String,
     },
 }
 
-/// The folder as text; every batch is verified.
+/// Returns a text dump of a partition directory, verifying every batch.
 ///
 /// # Errors
-/// The disk refuses to read.
+/// An I/O error.
 pub fn dump<D: Disk>(disk: &D, folder: &str) -> Result<String, DiskError> {
     let mut out = String::new();
     walk(disk, folder, &mut out).map(|_| out)
 }
 
-/// What is not as it should be in the folder; empty for a whole log.
+/// Returns the problems in a partition directory; empty for an intact log.
 ///
 /// # Errors
-/// The disk refuses to read.
+/// An I/O error.
 pub fn verify<D: Disk>(disk: &D, folder: &str) -> Result<Vec<Finding>, DiskError> {
     walk(disk, folder, &mut String::new())
 }
@@ -117,7 +117,7 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
         }
         MetaRead::Newer(version) => line(out, format_args!("{file}: format version {version}")),
         MetaRead::Damaged => {
-            line(out, format_args!("{file}: damaged"));
+            line(out, format_args!("{file}: corrupt"));
             findings.push(Finding::Cache {
                 file: file.to_owned(),
             });
@@ -125,7 +125,7 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
     }
 }
 
-/// The lines of one segment; answers the offset that the next one should start with.
+/// Prints one segment. Returns the expected start offset of the next segment.
 fn segment_lines<D: Disk>(
     disk: &D,
     folder: &str,
@@ -248,7 +248,7 @@ fn tail_line<F: File>(
         return Ok(());
     }
     let zeros = is_zero_tail(&file.view(at, tail.min(64) as usize)?);
-    let what = if zeros { "zeros" } else { "no whole batch" };
+    let what = if zeros { "zeros" } else { "incomplete batch" };
     line(out, format_args!("  @{at} {tail} bytes: {what}"));
     findings.push(Finding::Tail {
         file: file_name.to_owned(),
@@ -261,7 +261,7 @@ fn tail_line<F: File>(
 
 fn snapshot_line(file: &str, content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
     let Some(snapshot) = producer_state::decode(content) else {
-        line(out, format_args!("{file}: damaged"));
+        line(out, format_args!("{file}: corrupt"));
         findings.push(Finding::Cache {
             file: file.to_owned(),
         });
@@ -283,7 +283,7 @@ fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = writeln!(out, "{text}");
 }
 
-/// The path of `file` in `folder`, which may be the disk's own.
+/// The path of `file` in a directory. The empty string is the disk's root directory.
 fn path_in(folder: &str, file: &str) -> String {
     match folder {
         "" => file.to_owned(),

@@ -1,12 +1,12 @@
 //! One partition's log on disk: segments, indexes, leader epochs, producer state, recovery.
 //!
-//! [`Log`] owns the folder of one partition (`docs/format/log.md`). Each of its steps is
-//! synchronous on the page cache and short; what must reach the platter comes back as a
-//! [`SyncJob`], which the caller awaits outside its lock and reports by [`Log::finish_sync`].
-//! [`DataDir`] owns what all partitions share: identity, checkpoint file, clean-shutdown marker.
+//! [`Log`] owns the directory of one partition (`docs/format/log.md`). Its operations are short,
+//! synchronous and work on the page cache. Work that needs an fsync is returned as a [`SyncJob`],
+//! which the caller awaits outside its lock and completes with [`Log::finish_sync`]. [`DataDir`]
+//! owns the state that all partitions share: identity, checkpoint file and clean-shutdown marker.
 //!
-//! The log files are the truth. Position index, checkpoint, producer snapshots and the epoch
-//! list can be lost or damaged: they are rebuilt from the log.
+//! The segment files are the source of truth. The position index, checkpoint, producer snapshots
+//! and leader epoch cache are rebuilt from them if lost or corrupt.
 
 mod checkpoint;
 mod coding;

@@ -1,14 +1,14 @@
-//! One partition's log: its segments, and what is remembered about them.
+//! One partition's log: its segments and the in-memory state derived from them.
 //!
 //! ```text
 //!             append, roll          begin_sync ... finish_sync
-//!  Serving --------------> Serving -----------------------------> Serving, `synced` moved
-//!     |  a write or sync failed
+//!  Serving --------------> Serving -----------------------------> Serving, `synced` advanced
+//!     |  a write or fsync failed
 //!     v
-//!  Failed: appends are refused, synced records are read; reopening recovers from disk
+//!  Failed: appends are rejected, synced records stay readable; reopening recovers from disk
 //! ```
 //!
-//! The steps are split by event: one file below `log/` for each.
+//! Each operation is implemented in its own file under `log/`.
 
 mod append;
 mod close;
@@ -62,10 +62,10 @@ use state::{Active, Doomed, Left, Leftover, SyncPoint};
 /// The file type of a runtime's disk.
 pub(crate) type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
 
-/// The log of one partition.
+/// The log of one partition. Kafka: `UnifiedLog`.
 ///
-/// Log start <= log end; `synced` is at most the log end. Shared between cores behind a lock;
-/// no step waits for the device.
+/// The log start offset and `synced` never exceed the log end offset. Cores share the log through a
+/// lock; no method waits for the device.
 pub struct Log<R: Runtime> {
     disk: R::Disk,
     kv: Option<R::Kv>,
@@ -82,59 +82,59 @@ pub struct Log<R: Runtime> {
     epochs: Epochs,
     producers: Producers,
     snapshots: Snapshots<FileOf<R>>,
-    /// Up to where everything is on the platter.
+    /// The point up to which the log is durable.
     synced: SyncPoint,
-    /// The checkpoint that this opening recovered from, or the last one before a truncation whose
-    /// border was hidden by damage. [`Log::checkpoint`] reports it until a sync job has succeeded:
-    /// before that nothing newer is durable, and the next start must recover from the same place.
+    /// The checkpoint that recovery started from, or the last one before a truncation whose batch
+    /// boundary was hidden by corruption. [`Log::checkpoint`] returns it until a sync job succeeds:
+    /// until then nothing newer is durable, and the next startup must recover from the same point.
     opened: Option<crate::LogCheckpoint>,
-    /// The log start that survives a crash.
+    /// The durable log start offset.
     start_published: Offset,
     /// Segments with lower numbers were durable before the current `partition.meta` was published.
     synced_below: SegmentNo,
-    /// The log start before the disk lost the first records of the log. `partition.meta` keeps this
-    /// old start until [`Log::settle_front`], so that a restart finds the loss again.
+    /// The log start offset before the head of the log was lost. `partition.meta` keeps this old
+    /// offset until [`Log::settle_front`], so that the loss is detected again after a restart.
     front_lost: Option<Offset>,
-    /// Counts truncations and restarts. A sync job that began before one does not move `synced`.
+    /// Counts truncations and resets. A sync job that began before one does not advance `synced`.
     truncations: u64,
-    /// The sync point from before the log started over at another offset. Until `partition.meta`
-    /// records the new start, recovery begins here and no new record is durable.
+    /// The sync point from before the log was reset to another offset. Until `partition.meta` has
+    /// the new log start offset, recovery begins here and no new record is durable.
     restarted: Option<SyncPoint>,
-    /// After a crash, truncated records could reappear in front of records that are appended now.
-    /// So nothing is appended before a sync job has succeeded.
+    /// Appends are blocked until a sync job succeeds, because after a crash truncated records could
+    /// reappear before newly appended ones.
     awaits_sync: bool,
     sync_in_flight: bool,
-    /// Counts sync jobs that succeeded.
+    /// The number of successful sync jobs.
     syncs_done: u64,
-    /// The disk was full at opening: records past `synced` could not be written again, or torn
-    /// bytes not sealed off. A sync of them proves nothing, so nothing is synced or appended until
-    /// the log is reopened with more space.
+    /// The disk was full during recovery, so records after `synced` could not be rewritten, or no
+    /// new segment could be created after a torn tail. An fsync would not prove them durable, so
+    /// syncs and appends are blocked until the log is reopened with more space.
     tail_in_doubt: bool,
-    /// Files that were cut since their last sync.
+    /// Segments whose files were truncated since their last fsync.
     files_cut: Vec<SegmentNo>,
-    /// Names in the folder changed since its last sync.
+    /// The partition directory's entries changed since its last fsync.
     folder_dirty: bool,
-    /// The folder's own name in the data folder may not be durable.
+    /// The partition directory's entry in the data directory may not be durable.
     root_dirty: bool,
-    /// `partition.meta` is there, or may be.
+    /// `partition.meta` exists, or may exist.
     meta_exists: bool,
-    /// Log start or epochs differ from `partition.meta`.
+    /// The log start offset or the epochs differ from `partition.meta`.
     meta_dirty: bool,
-    /// The last sync job had no space for `partition.meta`. No job begins for that file alone
-    /// before this is cleared, for example by retention.
+    /// The last sync job had no space for `partition.meta`. No job starts for that file alone until
+    /// this flag is cleared, for example by retention.
     meta_stalled: bool,
-    /// The last attempt to write `partition.meta` had no space: its epochs may be older than the
-    /// synced records.
+    /// The last write of `partition.meta` failed on a full disk, so its epochs may be older than
+    /// the synced records.
     epochs_lag: bool,
-    /// Files of deleted segments. Each is removed after its delay, once no power loss can make the
-    /// log need it again.
+    /// Files of deleted segments. Each is removed after its delay, once recovery from a power loss
+    /// can no longer need it.
     doomed: Vec<Doomed>,
-    /// Bytes and files that recovery and truncation left past the log end. They are removed once
+    /// Bytes and files that recovery and truncation left after the log end. They are removed once
     /// the segment that replaces them is durable.
     leftovers: Vec<Leftover>,
-    /// The removal of the latest leftovers is durable once `syncs_done` has reached this.
+    /// The removal of the latest leftovers is durable once `syncs_done` reaches this value.
     leftovers_gone: u64,
-    /// Index entries on their way to the key store.
+    /// Operations for the index store, which the next sync job writes.
     kv_pending: Vec<KvOp>,
     failed: Option<DiskError>,
 }
@@ -156,12 +156,13 @@ impl<R: Runtime> Log<R> {
         after.saturating_sub(1)
     }
 
-    /// Takes the log offline after a failed write or sync: nothing is tried again on its files.
+    /// Takes the log offline after a failed write or fsync. I/O on its files is never retried.
     pub fn fail(&mut self, error: DiskError) {
         self.failed.get_or_insert(error);
     }
 
-    /// Asserted after each change; a violation stops the broker rather than serve wrong data.
+    /// Asserts the log's invariants after each change. A violation stops the broker rather than
+    /// serve wrong data.
     #[track_caller]
     fn check(&self) {
         let (start, end) = (self.start, self.end());
@@ -176,12 +177,12 @@ impl<R: Runtime> Log<R> {
         let (last, next) = (self.last().no, self.next_segment);
         assert!(
             last < next,
-            "segment number {last} would be used again: next is {next}"
+            "segment number {last} would be reused: next is {next}"
         );
     }
 }
 
-/// The folder of a partition, relative to the data folder.
+/// The directory of a partition, relative to the data directory.
 pub(crate) fn folder_of(name: &TopicPartition) -> String {
     name.to_string()
 }

@@ -1,12 +1,12 @@
-//! `partition.meta`: a partition's topic id, its log start and its leader epochs.
+//! `partition.meta`: a partition's topic id, log start offset and leader epochs.
 //!
 //! ```text
 //! "HWPM" | version u8 (1) | topic_id [16] | log_start u64 | next_segment u64
 //!   | epoch_count u32 | (epoch u32 | start u64)* | crc u32
 //! ```
 //!
-//! Written with the second segment at the latest; replaced atomically by a sync job when the log
-//! start or the epochs changed. Specified in `docs/format/log.md`.
+//! The file is first written no later than the second segment. A sync job replaces it atomically
+//! when the log start offset or the epochs change. Specified in `docs/format/log.md`.
 
 use bytes::{BufMut, Bytes};
 use highwater_types::{Offset, SegmentNo, TopicId};
@@ -22,12 +22,12 @@ const VERSION: u8 = 1;
 pub(crate) struct PartitionMeta {
     pub(crate) topic_id: TopicId,
     pub(crate) log_start: Offset,
-    /// The lowest segment number that was never used when this was written.
+    /// The lowest segment number that was unused when the file was written.
     pub(crate) next_segment: SegmentNo,
     pub(crate) epochs: Epochs,
 }
 
-/// What stands in the file.
+/// The result of decoding the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum MetaRead {
     Good(PartitionMeta),
@@ -35,9 +35,9 @@ pub(crate) enum MetaRead {
     Damaged,
 }
 
-/// The log start in the content of `topic`'s `partition.meta`, for tools that read the folder of a
-/// log that is not open. `None` when the content is damaged, of a newer version, or another
-/// topic's.
+/// Decodes the log start offset from the content of `partition.meta`, for tools that read a log
+/// without opening it. Returns `None` if the content is corrupt, has a newer version, or does not
+/// belong to `topic`.
 #[must_use]
 pub fn stored_start(content: &[u8], topic: TopicId) -> Option<Offset> {
     match PartitionMeta::decode(content) {

@@ -1,9 +1,9 @@
-//! What idempotent producers wrote last: duplicates are recognised, gaps refused.
+//! Idempotent producer state (KIP-98): detects duplicate batches and rejects sequence gaps.
 //!
-//! Kafka rules 71-80; kafka items 2, 3, 16 and 18. The table is a cache of the log: snapshots hold
-//! all five batches of each producer, replay of the log adds the rest. A producer is idle by the
-//! broker's clock, not by its own timestamps: records stamped 1970 must not make the broker forget
-//! who sent them.
+//! Kafka: `ProducerStateManager` (kafka rules 71-80; kafka items 2, 3, 16 and 18). The state is
+//! derived from the log: snapshots hold the last five batches of each producer, and replay adds the
+//! rest. Idle time is measured by the broker's clock, not by record timestamps, so that records
+//! with old timestamps do not expire their producer.
 
 mod snapshot;
 #[cfg(test)]
@@ -16,33 +16,33 @@ use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
 pub(crate) use snapshot::{Snapshot, decode, encode};
 
-/// How many batches of a producer are remembered; clients keep no more in flight (kafka rule 73).
+/// The number of batches retained per producer; clients keep no more in flight (kafka rule 73).
 pub(crate) const WINDOW: usize = 5;
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
-/// At most this many refused producers are remembered: a hostile client can invent ids.
+/// The maximum number of producers with a tracked rejection. A hostile client can invent ids.
 const REFUSED_MAX: usize = 10_000;
 
-/// One remembered batch.
+/// The metadata of one of a producer's recent batches. Kafka: `BatchMetadata`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct BatchEntry {
     /// Sequence number of its first record.
     pub first_sequence: i32,
     /// Sequence number of its last record.
     pub last_sequence: i32,
-    /// The offset its first record got.
+    /// The offset of its first record.
     pub base_offset: Offset,
-    /// The offset its last record got.
+    /// The offset of its last record.
     pub last_offset: Offset,
     /// Its largest timestamp.
     pub timestamp: i64,
 }
 
-/// One producer in one partition.
+/// The state of one producer in one partition. Kafka: `ProducerStateEntry`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
-    /// Its newest epoch.
+    /// The producer's newest epoch.
     pub epoch: ProducerEpoch,
-    /// When it last wrote, by the broker's wall clock in ms.
+    /// The time of the producer's last append, by the broker's wall clock in ms.
     pub last_seen_ms: i64,
     batches: [BatchEntry; WINDOW],
     batch_count: u8,
@@ -58,7 +58,7 @@ impl ProducerEntry {
         }
     }
 
-    /// The remembered batches of the current epoch, oldest first; at most five.
+    /// The last batches of the current epoch, oldest first; at most five.
     #[must_use]
     pub fn batches(&self) -> &[BatchEntry] {
         &self.batches[..usize::from(self.batch_count)]
@@ -74,20 +74,21 @@ impl ProducerEntry {
     }
 }
 
-/// A producer's batch does not fit what it wrote before; nothing was appended.
+/// A batch is inconsistent with its producer's earlier batches. Nothing was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerRefusal {
-    /// A gap, or a duplicate older than the window: the client must stop or reset.
+    /// A sequence gap, or a duplicate older than the last five batches. The client must stop or
+    /// reset.
     #[error("producer {} sent sequence {got}, expected {expected}", .producer.0)]
     OutOfOrder {
         /// The producer.
         producer: ProducerId,
-        /// The sequence number that would fit.
+        /// The expected sequence number.
         expected: i32,
         /// The batch's first sequence number.
         got: i32,
     },
-    /// A newer epoch of the producer has written.
+    /// The producer is fenced: a newer producer epoch has appended.
     #[error("producer {} sent epoch {}, current is {}", .producer.0, .got.0, .current.0)]
     OldEpoch {
         /// The producer.
@@ -99,57 +100,56 @@ pub enum ProducerRefusal {
     },
 }
 
-/// What a check says about a batch that may be appended.
+/// The result of validating an acceptable batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Append it.
+    /// The batch is new and must be appended.
     New,
-    /// It was appended before, as this entry.
+    /// The batch is a duplicate of this entry.
     Duplicate(BatchEntry),
 }
 
-/// A batch of a producer, as the table sees it.
+/// The producer id, epoch and sequence range of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Incoming {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
-    /// -1 for markers: they carry no sequence.
+    /// -1 for transaction markers, which have no sequence number.
     pub(crate) first_sequence: i32,
     pub(crate) last_sequence: i32,
 }
 
-/// For `forgotten`: no producer can be missing.
+/// Value of `forgotten` when no producer's state can be missing.
 const NOBODY: ProducerId = ProducerId(-1);
 
-/// For `forgotten`: any producer may be missing.
+/// Value of `forgotten` when any producer's state may be missing.
 pub(crate) const ANYBODY: ProducerId = ProducerId(i64::MAX);
 
-/// The producers of one partition.
+/// The producer state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producers {
     entries: BTreeMap<ProducerId, ProducerEntry>,
-    /// The largest id of a producer that may have written and not be in the table, because it
-    /// expired or its records are gone. Ids rise and are never given out again, so a producer with
-    /// a larger id that is not in the table never wrote.
+    /// The largest id of a producer that may have appended but has no entry, because it expired or
+    /// its records are gone. Ids increase and are never reused, so a producer with a larger id and
+    /// no entry has never appended.
     pub(crate) forgotten: ProducerId,
-    /// For producers that are not in the table: the first batch that was refused. Batches that were
-    /// in flight behind it must not overtake it. This is not stored: a restart ends what is in
-    /// flight.
+    /// The first rejected batch of each producer that has no entry. Later in-flight batches must
+    /// not overtake it. Not persisted, because no batch stays in flight across a restart.
     refused: BTreeMap<ProducerId, Refused>,
 }
 
-/// A producer's first refused batch, which the producer has to send again. Batches that were in
-/// flight behind it must not overtake it.
+/// A producer's first rejected batch, which the producer must retry. Later in-flight batches must
+/// not overtake it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
     epoch: ProducerEpoch,
     first: i32,
-    /// How many later batches were refused because of it since it last arrived.
+    /// The number of later batches rejected because of this one since it was last received.
     behind: u8,
 }
 
 impl Refused {
-    /// The batch at `place` was refused.
+    /// Records the rejection of the batch with the given producer epoch and base sequence.
     #[must_use]
     pub fn new(place: &Producer) -> Self {
         Self {
@@ -159,26 +159,26 @@ impl Refused {
         }
     }
 
-    /// Whether the batch of this epoch and sequence number would overtake it.
+    /// Whether a batch with this epoch and sequence number would overtake the rejected batch.
     fn holds(&self, epoch: ProducerEpoch, sequence: i32) -> bool {
         self.epoch == epoch && is_behind(sequence, self.first)
     }
 
-    /// Whether the batch at `place` would overtake it.
+    /// Whether the given batch would overtake the rejected batch.
     #[must_use]
     pub fn holds_up(&self, place: &Producer) -> bool {
         self.holds(place.epoch, place.base_sequence)
     }
 
-    /// Whether the batch at `place` comes before it.
+    /// Whether the rejected batch comes after the given batch.
     #[must_use]
     pub fn comes_after(&self, place: &Producer) -> bool {
         self.epoch == place.epoch && is_behind(self.first, place.base_sequence)
     }
 
-    /// Notes that the batch at `place` was refused, too. Answers false when the first refused batch
-    /// is not expected any more: more batches arrived without it than a client has in flight
-    /// (kafka rule 73), so it was written elsewhere or given up.
+    /// Records that the given batch was also rejected. Returns false if the first rejected batch is
+    /// no longer expected: more batches arrived without it than a client can have in flight (kafka
+    /// rule 73), so it was appended elsewhere or abandoned.
     #[must_use]
     pub fn stands(&mut self, place: &Producer) -> bool {
         if !self.holds_up(place) {
@@ -201,7 +201,7 @@ impl Default for Producers {
 }
 
 impl Producers {
-    /// An empty table, for a log in which any producer may have written.
+    /// An empty state for a log to which any producer may have appended.
     pub(crate) fn unknown() -> Self {
         Self {
             forgotten: ANYBODY,
@@ -209,12 +209,13 @@ impl Producers {
         }
     }
 
-    /// Any producer up to id `newest` may have written and be missing from the table.
+    /// Records that any producer with an id up to `newest` may have appended without having an
+    /// entry.
     pub(crate) fn forget_up_to(&mut self, newest: ProducerId) {
         self.forgotten = self.forgotten.max(newest);
     }
 
-    /// No producer id from `next` on has written yet.
+    /// Records that no producer with an id of `next` or higher has appended yet.
     pub(crate) fn know_below(&mut self, next: ProducerId) {
         self.forgotten = self.forgotten.min(ProducerId(next.0 - 1));
     }
@@ -223,7 +224,7 @@ impl Producers {
         self.entries.is_empty()
     }
 
-    /// Whether it is certain that no producer has written.
+    /// Whether it is certain that no producer has appended.
     pub(crate) fn never_wrote(&self) -> bool {
         self.is_empty() && self.forgotten == NOBODY
     }
@@ -241,7 +242,7 @@ impl Producers {
         self.entries.iter().map(|(id, entry)| (*id, entry))
     }
 
-    /// Whether `batch` may be appended.
+    /// Validates the epoch and sequence of `batch`, and detects duplicates.
     pub(crate) fn check(&self, batch: &Incoming) -> Result<Verdict, ProducerRefusal> {
         let refuse = |expected| {
             let (producer, got) = (batch.id, batch.first_sequence);
@@ -253,11 +254,11 @@ impl Producers {
         };
         let entry = match self.entries.get(&batch.id) {
             Some(entry) => entry,
-            // A producer that never wrote must start at 0: its first batch may have been refused,
-            // and those in flight behind it must not overtake it.
+            // A new producer must start at sequence 0. Its first batch may have been rejected, and
+            // later in-flight batches must not overtake it.
             None if batch.id > self.forgotten && batch.first_sequence > 0 => return refuse(0),
-            // Kafka rule 77: a producer without state may continue with any sequence number, but
-            // must not overtake its refused batch.
+            // As in Kafka, a producer without state may continue at any sequence number (kafka rule
+            // 77), but it must not overtake its rejected batch.
             None => {
                 let refused = self.refused.get(&batch.id);
                 return match refused {
@@ -300,7 +301,7 @@ impl Producers {
         }
     }
 
-    /// Says that the batch at `place` was refused, and that its producer will send it again.
+    /// Records that the given batch was rejected, and that its producer will retry it.
     pub(crate) fn refuse(&mut self, place: &Producer) {
         if self.entries.contains_key(&place.id) || place.base_sequence < 0 {
             return;
@@ -314,14 +315,14 @@ impl Producers {
         }
     }
 
-    /// Takes over from `before`, the table of the same log before it was reopened by this process:
-    /// batches that were in flight still are.
+    /// Carries over rejections and `forgotten` from `before`, the state before this process
+    /// reopened the log. In-flight batches can still arrive.
     pub(crate) fn replaces(&mut self, before: &Self) {
         self.refused.clone_from(&before.refused);
         self.forget_up_to(before.forgotten);
     }
 
-    /// Notes that the batch `head` is in the log, after an append or in a replay.
+    /// Updates the state with the batch `head`, after an append or during a replay.
     pub(crate) fn appended(&mut self, head: &BatchHead, now_ms: i64) {
         let Some(batch) = incoming(&head.facts) else {
             return;
@@ -346,8 +347,8 @@ impl Producers {
         }
     }
 
-    /// Takes over from `before` what this table, rebuilt from a log that ends at `end`, lacks:
-    /// batches whose records are not in the log any more.
+    /// Merges from `before` the batches that this state, rebuilt from a log that ends at `end`,
+    /// lacks because their records were deleted.
     pub(crate) fn recall(&mut self, before: Self, end: Offset) {
         self.forget_up_to(before.forgotten);
         self.refused = before.refused;
@@ -376,8 +377,8 @@ impl Producers {
         }
     }
 
-    /// Forgets producers that were idle for longer than `expiry_ms` (kafka rule 78); answers how
-    /// many.
+    /// Removes producers that were idle for longer than `expiry_ms` (kafka rule 78). Returns their
+    /// number.
     pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: u64) -> usize {
         let before = self.entries.len();
         let forgotten = &mut self.forgotten;
@@ -392,7 +393,7 @@ impl Producers {
     }
 }
 
-/// The producer side of a batch's facts; `None` for batches without a producer.
+/// Extracts the producer fields of a batch header; `None` for a batch without a producer id.
 pub(crate) fn incoming(facts: &highwater_record::BatchFacts) -> Option<Incoming> {
     let producer = facts.producer?;
     Some(Incoming {
@@ -410,7 +411,7 @@ fn next(last: i32) -> i32 {
     last.checked_add(1).unwrap_or(0)
 }
 
-/// Whether the batch at `sequence` comes after the one at `first`, in a ring of 2^31 numbers.
+/// Whether `sequence` comes after `first`, modulo 2^31.
 fn is_behind(sequence: i32, first: i32) -> bool {
     let distance = sequence.wrapping_sub(first) & i32::MAX;
     sequence >= 0 && distance > 0 && distance < 1 << 30

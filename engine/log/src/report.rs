@@ -1,48 +1,48 @@
-//! What opening a log found, cut and rebuilt; the start prints it.
+//! The result of log recovery, which the broker logs at startup.
 
 use std::fmt;
 
 use highwater_record::Corrupt;
 use highwater_types::Offset;
 
-/// What opening a log found, cut and rebuilt.
+/// A summary of the problems, truncations and rebuilds in the recovery of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// Nothing was scanned: the checkpoint of a clean shutdown holds.
+    /// Recovery was skipped because the checkpoint of a clean shutdown was valid.
     pub clean: bool,
-    /// Bytes whose checksums were checked.
+    /// The number of bytes whose checksums were verified.
     pub scanned_bytes: u64,
-    /// Bytes cut from the end: torn or never whole.
+    /// The number of torn or incomplete bytes truncated from the end.
     pub cut_bytes: u64,
-    /// Segment files dropped behind the cut.
+    /// The number of segment files dropped after the truncation point.
     pub cut_segments: u64,
-    /// The damage at which the log was cut, if it was more than a torn tail.
+    /// The file and corruption at which the log was truncated, unless it was only a torn tail.
     pub cut_at: Option<(String, Corrupt)>,
-    /// Bytes written again because an earlier sync of them may have failed.
+    /// The number of bytes rewritten because an earlier fsync of them may have failed.
     pub rewritten_bytes: u64,
-    /// The disk was too full to write them again, or to open a new segment behind torn bytes.
-    /// Nothing may be appended before the log is reopened with more space.
+    /// The disk was too full to rewrite them, or to create a new segment after a torn tail. Appends
+    /// are blocked until the log is reopened with more space.
     pub no_space: bool,
-    /// Sealed segments whose header is damaged; they are not served.
+    /// Sealed segments that are not served because their header is corrupt.
     pub broken_segments: Vec<String>,
-    /// Other segments whose header is damaged: all their records are served.
+    /// The number of segments with a corrupt header whose records are all still served.
     pub headers_damaged: u64,
-    /// Synced records that are gone: offsets from the first to before the second.
+    /// The offset range `[from, to)` of synced records that were lost.
     pub missing: Option<(Offset, Offset)>,
-    /// As `missing`, further on: the disk lost both the front and the end of the log.
+    /// A second lost range, if both the head and the tail of the log were lost.
     pub missing_end: Option<(Offset, Offset)>,
-    /// `partition.meta` was missing or damaged and is written anew.
+    /// `partition.meta` was missing or corrupt and is being rebuilt.
     pub meta_rebuilt: bool,
-    /// The epoch list was rebuilt from the log.
+    /// The leader epoch cache was rebuilt from the log.
     pub epochs_rebuilt: bool,
-    /// Producer snapshots that were damaged or did not fit the log.
+    /// The number of producer snapshots that were corrupt or did not match the log.
     pub snapshots_dropped: u64,
-    /// Batches replayed to bring producer state up to the log end.
+    /// The number of batches replayed to rebuild the producer state.
     pub batches_replayed: u64,
 }
 
 impl RecoveryReport {
-    /// Whether an operator should read it.
+    /// Whether the report contains something that an operator should see.
     #[must_use]
     pub fn is_notable(&self) -> bool {
         self.cut_bytes > 0
@@ -64,7 +64,7 @@ impl fmt::Display for RecoveryReport {
             write!(f, "scanned {} bytes", self.scanned_bytes)?;
         }
         if self.cut_bytes > 0 || self.cut_segments > 0 {
-            write!(f, ", cut {} bytes", self.cut_bytes)?;
+            write!(f, ", truncated {} bytes", self.cut_bytes)?;
         }
         if self.cut_segments > 0 {
             write!(f, " and {} later segments", self.cut_segments)?;
@@ -73,25 +73,25 @@ impl fmt::Display for RecoveryReport {
             write!(f, " ({file}: {corrupt})")?;
         }
         if self.rewritten_bytes > 0 {
-            write!(f, ", wrote {} unsynced bytes again", self.rewritten_bytes)?;
+            write!(f, ", rewrote {} unsynced bytes", self.rewritten_bytes)?;
         }
         if self.no_space {
-            f.write_str(", had no space to write the unsynced bytes again")?;
+            f.write_str(", had no space to rewrite the unsynced bytes")?;
         }
         for file in &self.broken_segments {
-            write!(f, ", {file} has a damaged header and is not served")?;
+            write!(f, ", {file} has a corrupt header and is not served")?;
         }
         if self.headers_damaged > 0 {
-            f.write_str(", did without a damaged segment header")?;
+            f.write_str(", ignored a corrupt segment header")?;
         }
         for (from, to) in self.missing.into_iter().chain(self.missing_end) {
             write!(f, ", synced records [{from}, {to}) are missing")?;
         }
         if self.meta_rebuilt {
-            f.write_str(", wrote partition.meta anew")?;
+            f.write_str(", rebuilt partition.meta")?;
         }
         if self.epochs_rebuilt {
-            f.write_str(", rebuilt the epoch list from the log")?;
+            f.write_str(", rebuilt the leader epoch cache from the log")?;
         }
         if self.snapshots_dropped > 0 {
             write!(f, ", dropped {} producer snapshots", self.snapshots_dropped)?;

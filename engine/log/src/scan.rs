@@ -1,14 +1,14 @@
-//! Walking a segment file from batch to batch by their heads, without touching the records.
+//! Scans a segment file by batch headers, without reading the records.
 
 use bytes::Bytes;
 use highwater_record::{BatchHead, Corrupt, CorruptReason, FIXED_BYTES, StoredBatch};
 use highwater_runtime::{DiskError, File};
 use highwater_types::{Offset, Position};
 
-/// How much is viewed at once; a batch with a larger head asks for more.
+/// The number of bytes viewed at once, unless a batch header is larger.
 const WINDOW_BYTES: u64 = 4096;
 
-/// Why a walk stopped before its end.
+/// The reason why a scan stopped early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ScanError {
     Disk(DiskError),
@@ -27,19 +27,19 @@ impl From<Corrupt> for ScanError {
     }
 }
 
-/// A walk over the stored batches in `[at, end)` of a file.
+/// Iterates over the headers of the batches in `[at, end)` of a file.
 pub(crate) struct Hops<F> {
     file: F,
     at: u64,
     end: u64,
     window: Bytes,
     window_at: u64,
-    /// The walk ends before this offset: from here on the next segment holds the records, and
-    /// batches in this file were cut.
+    /// The scan ends before this offset. Later records are in the next segment, and later batches
+    /// in this file were truncated.
     until: Offset,
-    /// The end of the last batch: the next one cannot start before it.
+    /// The end offset of the previous batch. The next batch cannot start before it.
     from: Offset,
-    /// The last batch before `until` was seen.
+    /// The scan has reached the last batch before `until`.
     ended: bool,
 }
 
@@ -58,35 +58,37 @@ impl<F: File> Hops<F> {
         }
     }
 
-    /// Ends the walk before the first batch at or past `end`.
+    /// Ends the scan before the first batch at or after offset `end`.
     pub(crate) fn until(mut self, end: Offset) -> Self {
         self.until = end;
         self
     }
 
-    /// Says that the walk begins at the batch with offset `at`. Past the end it finds nothing.
+    /// Declares that the scan starts at the batch with offset `at`. The scan is empty if `at` is
+    /// past its end.
     pub(crate) fn starting(mut self, at: Offset) -> Self {
         (self.from, self.ended) = (at, at >= self.until);
         self
     }
 
-    /// Whether the walk has seen the last batch before the end that [`Hops::until`] names. If it
-    /// ended earlier it has met damage: bytes that are torn, or belong elsewhere.
+    /// Whether the scan has reached the offset set by [`Hops::until`]. A scan that ends earlier has
+    /// hit corruption: torn or misplaced bytes.
     pub(crate) fn is_whole(&self) -> bool {
         self.ended
     }
 
-    /// Where the next batch would start: past all whole batches seen so far.
+    /// The position after the last complete batch scanned.
     pub(crate) fn at(&self) -> u64 {
         self.at
     }
 
-    /// The file that is walked.
+    /// The file being scanned.
     pub(crate) fn file(&self) -> &F {
         &self.file
     }
 
-    /// The next whole batch and its place. `None`: the walk's end, or a torn or zero tail there.
+    /// Returns the position and header of the next complete batch, or `None` at the end or at a
+    /// torn or zero tail.
     pub(crate) fn next(&mut self) -> Result<Option<(u64, BatchHead)>, ScanError> {
         if self.ended {
             return Ok(None);
@@ -112,7 +114,7 @@ impl<F: File> Hops<F> {
         Ok(None)
     }
 
-    /// At least `want` bytes from the walk's place on; the caller keeps them below the end.
+    /// Returns at least `want` bytes from the current position. The caller must stay within `end`.
     fn bytes(&mut self, want: u64) -> Result<&[u8], DiskError> {
         let skip = self.at - self.window_at;
         if skip + want > self.window.len() as u64 {
@@ -125,17 +127,17 @@ impl<F: File> Hops<F> {
     }
 }
 
-/// What stands at the front of some bytes.
+/// The result of probing a buffer for a batch header.
 pub(crate) enum Front {
-    /// A batch that ends in the file.
+    /// A batch that ends within the file.
     Batch(BatchHead),
-    /// Nothing: the end, or a torn or zero tail.
+    /// No batch: the end of the file, or a torn or zero tail.
     End,
-    /// Its head is larger than these bytes.
+    /// More bytes are needed to parse the header.
     More,
 }
 
-/// Examines the front of `bytes`, read at position `at`; the file has `rest` bytes from there on.
+/// Probes `bytes`, read at position `at`, for a batch header. `rest` bytes remain in the file.
 pub(crate) fn front(bytes: &[u8], at: u64, rest: u64) -> Result<Front, Corrupt> {
     if let Some(head) = BatchHead::parse(bytes, Position(at))? {
         if head.len() < FIXED_BYTES {
@@ -153,17 +155,17 @@ pub(crate) fn front(bytes: &[u8], at: u64, rest: u64) -> Result<Front, Corrupt> 
     Ok(if is_end { Front::End } else { Front::More })
 }
 
-/// Whether a frame of zeros stands here: reserved space that nobody has written to.
+/// Whether `bytes` starts with an all-zero frame, which is unwritten preallocated space.
 pub(crate) fn is_zero_tail(bytes: &[u8]) -> bool {
     bytes.len() >= FIXED_BYTES && bytes[..FIXED_BYTES].iter().all(|byte| *byte == 0)
 }
 
-/// Whether a whole batch starts at `at` in a file of `len` bytes.
+/// Whether a complete batch starts at `at` in a file of `len` bytes.
 pub(crate) fn stands_batch<F: File>(file: &F, at: u64, len: u64) -> bool {
     matches!(Hops::new(file, at, len).next(), Ok(Some(_)))
 }
 
-/// Reads the whole batch `head` at `at` and checks every frame of it.
+/// Reads the batch `head` at position `at` and verifies all its frames.
 pub(crate) fn verify_batch<F: File>(file: &F, at: u64, head: &BatchHead) -> Result<(), ScanError> {
     let bytes = file.view(at, head.len())?;
     match StoredBatch::parse(&bytes, Position(at))? {
@@ -176,8 +178,8 @@ pub(crate) fn verify_batch<F: File>(file: &F, at: u64, head: &BatchHead) -> Resu
     }
 }
 
-/// A fingerprint of the batch at the front of `batch`. It covers offset, lengths and checksums of
-/// the first frame, so two batches with one fingerprint are the same batch.
+/// Returns a fingerprint of the first batch in `batch`. It covers the offset, lengths and checksums
+/// of the first frame, so equal fingerprints identify the same batch.
 pub(crate) fn fingerprint(batch: &[u8]) -> u32 {
     crc32c::crc32c(&batch[..batch.len().min(64)])
 }

@@ -1,4 +1,4 @@
-//! One segment file: its range of offsets, and what is kept open and in memory for it.
+//! One segment file: its offset range, cached file handle and index. Kafka: `LogSegment`.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -10,31 +10,31 @@ use crate::index::PositionIndex;
 use crate::scan::ScanError;
 use crate::verified::Verified;
 
-/// Where the first batch of every segment starts, behind the header.
+/// The position of the first batch in every segment, just after the header.
 pub(crate) const FIRST_AT: u64 = SegmentHeader::LEN as u64;
 
-/// A segment may not grow past this: positions are kept as 32 bits.
+/// The maximum segment size, because positions are stored in 32 bits.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = u32::MAX as u64;
 
 /// One segment of a log. The last one of a log is active, the others are sealed.
 pub(crate) struct Segment<F> {
     pub(crate) no: SegmentNo,
-    /// The first offset that may lie in it.
+    /// The segment's start offset; no record in it has a lower offset.
     pub(crate) start: Offset,
     /// The start of the next segment; the log end for the active one.
     pub(crate) end: Offset,
-    /// Bytes of the header and of whole batches. The file may be longer.
+    /// The length of the header and all complete batches. The file may be longer.
     pub(crate) len: u64,
-    /// When it was made, by the broker's wall clock.
+    /// The creation time, by the broker's wall clock.
     pub(crate) created_ms: i64,
-    /// The header cannot be read: nothing of this segment is served.
+    /// Set if the header is unreadable, in which case the segment is not served.
     pub(crate) broken: Option<Corrupt>,
     cache: Mutex<Cache<F>>,
 }
 
-/// What can be dropped at any time for a sealed segment.
+/// A segment's cached state. For a sealed segment it can be dropped at any time.
 pub(crate) struct Cache<F> {
-    /// The open file; always there for the active segment.
+    /// The open file; always present for the active segment.
     pub(crate) file: Option<F>,
     /// The position index, complete up to the segment's length unless it `is_partial`.
     pub(crate) index: Option<PositionIndex>,
@@ -42,9 +42,9 @@ pub(crate) struct Cache<F> {
     pub(crate) is_partial: bool,
     /// The largest timestamp of a sealed segment; -1 for none.
     pub(crate) max_timestamp: Option<i64>,
-    /// Bytes that need no checksum check any more.
+    /// The byte ranges that need no further checksum verification.
     pub(crate) verified: Verified,
-    /// Used since the last sweep.
+    /// Whether the segment was used since the last `release_idle` call.
     pub(crate) used: bool,
 }
 
@@ -74,7 +74,7 @@ impl<F: File> Segment<F> {
         path(folder, self.no)
     }
 
-    /// Its place in the log.
+    /// The segment's number, start offset and creation time.
     pub(crate) fn place(&self) -> SegmentPlace {
         SegmentPlace {
             no: self.no,
@@ -83,32 +83,27 @@ impl<F: File> Segment<F> {
         }
     }
 
-    /// The file's name without its folder.
+    /// The file name, without its directory.
     pub(crate) fn name(&self) -> String {
         name(self.no)
     }
 
-    /// Whether no batch is in it.
+    /// Whether the segment has no batches.
     pub(crate) fn is_empty(&self) -> bool {
         self.len <= FIRST_AT
     }
 
     pub(crate) fn cache(&self) -> MutexGuard<'_, Cache<F>> {
-        let mut cache = self
-            .cache
-            .lock()
-            .expect("no step on a segment panics halfway");
+        let mut cache = self.cache.lock().expect("no panic holds this lock");
         cache.used = true;
         cache
     }
 
     pub(crate) fn cache_mut(&mut self) -> &mut Cache<F> {
-        self.cache
-            .get_mut()
-            .expect("no step on a segment panics halfway")
+        self.cache.get_mut().expect("no panic holds this lock")
     }
 
-    /// The open file, opened now if need be.
+    /// Returns the segment's file, opening it if necessary.
     pub(crate) fn file<D: Disk<File = F>>(&self, disk: &D, folder: &str) -> Result<F, DiskError> {
         let mut cache = self.cache();
         if let Some(file) = &cache.file {
@@ -119,12 +114,12 @@ impl<F: File> Segment<F> {
         Ok(file)
     }
 
-    /// Has the next read of each byte that is there now check it again.
+    /// Marks the current content as unverified, so that the next read verifies it again.
     pub(crate) fn forget_checks(&self) {
         self.cache().verified = Verified::from(self.len);
     }
 
-    /// Drops the file and the index of a sealed segment that nobody used since the last call.
+    /// Closes the file and drops the index of a sealed segment that was unused since the last call.
     pub(crate) fn release_idle(&mut self) -> bool {
         let cache = self.cache_mut();
         if std::mem::take(&mut cache.used) {
@@ -134,17 +129,14 @@ impl<F: File> Segment<F> {
         cache.file.take().is_some()
     }
 
-    /// Bytes of memory that the index takes.
+    /// The memory used by the index, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let cache = self
-            .cache
-            .lock()
-            .expect("no step on a segment panics halfway");
+        let cache = self.cache.lock().expect("no panic holds this lock");
         cache.index.as_ref().map_or(0, PositionIndex::memory_bytes)
     }
 }
 
-/// Reads the header of a file of `len` bytes; `None` when the file ends inside it or is zeros.
+/// Reads the header of a file of `len` bytes. Returns `None` if it is incomplete or all zeros.
 pub(crate) fn read_header<F: File>(file: &F, len: u64) -> Result<Option<SegmentHeader>, ScanError> {
     let view = file.view(0, (SegmentHeader::LEN as u64).min(len) as usize)?;
     match SegmentHeader::decode(&view) {

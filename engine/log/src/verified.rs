@@ -1,30 +1,30 @@
-//! Which bytes of a segment file this process has checked, or written itself.
+//! Tracks the byte ranges of a segment file that this process has verified or written itself.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// At most this many separate ranges are kept: enough for as many readers of one segment.
+/// The maximum number of disjoint ranges, enough for that many readers of one segment.
 const RANGES_MAX: usize = 16;
 
-/// Ranges `[from, to)` of such bytes. Clones share them, so a check can add a range without the
-/// lock of the log. They count for the active segment only, and until the sweeper's next round:
-/// readers near the log's end pay for no check, and nothing is trusted for long.
+/// A set of verified byte ranges `[from, to)`. Clones share the set, so a reader can add a range
+/// without the log's lock. Ranges apply only to the active segment, and only until the scheduler's
+/// next pass: tail readers skip verification, and no byte is trusted for long.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verified(Arc<Mutex<Vec<(u64, u64)>>>);
 
 impl Verified {
-    /// Everything from `position` on: this process has seen what is there and writes the rest.
+    /// Covers all bytes from `position` on, which this process has verified or will write.
     pub(crate) fn from(position: u64) -> Self {
         Self(Arc::new(Mutex::new(vec![(position, u64::MAX)])))
     }
 
-    /// Whether `[at, end)` needs no check.
+    /// Whether `[at, end)` needs no verification.
     pub(crate) fn covers(&self, at: u64, end: u64) -> bool {
         self.ranges()
             .iter()
             .any(|(from, to)| *from <= at && end <= *to)
     }
 
-    /// `[at, end)` was checked. When there are too many ranges the shortest is forgotten.
+    /// Marks `[at, end)` as verified. Evicts the shortest range if there are too many.
     pub(crate) fn add(&self, at: u64, end: u64) {
         let mut ranges = self.ranges();
         let mut whole = (at, end);
@@ -39,12 +39,12 @@ impl Verified {
         if ranges.len() > RANGES_MAX {
             let len = |at: usize| ranges[at].1 - ranges[at].0;
             let shortest = (0..ranges.len()).min_by_key(|at| len(*at));
-            ranges.swap_remove(shortest.expect("there are many"));
+            ranges.swap_remove(shortest.expect("not empty"));
         }
     }
 
     fn ranges(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
-        self.0.lock().expect("no step on the ranges panics")
+        self.0.lock().expect("no panic holds this lock")
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_that_touch_become_one() {
+    fn adjacent_ranges_are_merged() {
         let verified = Verified::default();
         assert!(!verified.covers(0, 1));
         verified.add(10, 20);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_of_too_many_ranges_is_forgotten() {
+    fn the_shortest_range_is_evicted_at_the_limit() {
         let verified = Verified::from(10_000);
         for at in 0..RANGES_MAX as u64 {
             verified.add(at * 100, at * 100 + 20 + at);

@@ -1,9 +1,9 @@
-//! Committed records that this broker's partitions, settings and groups must
-//! follow, in commit order.
+//! The queue of committed records that this broker must apply to its partitions, settings and
+//! groups.
 //!
-//! Callers that wait for their commits may wake in any order, but the records must be applied in
-//! commit order. So one caller at a time takes the turn and applies everything that waits; the
-//! others wait until it is done.
+//! Callers waiting for their commits may wake in any order, but records must be applied in commit
+//! order. So one caller at a time holds the [`Changes`] guard and drains the queue while the others
+//! wait.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -12,18 +12,18 @@ use highwater_runtime::task::oneshot;
 
 use crate::metadata::Applied;
 
-/// One commit that this broker's partitions, settings or groups may have to follow.
+/// A commit that may affect this broker's partitions, settings or groups.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Its number in the log of the quorum.
+    /// The commit's index in the Raft log.
     pub index: u64,
-    /// What changed.
+    /// The committed records.
     pub records: Applied,
-    /// Anything may have changed: this node was behind and got a snapshot of the state.
+    /// Whether the state was replaced by a snapshot, so that anything may have changed.
     pub everything: bool,
 }
 
-/// The queue of commits that are not applied yet, and whose turn it is.
+/// The commits not yet applied, with an async lock for the caller that applies them.
 #[derive(Default)]
 pub(crate) struct ChangeQueue {
     inner: Mutex<Inner>,
@@ -46,22 +46,22 @@ impl ChangeQueue {
         !self.lock().waiting.is_empty()
     }
 
-    /// Whether everything is applied: no commit waits, and nobody has the turn.
+    /// Whether all commits are applied: the queue is empty and the lock is free.
     pub(crate) fn is_done(&self) -> bool {
         let inner = self.lock();
         inner.waiting.is_empty() && !inner.taken
     }
 
-    /// Waits for the turn.
+    /// Acquires the lock.
     pub(crate) async fn turn(&self) -> Changes<'_> {
         while let Some(free) = self.try_take() {
-            // A dropped sender wakes as well; the loop checks the turn again.
+            // A dropped sender also wakes this task; the loop tries the lock again.
             let _ = free.await;
         }
         Changes { queue: self }
     }
 
-    /// Takes the turn, or returns a receiver that wakes when the turn may be free.
+    /// Takes the lock, or returns a receiver that completes when the lock may be free.
     fn try_take(&self) -> Option<oneshot::Receiver<()>> {
         let mut inner = self.lock();
         if !inner.taken {
@@ -78,7 +78,7 @@ impl ChangeQueue {
     }
 }
 
-/// The turn to apply changes. Dropping it wakes the next waiter.
+/// The exclusive right to apply committed changes. Dropping the guard wakes the next waiter.
 pub struct Changes<'a> {
     queue: &'a ChangeQueue,
 }
@@ -95,7 +95,7 @@ impl Drop for Changes<'_> {
     fn drop(&mut self) {
         let mut inner = self.queue.lock();
         inner.taken = false;
-        // A waiter that went away does not take the turn: wake the next one, too.
+        // Skip waiters that were cancelled.
         while let Some(waiter) = inner.waiters.pop_front() {
             if waiter.send(()).is_ok() {
                 break;
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_that_waits_sees_what_the_one_before_left() {
+    fn the_next_holder_sees_the_commits_that_the_previous_one_left() {
         let world = TestRuntime::new(1);
         let queue: Rc<ChangeQueue> = Rc::default();
         let seen: Rc<RefCell<Vec<&str>>> = Rc::default();
@@ -137,7 +137,7 @@ mod tests {
                 everything: false,
             });
             world.sleep(std::time::Duration::from_millis(1)).await;
-            assert!(seen.borrow().is_empty(), "the turn is taken");
+            assert!(seen.borrow().is_empty(), "the lock is held");
             drop(first);
             world.sleep(std::time::Duration::from_millis(1)).await;
         });

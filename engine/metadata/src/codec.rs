@@ -1,4 +1,4 @@
-//! The bytes of one metadata record; every integer is big-endian.
+//! The binary encoding of metadata records. All integers are big-endian.
 //!
 //! Specified in `docs/format/metadata.md`; a change here changes that page and the version.
 
@@ -20,7 +20,7 @@ const PARTITION_CHANGED: u8 = 5;
 const TOPIC_CONFIGURED: u8 = 6;
 const BROKER_CONFIGURED: u8 = 7;
 const PRODUCER_IDS_ALLOCATED: u8 = 8;
-/// Version 1 only; now [`BROKER_REGISTERED`] says the same.
+/// Version 1 only; superseded by [`BROKER_REGISTERED`].
 const BROKER_STARTED: u8 = 9;
 const BROKER_REGISTERED: u8 = 10;
 const BROKER_CHANGED: u8 = 11;
@@ -140,7 +140,8 @@ pub fn decode_all(input: &[u8]) -> Option<Vec<MetadataRecord>> {
     records.filter(|_| rest.is_empty())
 }
 
-/// Takes one record of `version` off the front of `input`; `None` when there is none.
+/// Decodes one record of `version` from the front of `input`; `None` if it is invalid or
+/// incomplete.
 pub fn decode(input: &mut &[u8], version: u8) -> Option<MetadataRecord> {
     let record = match input.try_get_u8().ok()? {
         CLUSTER => MetadataRecord::Cluster {
@@ -270,7 +271,7 @@ fn put_topic(topic: &Topic, out: &mut Vec<u8>) {
 
 fn topic(input: &mut &[u8], version: u8) -> Option<Topic> {
     let (id, name) = (topic_id(input)?, text(input)?);
-    // The name becomes a part of folder names.
+    // The name is used in directory names.
     check_topic_name(&name).ok()?;
     let internal = flag(input)?;
     let mut configs = Configs::new();
@@ -346,7 +347,7 @@ fn partition(input: &mut &[u8], version: u8) -> Option<PartitionState> {
     Some(state)
 }
 
-/// Clients get the epoch as a signed number, so larger ones are refused.
+/// Decodes a leader epoch. Clients receive it as an `i32`, so larger values are rejected.
 fn leader_epoch(input: &mut &[u8]) -> Option<LeaderEpoch> {
     let epoch = input.try_get_u32().ok()?;
     i32::try_from(epoch).is_ok().then_some(LeaderEpoch(epoch))
@@ -399,7 +400,7 @@ fn put_segments(segments: &[SealedSegment], out: &mut Vec<u8>) {
     }
 }
 
-/// Segments in order, none of them empty, no offset in two of them.
+/// Decodes a list of segments, which must be sorted, non-empty and non-overlapping.
 fn segments(input: &mut &[u8]) -> Option<Vec<SealedSegment>> {
     let mut before = Offset::ZERO;
     (0..input.try_get_u32().ok()?)

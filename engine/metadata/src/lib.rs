@@ -1,8 +1,8 @@
-//! What the cluster is made of: settings, topics, brokers and producer ids, agreed on by a quorum.
+//! Cluster metadata (settings, topics, brokers, producer ids), replicated by the Raft quorum.
 //!
-//! [`settings`] is the registry of every accepted key. [`state`] is a pure state machine: commands
-//! are answered with records, and applying records is the only change. The broker uses
-//! [`Metadata`]; `ledger` connects it to the quorum.
+//! [`settings`] is the registry of all accepted keys. [`state`] is a pure state machine: commands
+//! return records, and the state changes only by applying records. The broker uses [`Metadata`],
+//! which `ledger` connects to the quorum.
 
 mod changes;
 mod codec;

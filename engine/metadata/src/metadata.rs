@@ -1,4 +1,4 @@
-//! The broker's access to metadata: snapshots to read, commands to change it.
+//! The broker's handle to the metadata: snapshots for reading, commands for changing it.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -26,55 +26,55 @@ mod topics;
 pub use open::{MetadataOptions, OpenError, Recovery};
 pub use topics::ConfigsChange;
 
-// `tests` takes these from here.
+// Imported for `tests`.
 #[cfg(test)]
 use {
     crate::state::{AlterConfigError, ConfigOp, CreateTopicError, DeleteTopicError, NewTopic},
     bytes::Bytes,
 };
 
-/// Records that a command made, in order, committed and visible.
+/// The records that a command produced, in order, committed and visible.
 pub type Applied = Arc<[MetadataRecord]>;
 
 /// How long a command waits for a controller and for the quorum's commit.
 const COMMIT_LIMIT: Duration = Duration::from_secs(15);
 
-/// The most bytes that the quorum adds to a commit on disk.
+/// The maximum on-disk overhead that the quorum adds to a commit, in bytes.
 const FRAME_BYTES: u64 = 128;
 
-/// For this long after a majority of voters was heard, no other node can lead. Less than the
-/// shortest election timeout.
+/// The leader lease: no other node can be elected for this long after a majority of voters
+/// responded. Shorter than the minimum election timeout.
 const LEASE: Duration = Duration::from_millis(400);
 
-/// The size of the largest usual commit.
+/// The size of a large but ordinary commit, in bytes.
 const COMMIT_BYTES: usize = 4 << 10;
 
-/// Why a command was not carried out.
+/// Why a metadata command failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CommitError<E> {
-    /// The command is refused; nothing changed.
+    /// The command was rejected; nothing changed.
     #[error("{0}")]
     Refused(E),
-    /// Another broker is the controller, or none is known: ask that one, or try again.
+    /// Another broker is the controller, or none is known. Send the command there, or retry.
     #[error("{}", match .0 {
         Some(_) => "this broker is not the controller",
         None => "no controller is known: a majority of the cluster's nodes must be up",
     })]
     NotController(Option<BrokerId>),
-    /// The disk is full; nothing changed. Try again when space was freed.
+    /// The disk is full; nothing changed. Retry after freeing space.
     #[error("{0}")]
     Full(DiskError),
-    /// The disk failed. Whether the change takes effect is known when metadata takes changes again.
-    #[error("metadata takes no changes while the disk fails: {0}")]
+    /// The disk failed. The outcome is unknown until the metadata log accepts writes again.
+    #[error("cannot change metadata because the disk has failed: {0}")]
     Offline(DiskError),
-    /// No majority answered in time: the change may take effect later, or not. Look at the state.
+    /// No majority responded in time, so the change may still be committed. Check the state.
     #[error(
         "no majority of the cluster confirmed the change in time: it may or may not take effect"
     )]
     Undecided,
 }
 
-/// All metadata of a broker. Clones share it.
+/// A broker's handle to the cluster metadata. Clones share the same state.
 pub struct Metadata<R: Runtime> {
     shared: Arc<Shared<R>>,
 }
@@ -103,36 +103,35 @@ struct Shared<R: Runtime> {
     limits: Limits,
     broker: BrokerId,
     changes: Arc<ChangeQueue>,
-    /// The ids of this broker's block that no producer has yet: `[first, end)`.
+    /// The unused part of this broker's producer id block: `[first, end)`.
     producer_ids: Mutex<(i64, i64)>,
 }
 
 impl<R: Runtime> Metadata<R> {
-    /// The committed state. Cheap to get. Do not hold it across an await: a change
-    /// meanwhile must copy the state.
+    /// A snapshot of the committed state. Cheap to get, but do not hold it across an await: a
+    /// concurrent commit would have to copy the state.
     #[must_use]
     pub fn state(&self) -> Arc<MetadataState> {
         self.shared.ledger.state()
     }
 
-    /// The quorum behind the metadata: it knows who leads and who the members are.
+    /// The Raft quorum that replicates the metadata.
     #[must_use]
     pub fn quorum(&self) -> &Quorum<R, Ledger> {
         &self.shared.quorum
     }
 
-    /// Waits for the turn to apply committed changes to this broker. One caller at a time has the
-    /// turn, and gets the changes in commit order.
+    /// Acquires the exclusive right to apply committed changes to this broker, in commit order.
     ///
-    /// A caller whose command returned, and who then takes the turn and all waiting changes, knows
-    /// that the command's records are applied: by this turn or an earlier one. Apply changes in a
-    /// task that cannot be cancelled halfway. What was recovered at the start is not among the
-    /// changes: it is in [`Metadata::state`].
+    /// After a command returns, a caller that acquires this guard and drains it knows that the
+    /// command's records have been applied, by itself or an earlier holder. Apply changes in a task
+    /// that cannot be cancelled halfway. State recovered at startup is not delivered as changes;
+    /// read it from [`Metadata::state`].
     pub async fn changes(&self) -> Changes<'_> {
         self.shared.changes.turn().await
     }
 
-    /// How many callers wait for news of the metadata, and how many proposals are undecided.
+    /// The number of callers waiting for a metadata event plus the number of pending proposals.
     #[must_use]
     pub fn waiter_count(&self) -> usize {
         self.shared.ledger.lock().waiter_count()
@@ -144,22 +143,22 @@ impl<R: Runtime> Metadata<R> {
         self.shared.changes.has_waiting()
     }
 
-    /// Waits until every change requested so far is decided. A change that [`Metadata::state`] then
-    /// lacks is not committed later.
+    /// Waits until every change proposed so far is committed or lost. A change that is not in
+    /// [`Metadata::state`] afterwards will never be committed.
     ///
     /// # Errors
-    /// [`CommitError`]: this node does not know the outcome, or is not the controller.
+    /// [`CommitError`] if the outcome is unknown or this node is not the controller.
     pub async fn wait_until_decided(&self) -> Result<(), CommitError<Infallible>> {
         self.run(|_| Ok(()), false).await.map(drop)
     }
 
-    /// This broker's number.
+    /// This broker's id.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         self.shared.broker
     }
 
-    /// What this broker was started with.
+    /// This broker's static settings.
     #[must_use]
     pub fn statics(&self) -> &StaticSettings {
         &self.shared.statics
@@ -181,9 +180,9 @@ impl<R: Runtime> Metadata<R> {
             .topic_settings(&topic.configs)
     }
 
-    /// Runs `command` on the newest state, and waits until the records that it adds are
-    /// committed. With `validate_only` these records are dropped. If the caller is cancelled
-    /// while it waits, the commit goes on.
+    /// Runs `command` on the latest state, including pending proposals, and waits until its records
+    /// are committed. With `validate_only` the records are discarded. Cancelling the caller does
+    /// not cancel the commit.
     async fn run<T, E>(
         &self,
         command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
@@ -202,8 +201,8 @@ impl<R: Runtime> Metadata<R> {
                         let ran = inner.run(term, !validate_only, room, command);
                         let ran = ran.map_err(CommitError::Full)?;
                         if let Some((ticket, payload)) = &ran.proposal {
-                            // Under the lock, so that proposals reach the quorum in the
-                            // order of their numbers.
+                            // Proposed under the lock, so that proposals reach the quorum in ticket
+                            // order.
                             let quorum = &self.shared.quorum;
                             quorum.propose(term, *ticket, payload.clone());
                         }
@@ -243,16 +242,16 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Whether a majority of voters still follows this node as the controller. Waits a
-    /// moment for their answers.
+    /// Whether a majority of voters still recognises this node as the controller. Waits up to one
+    /// lease period for their responses.
     pub async fn controls_still(&self) -> bool {
         let deadline = self.shared.runtime.mono() + LEASE;
         self.confirmed::<Infallible>(deadline).await.is_ok()
     }
 
-    /// Waits until a majority of voters was heard lately, which proves that this node still
-    /// leads. An answer without a commit needs that: if this node stood still or is cut off, a
-    /// successor may know more.
+    /// Waits until a majority of voters has responded within the lease, which proves that this node
+    /// is still the leader. Needed for any result that commits nothing: if this node was paused or
+    /// is isolated, a new leader may have newer state.
     async fn confirmed<E>(&self, deadline: Duration) -> Result<(), CommitError<E>> {
         let runtime = &self.shared.runtime;
         loop {
@@ -270,7 +269,7 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Waits for `fate` unless the disk refuses meanwhile.
+    /// Awaits `fate`, but returns an error if the disk fails first.
     async fn unless_refused<F: Future, E>(&self, fate: F) -> Result<F::Output, CommitError<E>> {
         let mut fate = std::pin::pin!(fate);
         loop {
@@ -288,13 +287,13 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Whether the disk has space for a usual commit.
+    /// Whether the disk has space for an ordinary commit.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.room(COMMIT_BYTES).is_ok()
     }
 
-    /// Whether there is space for a commit of `bytes`.
+    /// Checks that the disk has space for a commit of `bytes` bytes.
     fn room(&self, bytes: usize) -> Result<(), DiskError> {
         match self.shared.runtime.disk().free_bytes() {
             Ok(free) if free < bytes as u64 + FRAME_BYTES => Err(DiskError {
@@ -302,7 +301,7 @@ impl<R: Runtime> Metadata<R> {
                 path: "quorum".to_owned(),
                 kind: DiskErrorKind::Full,
             }),
-            // If the disk does not tell its free space, the write itself will.
+            // If the free space is unknown, the write itself will report a full disk.
             Ok(_) | Err(_) => Ok(()),
         }
     }

@@ -1,13 +1,13 @@
-//! Metadata as the quorum's state machine: the committed state for readers, and the
-//! newest one for commands.
+//! The metadata state machine on top of Raft: the committed state for readers, and the latest
+//! proposed state for commands.
 //!
 //! ```text
-//! command -> records --propose--> quorum --committed--> visible, answered
+//! command -> records --propose--> quorum --committed--> visible, command returns
 //! ```
-//! Commands run one at a time, on the node that leads the quorum. Each sees the records of all
-//! commands before it, even if they are only proposed. Readers see committed records only, so a
-//! topic that a crash could take back is never served. When the leadership ends, the next leader
-//! may still commit what was proposed, or never: the caller waits until the log tells.
+//! Commands run one at a time on the quorum leader. Each sees the records of all earlier commands,
+//! even uncommitted ones. Readers see only committed records, so a topic that a crash could undo is
+//! never served. After a leader change, a pending proposal may or may not be committed; its caller
+//! waits until the log shows which.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,28 +23,28 @@ use crate::codec;
 use crate::metadata::Applied;
 use crate::state::{Heard, MetadataRecord, MetadataState, NO_START, lacks_start};
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is committed and visible.
+    /// The proposal is committed and visible.
     Committed,
-    /// It will never be committed.
+    /// The proposal will never be committed.
     Lost,
-    /// This node got a snapshot, which does not tell: look at the state.
+    /// This node installed a snapshot, so the outcome is unknown. Check the state.
     Unknown,
 }
 
 /// Whether a command can run on this node.
 pub(crate) enum Turn {
-    /// It can, in this term.
+    /// This node is the leader in the given term.
     Ours(u64),
-    /// Another node leads, if one is known.
+    /// This node is not the leader. Carries the leader, if known.
     Theirs(Option<BrokerId>),
-    /// The disk refuses writes.
+    /// The disk has failed.
     Refused(DiskError),
 }
 
-/// Shared by the quorum's task, readers and commands.
+/// The metadata state machine, shared by the quorum task, readers and commands.
 pub struct Ledger {
     me: BrokerId,
     changes: Arc<ChangeQueue>,
@@ -52,19 +52,21 @@ pub struct Ledger {
 }
 
 pub(crate) struct Inner {
-    /// What readers see: every committed record.
+    /// The committed state, which readers see.
     visible: Arc<MetadataState>,
-    /// What commands see: committed and proposed records. `None` while this node does not lead.
+    /// The state including pending proposals, which commands see. `None` unless this node is the
+    /// leader.
     pending: Option<MetadataState>,
     role: Option<Role>,
-    /// Proposals whose fate is open, in order.
+    /// Pending proposals, in order.
     queue: VecDeque<Proposal>,
     last_ticket: u64,
     applied: u64,
     failure: Option<DiskError>,
     /// The brokers that are known to be alive, while this node leads.
     heard: Heard,
-    /// The starts of this node that its data folder names, and this one; empty if it names none.
+    /// The incarnations recorded in the data directory, plus the current one. Empty if the
+    /// directory records none.
     pub starts: Vec<u64>,
     waiters: Vec<oneshot::Sender<()>>,
 }
@@ -76,7 +78,7 @@ struct Proposal {
     waiting: Vec<oneshot::Sender<Fate>>,
 }
 
-/// The state as a command sees it, and what the command has changed so far.
+/// A command's working copy of the state, and the records that the command has produced so far.
 pub struct Draft<'a> {
     state: &'a mut MetadataState,
     heard: &'a Heard,
@@ -84,7 +86,7 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// The state with every record that was added.
+    /// The state with all added records applied.
     #[must_use]
     pub fn state(&self) -> &MetadataState {
         self.state
@@ -96,25 +98,25 @@ impl Draft<'_> {
         self.heard
     }
 
-    /// Adds a record that [`Draft::state`] gave.
+    /// Applies and adds a record that was derived from [`Draft::state`].
     ///
     /// # Panics
-    /// When it does not fit the state.
+    /// If the record is inconsistent with the state.
     pub fn add(&mut self, record: MetadataRecord) {
         self.state
             .apply(&record)
-            .expect("a command's records fit the state that gave them");
+            .expect("a command's records are consistent with the state they came from");
         self.records.push(record);
     }
 }
 
-/// A command that ran: its answer, its records, and what to propose.
+/// The output of a command: its result, its records and the proposal to submit.
 pub(crate) struct Ran<T, E> {
     pub answer: Result<T, E>,
     pub records: Applied,
-    /// The proposal's number and bytes; `None` when nothing is to be proposed.
+    /// The proposal's ticket and payload; `None` if there is nothing to propose.
     pub proposal: Option<(u64, Bytes)>,
-    /// The fate of the newest proposal that the answer depends on; `None` when all are committed.
+    /// The outcome of the latest proposal that the result depends on; `None` if all are committed.
     pub fate: Option<oneshot::Receiver<Fate>>,
 }
 
@@ -143,14 +145,14 @@ impl Ledger {
         self.inner.lock().expect("no step under this lock panics")
     }
 
-    /// The committed state. Cheap to get. Do not hold it across an await: a change
-    /// meanwhile must copy the state.
+    /// A snapshot of the committed state. Cheap to get, but do not hold it across an await: a
+    /// concurrent commit would have to copy the state.
     pub(crate) fn state(&self) -> Arc<MetadataState> {
         Arc::clone(&self.lock().visible)
     }
 
-    /// The newest commit that this broker's partitions, settings and groups already follow; `None`
-    /// while newer ones are being carried out.
+    /// The index of the latest commit published to this broker's partitions, settings and groups;
+    /// `None` while newer commits are still being published.
     pub(crate) fn acted(&self) -> Option<u64> {
         // Commits are queued under this lock, so none can come between these two reads.
         let inner = self.lock();
@@ -158,8 +160,9 @@ impl Ledger {
     }
 }
 
-/// Reads the metadata in a data folder without changing it: for inspection, even while a broker
-/// runs. `None` if there is none of this version. The last changes may not be committed.
+/// Reads the metadata in a data directory without modifying it, for inspection, even while a broker
+/// is running. Returns `None` if there is no metadata of this version. The latest changes may be
+/// uncommitted.
 ///
 /// # Errors
 /// [`ReadStateError`], which names the file.
@@ -199,24 +202,23 @@ impl Inner {
         &mut self.heard
     }
 
-    /// How many callers wait for news, and how many proposals are undecided.
+    /// The number of callers waiting for an event plus the number of pending proposals.
     pub(crate) fn waiter_count(&self) -> usize {
         self.waiters.len() + self.queue.len()
     }
 
-    /// Returns a receiver that wakes at the next news.
+    /// Returns a receiver that completes at the next metadata event.
     pub(crate) fn wait(&mut self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        // Removes waiters that gave up: most do after a time, and in an idle
-        // cluster no news removes them.
+        // Drop cancelled waiters. Most time out, and on an idle cluster no event removes them.
         self.waiters.retain(|waiter| !waiter.is_canceled());
         self.waiters.push(sender);
         receiver
     }
 
-    /// Runs `command` on the newest state. [`Inner::turn`] has said that this is
-    /// possible, in `term`. Unless `keep`, the state stays as it was. `room` checks that
-    /// so many bytes can be written.
+    /// Runs `command` on the latest state. [`Inner::turn`] must have shown that this node leads in
+    /// `term`. The state is left unchanged unless `keep` is set. `room` checks that the given
+    /// number of bytes can be written.
     ///
     /// # Errors
     /// The error of `room`; nothing changed.
@@ -228,7 +230,7 @@ impl Inner {
         command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
     ) -> Result<Ran<T, E>, DiskError> {
         let mut rehearsal;
-        let pending = self.pending.as_mut().expect("it is our turn");
+        let pending = self.pending.as_mut().expect("this node is the leader");
         let state = if keep {
             pending
         } else {
@@ -246,8 +248,8 @@ impl Inner {
             self.rebuild();
         }
         if answer.is_err() || !keep || records.is_empty() {
-            // The answer may depend on earlier proposals: the caller waits for
-            // them, as they may get lost.
+            // The result may depend on earlier proposals, which may still be lost, so the caller
+            // must wait for them.
             let fate = self.queue.back_mut().map(Proposal::wait);
             return Ok(Ran {
                 answer,
@@ -278,7 +280,7 @@ impl Inner {
         })
     }
 
-    /// Rebuilds what commands see: the committed state with all undecided proposals.
+    /// Rebuilds the pending state from the committed state and all pending proposals.
     fn rebuild(&mut self) {
         let mut state = MetadataState::clone(&self.visible);
         for record in self
@@ -293,7 +295,7 @@ impl Inner {
         self.pending = Some(state);
     }
 
-    /// Ends every proposal for which `ended` holds, and tells its waiters `fate`.
+    /// Completes every proposal that matches `ended` with the outcome `fate`.
     fn end(&mut self, fate: Fate, ended: impl Fn(&Proposal) -> bool) {
         self.queue.retain_mut(|proposal| {
             let ends = ended(proposal);
@@ -304,10 +306,10 @@ impl Inner {
         });
     }
 
-    /// Wakes all that wait for news.
+    /// Wakes all callers waiting for a metadata event.
     pub(crate) fn wake(&mut self) {
         for waiter in self.waiters.drain(..) {
-            // A waiter that went away needs no wake.
+            // The waiter may have been cancelled.
             let _ = waiter.send(());
         }
     }
@@ -322,7 +324,7 @@ impl Proposal {
 
     fn tell(&mut self, fate: Fate) {
         for waiting in self.waiting.drain(..) {
-            // A caller that gave up needs no answer.
+            // The caller may have timed out.
             let _ = waiting.send(fate);
         }
     }
@@ -347,7 +349,7 @@ impl Machine for Ledger {
         for record in records.iter() {
             visible
                 .apply(record)
-                .expect("committed records fit the ones before: all nodes have the same");
+                .expect("committed records are consistent: every node applies the same log");
         }
         inner.applied = entry.index;
         if records.iter().any(MetadataRecord::acts) {
@@ -370,7 +372,7 @@ impl Machine for Ledger {
 
     fn restore(&self, index: u64, snapshot: &Bytes) -> Result<(), String> {
         let records = codec::decode_all(snapshot)
-            .ok_or("the metadata was written by a newer version: start that one")?;
+            .ok_or("the metadata was written by a newer version: run that version")?;
         let mut state = MetadataState::default();
         for record in &records {
             state.apply(record).map_err(|error| error.to_string())?;
@@ -436,7 +438,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_gave_up_waiting_for_news_is_forgotten() {
+    fn cancelled_waiters_are_removed() {
         let ledger = Ledger::new(BrokerId(1), Arc::default());
         let waits = ledger.lock().wait();
         for _ in 0..10_000 {

@@ -1,4 +1,4 @@
-//! Appending producers' batches, and acknowledging them once they are committed.
+//! The produce path: appends batches and acknowledges them once they are committed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,49 +17,50 @@ use crate::{AckError, Partition, ProduceError, Status};
 /// Kafka's batch attribute for `LogAppendTime`.
 const TIMESTAMP_TYPE: u16 = 1 << 3;
 
-/// What a producer waits for.
+/// A producer's `acks` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nothing (acks=0).
+    /// No acknowledgement (acks=0).
     None,
     /// The leader has the batch at the topic's durability (acks=1).
     Leader,
-    /// Every in-sync replica has it at the topic's durability (acks=all).
+    /// Every ISR member has the batch at the topic's durability (acks=all).
     All,
 }
 
-/// A batch that is in the log.
+/// The result of a successful append.
 #[derive(Debug)]
 pub struct Appended {
-    /// The offset of the batch's first record; the original's for a duplicate.
+    /// The offset of the batch's first record. For a duplicate, that of the original.
     pub base_offset: Offset,
     /// The offset after its last record.
     pub end_offset: Offset,
     /// The append time in ms; `None` under CreateTime. For a duplicate always the stored batch's
     /// largest timestamp (kafka item 15).
     pub append_time: Option<i64>,
-    /// The log's start.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The batch was in the log already.
+    /// Whether the batch was a duplicate of one already in the log.
     pub duplicate: bool,
-    /// What is left to wait for.
+    /// The acknowledgement, which may still be pending.
     pub ack: Ack,
 }
 
-/// What is left to wait for after an append.
+/// The acknowledgement of an append.
 #[derive(Debug)]
 pub enum Ack {
-    /// Nothing.
+    /// The requested `acks` level is already met.
     Done,
-    /// The answer comes here. If the sender is dropped, the broker is stopping.
+    /// A delayed produce; the result arrives on this channel. A dropped sender means that the
+    /// broker is shutting down.
     Wait(oneshot::Receiver<Result<(), AckError>>),
 }
 
 impl<R: Runtime> Partition<R> {
-    /// Appends a batch, in the order of the calls, and says what is left to wait for.
+    /// Appends a batch as the leader. Batches are appended in call order.
     ///
-    /// `original` is the producer's own batch, kept in memory for readers at the tail; `None` when
-    /// it differs from what is stored (append time, corrected fields).
+    /// `original` is the batch as the producer sent it, for the tail cache. Pass `None` if it
+    /// differs from the stored batch (log append time, corrected fields).
     ///
     /// # Errors
     /// [`ProduceError`]; nothing was appended.
@@ -97,7 +98,7 @@ impl<R: Runtime> Partition<R> {
         }
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
-        // A duplicate waits until its original is committed (kafka rule 51).
+        // A duplicate is acknowledged only once its original is committed (kafka rule 51).
         let own = state.reached().counted(state.config.fsync);
         let alone = self.runtime.buggify("bug.ack-before-replicas");
         let ack = match acks {
@@ -118,24 +119,24 @@ impl<R: Runtime> Partition<R> {
         })
     }
 
-    /// Why acks=all batches wait: too few replicas are in sync. `None` while there are enough.
+    /// Returns the error for waiting acks=all batches if the partition is under min ISR.
     pub fn shortage(&self) -> Option<AckError> {
         let (in_sync, min) = self.lock().shortage()?;
         Some(AckError::NotEnoughReplicas { in_sync, min })
     }
 
-    /// Notes that the batch at `place` was refused, for whatever reason, and will be sent again.
-    /// Until then no later batch of its producer is appended.
+    /// Records that the batch with producer sequence `place` was rejected, for any reason, and will
+    /// be retried. Later batches from that producer are rejected until then.
     pub fn refuse(&self, place: &Producer) {
         self.lock().log.refuse(place);
     }
 
-    /// Appends batches that stand for one change: all or none. Answers the offset of the first one,
-    /// and what is left to wait for until the last one is committed.
+    /// Appends `batches` atomically: all or none. Returns the base offset of the first, and an
+    /// acknowledgement that completes when the last is committed.
     ///
     /// # Errors
-    /// [`ProduceError`]: none of the batches is in the log. But if the partition went offline, some
-    /// of them may be there after its recovery.
+    /// [`ProduceError`]: none of the batches is in the log. If the partition went offline, however,
+    /// some of them may be present after recovery.
     pub fn append_all(
         self: &Arc<Self>,
         batches: &mut [StagedBatch],
@@ -165,18 +166,18 @@ impl<R: Runtime> Partition<R> {
         Ok((before, ack))
     }
 
-    /// Removes the batches from `before` on, which belong to a change that could not be appended as
-    /// a whole. Nobody has seen them: the lock was held. If they cannot be cut, the partition goes
-    /// offline and recovers from disk.
+    /// Rolls back a partial [`Partition::append_all`] by truncating to `before`. No reader has seen
+    /// the batches, because the lock was held. If truncation fails, the partition goes offline and
+    /// recovers from disk.
     fn take_back(self: &Arc<Self>, state: &mut State<R>, before: Offset, now_ms: i64) {
         if state.log.failure().is_none() && state.log.end() > before {
             match state.log.truncate_to(before, now_ms) {
                 Ok(_) => {
-                    // The cut also removed this epoch from the log, if nothing else was written in
-                    // it. Followers ask for it.
+                    // Truncation also removed the current epoch from the log if it had no other
+                    // records. Followers look it up, so record it again.
                     let led = state.log.become_leader(state.epoch);
-                    led.expect("the batches that were cut had this epoch");
-                    self.runtime.mark("partition.append-taken-back");
+                    led.expect("the truncated batches had this epoch");
+                    self.runtime.mark("partition.append-rolled-back");
                     self.start_sync(state);
                 }
                 Err(LogError::Disk(error) | LogError::Failed(error)) => state.log.fail(error),
@@ -192,7 +193,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// The log grew by `bytes`: starts a sync, or moves the high watermark at once.
+    /// Accounts for `bytes` appended, then starts a sync or advances the high watermark directly.
     fn after_append(self: &Arc<Self>, state: &mut State<R>, bytes: u64) {
         let end = state.log.end();
         state.offsets.appended(end);
@@ -206,7 +207,7 @@ impl<R: Runtime> Partition<R> {
         state.bells.ring(self.key());
     }
 
-    /// Moves the high watermark, answers the producers that waited for it and wakes readers.
+    /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
     pub(crate) fn commit_to(&self, state: &mut State<R>, to: Offset) {
         if !state.offsets.committed(to) {
             return;
@@ -217,10 +218,10 @@ impl<R: Runtime> Partition<R> {
         }
         while state.acks.front().is_some_and(|(end, _)| *end <= to) {
             let (_, ack) = state.acks.pop_front().expect("the front was just seen");
-            // The producer may have gone; then nobody needs the answer.
+            // The receiver is gone if the producer disconnected.
             let _ = ack.send(Ok(()));
         }
-        // Recovered records were never counted in bytes: their commit wakes every reader.
+        // Recovered records have no byte counts, so committing them wakes every delayed fetch.
         let is_recovered = state.marks.is_empty();
         if let Some(bytes) = state.marks.pass(to) {
             let gained = bytes.saturating_sub(state.committed_bytes);
@@ -234,7 +235,7 @@ impl<R: Runtime> Partition<R> {
 }
 
 impl<R: Runtime> State<R> {
-    /// Whether a producer may write now.
+    /// Checks that the partition can accept a produce with `acks`.
     fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
         match &self.status {
             Status::Online => {}
@@ -245,11 +246,12 @@ impl<R: Runtime> State<R> {
             return Err(ProduceError::NotLeader);
         }
         match self.shortage() {
-            // Before the append: nothing was written (kafka rule 49).
+            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS; kafka rule
+            // 49).
             Some((in_sync, min)) if acks == Acks::All => {
                 Err(ProduceError::NotEnoughReplicas { in_sync, min })
             }
-            // The producer would wait here in vain: another broker may lead already.
+            // The produce would probably time out: another broker may already be the leader.
             _ if acks == Acks::All && self.waits_in_vain() => Err(ProduceError::NotLeader),
             _ => Ok(()),
         }
@@ -259,7 +261,7 @@ impl<R: Runtime> State<R> {
         self.offsets.high_watermark < self.abandoned_below.min(self.log.end())
     }
 
-    /// How many replicas are in sync, and how many must be; `None` while there are enough.
+    /// Returns the ISR size and the required size if the partition is under min ISR.
     fn shortage(&self) -> Option<(usize, usize)> {
         let Role::Leading(leadership) = &self.role else {
             return None;
@@ -275,7 +277,7 @@ fn wait_for(
     end: Offset,
 ) -> oneshot::Receiver<Result<(), AckError>> {
     let (sender, receiver) = oneshot::channel();
-    // Appends come in order; only a duplicate's end may lie before the last one waiting.
+    // Appends arrive in offset order; only a duplicate can end before the last entry.
     let at = acks.partition_point(|(other, _)| *other <= end);
     acks.insert(at, (end, sender));
     receiver

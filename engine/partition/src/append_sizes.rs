@@ -1,14 +1,14 @@
-//! How many bytes were appended up to the end of each recent append. Readers wait for bytes, but
-//! commits are told as offsets.
+//! Maps the end offsets of recent appends to cumulative byte counts. Delayed fetches wait for
+//! bytes, but the high watermark advances in offsets.
 
 use std::collections::VecDeque;
 
 use highwater_types::Offset;
 
-/// With more marks, neighbours are merged: a reader may then be woken a little late.
+/// Beyond this many entries the newest ones are merged, so a delayed fetch may wake slightly late.
 const MARKS_MAX: usize = 1_024;
 
-/// The ends of uncommitted appends, each with the bytes appended up to there.
+/// The end offset of each uncommitted append, with the total bytes appended up to it.
 #[derive(Debug, Default)]
 pub(crate) struct Marks(VecDeque<(Offset, u64)>);
 
@@ -20,7 +20,7 @@ impl Marks {
         self.0.push_back((end, bytes));
     }
 
-    /// Removes every mark up to `to`; answers the bytes at the last of them.
+    /// Removes every entry up to offset `to` and returns the byte count of the last one removed.
     pub(crate) fn pass(&mut self, to: Offset) -> Option<u64> {
         let mut bytes = None;
         while let Some((_, passed)) = self.0.pop_front_if(|(end, _)| *end <= to) {
@@ -29,12 +29,12 @@ impl Marks {
         bytes
     }
 
-    /// Whether no append since the log was opened waits to be committed.
+    /// Whether every append since the log was opened has been committed.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The log ends at `end` now.
+    /// Drops the entries above `end` after the log was truncated.
     pub(crate) fn cut(&mut self, end: Offset) {
         while self.0.pop_back_if(|(mark, _)| *mark > end).is_some() {}
     }

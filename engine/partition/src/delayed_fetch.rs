@@ -1,4 +1,5 @@
-//! Long polls: each request has one waiter, however many partitions it reads. Commits wake it.
+//! Delayed fetches (long polls). A Fetch request has one, registered with every partition that it
+//! reads and woken by commits.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-/// Counts the bytes that became readable for one parked request. Wakes the request when there are
-/// enough, or when something else happened that it must answer.
+/// Counts the bytes that become readable for a parked Fetch request. Wakes the request when there
+/// are enough, or when another event requires a response. Kafka: `DelayedFetch`.
 #[derive(Debug)]
 pub struct Waiter {
     bytes_needed: u64,
@@ -17,7 +18,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// A waiter that wakes once `bytes_needed` more bytes can be read.
+    /// Creates a delayed fetch that wakes once `bytes_needed` more bytes are readable.
     #[must_use]
     pub fn new(bytes_needed: u64) -> Arc<Self> {
         Arc::new(Self {
@@ -28,7 +29,7 @@ impl Waiter {
         })
     }
 
-    /// Says that `bytes` more can be read.
+    /// Records that `bytes` more bytes are readable.
     pub fn gained(&self, bytes: u64) {
         let before = self.bytes_gained.fetch_add(bytes, Ordering::AcqRel);
         if before.saturating_add(bytes) >= self.bytes_needed {
@@ -36,7 +37,8 @@ impl Waiter {
         }
     }
 
-    /// Wakes the request whatever it waits for: an error, a lost leadership, a deleted topic.
+    /// Wakes the request unconditionally, for example after an error, a leader change or a topic
+    /// deletion.
     pub fn wake(&self) {
         self.woken.store(true, Ordering::Release);
         let waker = self.waker.lock().expect("no panic holds this lock").take();
@@ -45,7 +47,7 @@ impl Waiter {
         }
     }
 
-    /// Ready once woken; stays ready.
+    /// Returns a future that completes once the request has been woken, and stays ready.
     #[must_use]
     pub fn woken(self: &Arc<Self>) -> Woken {
         Woken {
@@ -54,7 +56,7 @@ impl Waiter {
     }
 }
 
-/// The future of [`Waiter::woken`].
+/// The future returned by [`Waiter::woken`].
 #[derive(Debug)]
 pub struct Woken {
     waiter: Arc<Waiter>,
@@ -66,7 +68,8 @@ impl Future for Woken {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let waiter = &self.waiter;
         let mut slot = waiter.waker.lock().expect("no panic holds this lock");
-        // Checked under the lock: a wake either finds this waker, or has set the flag before.
+        // Checked under the lock, so a concurrent wake either finds this waker or has already set
+        // the flag.
         if waiter.woken.load(Ordering::Acquire) {
             return Poll::Ready(());
         }
@@ -75,7 +78,7 @@ impl Future for Woken {
     }
 }
 
-/// The waiters of one partition, in no order.
+/// The delayed fetches parked on one partition, unordered.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     next_id: u64,

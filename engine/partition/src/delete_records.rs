@@ -1,4 +1,4 @@
-//! An operator deletes records before an offset (DeleteRecords, kafka rule 92).
+//! DeleteRecords: advances the log start offset on request (KIP-107; kafka rule 92).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +11,22 @@ use crate::partition::State;
 use crate::role::Role;
 use crate::{Bell, OffsetError, Partition, Status};
 
-/// Why a deletion is answered with an error although readers no longer see the records.
+/// The error text for a deletion that is already visible to consumers but not durable.
 const NO_SPACE: &str = "no space on the disk to make the new log start durable";
 
 impl<R: Runtime> Partition<R> {
-    /// Deletes the records before `to` (`None`: before the high watermark) and waits up to `limit`
-    /// for all in-sync replicas to do the same. Answers the low watermark, which is their smallest
-    /// log start. A `to` below the log start succeeds and changes nothing (kafka item 24). The new
-    /// start is durable when this returns.
+    /// Deletes the records before `to` (`None`: the high watermark) and waits up to `limit` for all
+    /// ISR members to do the same. Returns the low watermark, their smallest log start offset. A
+    /// `to` below the log start offset succeeds and changes nothing (kafka item 24). The new log
+    /// start offset is durable on return.
     ///
     /// # Errors
-    /// [`OffsetError::OutOfRange`] past the high watermark; the log's own errors;
-    /// [`OffsetError::Offline`] when a full disk cannot make the new start durable: readers no
-    /// longer see the records, but a power loss may bring them back, so ask again;
-    /// [`OffsetError::Unfollowed`] when a replica has not followed in time: as a leader it would
-    /// bring them back.
+    /// - [`OffsetError::OutOfRange`] if `to` is above the high watermark.
+    /// - [`OffsetError::Offline`] if the disk is too full to make the new start durable. Consumers
+    ///   no longer see the records, but a power loss may bring them back; retry.
+    /// - [`OffsetError::Unfollowed`] if a follower did not apply the deletion in time. It would
+    ///   bring the records back if it became leader.
+    /// - Any error from the log.
     pub async fn trim(
         self: &Arc<Self>,
         to: Option<Offset>,
@@ -83,9 +84,9 @@ impl<R: Runtime> Partition<R> {
         self.followed_to(to, limit).await
     }
 
-    /// The smallest log start of the other in-sync replicas, if this broker leads and all of them
-    /// have deleted the damaged records at `from`. This happens when an earlier leader deleted
-    /// records, and this broker took over before it had followed.
+    /// Returns the smallest log start offset of the other ISR members, if this broker is the leader
+    /// and all of them have deleted the corrupt records at `from`. This happens when a previous
+    /// leader deleted records and this broker took over before applying the deletion.
     pub fn outlived(&self, from: Offset) -> Option<Offset> {
         let state = self.lock();
         let Role::Leading(leadership) = &state.role else {
@@ -98,7 +99,8 @@ impl<R: Runtime> Partition<R> {
         (start > from && start > state.offsets.start).then_some(start)
     }
 
-    /// Waits until no in-sync replica has records before `to`; answers their smallest log start.
+    /// Waits until no ISR member has records before `to`, and returns their smallest log start
+    /// offset.
     async fn followed_to(&self, to: Offset, limit: Duration) -> Result<Offset, OffsetError> {
         let bell = Bell::new();
         self.subscribe(&bell);
@@ -109,9 +111,9 @@ impl<R: Runtime> Partition<R> {
                 let lowest = state.lowest_start(self.me.0);
                 (lowest.ok_or(OffsetError::NotLeader)?, state.is_short())
             };
-            // While too few replicas are in sync, one that has not followed the deletion may lead
-            // next.
-            if lowest >= to && !is_short || self.runtime.buggify("bug.trims-alone") {
+            // Below min ISR, a replica outside the ISR that has not applied the deletion may become
+            // the next leader.
+            if lowest >= to && !is_short || self.runtime.buggify("bug.deletes-on-leader-only") {
                 return Ok(lowest);
             }
             let left = deadline.saturating_sub(self.runtime.mono());
@@ -125,28 +127,28 @@ impl<R: Runtime> Partition<R> {
 }
 
 impl<R: Runtime> State<R> {
-    /// Whether fewer replicas are in sync than acks=all needs.
+    /// Whether the ISR is smaller than acks=all requires.
     fn is_short(&self) -> bool {
         let min = self.config.min_in_sync;
         matches!(&self.role, Role::Leading(leadership) if leadership.is_short(min))
     }
 
-    /// The smallest log start of the replicas that are in sync or about to join; `None` when this
-    /// broker does not lead.
+    /// The smallest log start offset in the maximal ISR; `None` if this broker is not the leader.
     fn lowest_start(&self, me: BrokerId) -> Option<Offset> {
-        // A start that is not durable may move back.
+        // A log start offset that is not durable may move back after a crash.
         let own = self.offsets.start.min(self.log.durable_start());
         Some(self.starts_of_others(me)?.fold(own, Offset::min))
     }
 
-    /// Whether this broker leads, and a replica that may lead next still has the record at `from`.
+    /// Whether this broker is the leader and another member of the maximal ISR still has offset
+    /// `from`.
     pub(crate) fn may_keep(&self, from: Offset, me: BrokerId) -> bool {
         let others = self.starts_of_others(me);
         others.is_some_and(|mut starts| starts.any(|start| start <= from))
     }
 
-    /// The log starts of the other replicas that may lead next; `None` when this broker does not
-    /// lead.
+    /// The log start offsets of the other members of the maximal ISR; `None` if this broker is not
+    /// the leader.
     fn starts_of_others(&self, me: BrokerId) -> Option<impl Iterator<Item = Offset>> {
         let Role::Leading(leadership) = &self.role else {
             return None;

@@ -1,4 +1,4 @@
-//! Why a partition refuses a request. The broker translates these errors to wire codes.
+//! The errors with which a partition rejects a request. The broker maps them to wire error codes.
 
 use highwater_log::{AppendError, ReadError};
 use highwater_types::{LeaderEpoch, Offset};
@@ -8,21 +8,21 @@ use crate::Offsets;
 /// Why a batch was not appended.
 #[derive(Debug, thiserror::Error)]
 pub enum ProduceError {
-    /// The log refuses the batch.
+    /// The log rejected the batch.
     #[error(transparent)]
     Log(#[from] AppendError),
-    /// Another broker leads, or none: refresh metadata.
+    /// This broker is not the leader. Refresh metadata.
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// Too few replicas are in sync for acks=all: retry; nothing was written.
+    /// The ISR is too small for acks=all. Nothing was written; retry.
     #[error("{in_sync} replicas are in sync, and min.insync.replicas is {min}")]
     NotEnoughReplicas {
-        /// How many replicas are in sync.
+        /// The ISR size.
         in_sync: usize,
-        /// How many must be.
+        /// The required ISR size.
         min: usize,
     },
-    /// The partition is offline after a disk failure: retry, it recovers from disk.
+    /// The partition is offline while it recovers from a disk failure. Retry.
     #[error("the partition is offline: {0}")]
     Offline(String),
 }
@@ -30,29 +30,29 @@ pub enum ProduceError {
 /// Why an appended batch will not be acknowledged. It may or may not stay in the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
-    /// A write or sync failed: retry. If the batch survived, the log recognises an idempotent
-    /// producer's retry.
+    /// A write or sync failed. Retry; if the batch survived, an idempotent producer's retry is
+    /// deduplicated.
     #[error("the disk failed before the batch was durable: {0}")]
     Storage(String),
-    /// The leadership ended before every in-sync replica had the batch: refresh metadata and retry.
-    #[error("the leadership ended before the batch was acknowledged")]
+    /// Leadership was lost before the whole ISR had the batch. Refresh metadata and retry.
+    #[error("leadership was lost before the batch was acknowledged")]
     NotLeader,
-    /// This broker is cut off, and another one may lead by now: refresh metadata from another
+    /// This broker is isolated and another may be the leader by now. Refresh metadata from another
     /// broker and retry.
-    #[error("this broker is cut off from the cluster, and replicas do not follow it")]
+    #[error("this broker is isolated from the cluster and no follower is fetching from it")]
     CutOff,
-    /// Too few replicas are in sync since the append: retry. The batch is in this log, which
-    /// recognises an idempotent producer's retry.
+    /// The ISR became too small after the append. The batch is in the log; an idempotent producer's
+    /// retry is deduplicated. Kafka: NOT_ENOUGH_REPLICAS_AFTER_APPEND.
     #[error(
-        "appended, but {in_sync} replicas are in sync since then, and min.insync.replicas is {min}"
+        "appended, but only {in_sync} replicas are in sync now, and min.insync.replicas is {min}"
     )]
     NotEnoughReplicas {
-        /// How many replicas are in sync.
+        /// The ISR size.
         in_sync: usize,
-        /// How many must be.
+        /// The required ISR size.
         min: usize,
     },
-    /// The partition was deleted meanwhile.
+    /// The partition was deleted after the append.
     #[error("the partition was deleted")]
     Deleted,
 }
@@ -60,17 +60,17 @@ pub enum AckError {
 /// Why an offset cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum OffsetError {
-    /// Outside `[start, end]`: the client's reset policy decides.
+    /// The offset is outside `[start, end]`. The client applies `auto.offset.reset`.
     #[error("offset {asked} is outside [{start}, {end}]")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         asked: Offset,
-        /// The log's start.
+        /// The log start offset.
         start: Offset,
-        /// The log's end; for a deletion, the high watermark.
+        /// The log end offset, or the high watermark for DeleteRecords.
         end: Offset,
     },
-    /// The caller knows an older leader epoch: refresh metadata.
+    /// The request's leader epoch is stale. Refresh metadata. Kafka: FENCED_LEADER_EPOCH.
     #[error("epoch {asked} is older than {current}")]
     Fenced {
         /// The caller's epoch.
@@ -78,7 +78,7 @@ pub enum OffsetError {
         /// This broker's epoch.
         current: LeaderEpoch,
     },
-    /// The caller knows a newer leader epoch than this broker: retry.
+    /// The request's leader epoch is newer than this broker's. Retry. Kafka: UNKNOWN_LEADER_EPOCH.
     #[error("epoch {asked} is newer than {current}")]
     UnknownEpoch {
         /// The caller's epoch.
@@ -86,28 +86,29 @@ pub enum OffsetError {
         /// This broker's epoch.
         current: LeaderEpoch,
     },
-    /// An in-sync replica has not deleted the records in time: ask again.
-    #[error("a replica in sync still has the deleted records")]
+    /// DeleteRecords timed out waiting for an ISR member to advance its log start offset. Retry.
+    #[error("an in-sync replica still has the deleted records")]
     Unfollowed,
-    /// Another broker leads, or none: refresh metadata.
+    /// This broker is not the leader. Refresh metadata.
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// The records are deleted here, but a replica that may lead next still has them: ask again
-    /// later.
-    #[error("a replica in sync still has records that are deleted here")]
+    /// The records are deleted on the leader, but a replica that may become leader still has them.
+    /// Retry later.
+    #[error("an in-sync replica still has records that the leader has deleted")]
     DeletedHere(Offsets),
     /// The log cannot be read: corrupt bytes or a failed disk.
     #[error(transparent)]
     Log(#[from] ReadError),
-    /// Records are damaged here; their segment is copied anew from another replica: retry.
-    #[error("{0}; the segment is copied anew from another replica")]
+    /// The records are corrupt on this broker, and their segment is being repaired from another
+    /// replica. Retry.
+    #[error("{0}; the segment is being repaired from another replica")]
     Damaged(ReadError),
     /// The partition is offline after a disk failure: retry.
     #[error("the partition is offline: {0}")]
     Offline(String),
-    /// The high watermark is not known yet. Recovered records are synced again, or a new leader
-    /// waits for its followers: retry soon.
-    #[error("what recovery found up to offset {} is not synced yet", .0.end)]
+    /// The high watermark is not known yet, because recovered records are still being synced or a
+    /// new leader is waiting for its followers. Retry shortly.
+    #[error("the high watermark is not known yet (the log ends at offset {})", .0.end)]
     Unproven(Offsets),
     /// The partition was deleted: refresh metadata.
     #[error("the partition was deleted")]

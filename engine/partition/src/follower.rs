@@ -1,4 +1,4 @@
-//! Replication at a follower: what it reports to its leader, and what it does with the answers.
+//! The follower side of replication: reports the fetch position and applies the leader's responses.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,69 +15,73 @@ use crate::ready_set::{Bell, PartitionKey};
 use crate::role::Role;
 use crate::{Offsets, Partition, Status};
 
-/// The pause before a follower asks again for records that it could not take.
+/// The backoff before a follower refetches records that it could not append.
 const AGAIN_PAUSE: Duration = Duration::from_millis(250);
 
-/// The same pause while the disk is too full: the leader sends all the records again each time.
+/// The backoff while the disk is full. It is longer because the leader resends the records each
+/// time.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(2);
 
-/// What a leader answers to a follower's position.
+/// The leader's response to a follower fetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaNews {
-    /// Records from the follower's log end on; or, without records, changed watermarks or a roll.
+    /// Records from the follower's log end offset on. Without records, it carries new watermarks or
+    /// a segment roll.
     Records {
-        /// The log end that the follower reported.
+        /// The follower's fetch offset.
         from: Offset,
         /// The leader's segment that holds `bytes`; its active segment when `bytes` is empty.
         segment: SegmentPlace,
         /// The leader's high watermark.
         high_watermark: Offset,
-        /// The leader's log start.
+        /// The leader's log start offset.
         log_start: Offset,
-        /// Whole stored batches as the leader's file has them; may be empty.
+        /// Whole batches, exactly as in the leader's segment file. May be empty.
         bytes: Bytes,
     },
-    /// The logs differ before the follower's end. Carries the largest epoch in the leader's log at
-    /// or below the follower's newest one, and where that epoch ends there (kafka rule 34).
+    /// The follower's log has diverged. Carries the leader's largest epoch at or below the
+    /// follower's latest one, and its end offset on the leader (KIP-595 `DivergingEpoch`; kafka
+    /// rule 34).
     Diverged(EpochEnd),
-    /// The leader's log ends before the follower's end or starts after it (kafka rule 39), or it
-    /// does not know the follower's newest epoch.
+    /// The fetch offset is outside the leader's log (kafka rule 39), or the leader does not know
+    /// the follower's latest epoch.
     OutOfRange {
-        /// The leader's log start.
+        /// The leader's log start offset.
         start: Offset,
-        /// The leader's log end.
+        /// The leader's log end offset.
         end: Offset,
     },
-    /// The partition was deleted, or the leadership that the follower follows is over.
+    /// The partition was deleted, or the follower's leader epoch is stale.
     NotLeader,
     /// The leader cannot read the records now.
     Unavailable,
 }
 
 impl<R: Runtime> Partition<R> {
-    /// The topic's id and the partition's number.
+    /// The topic id and partition index.
     pub fn key(&self) -> PartitionKey {
         (self.topic_id(), self.name().partition)
     }
 
-    /// Rings `bell` at each news of this partition, for as long as the caller holds the bell.
-    /// Answers whether the bell is new here.
+    /// Subscribes `bell` to changes of this partition until the caller drops it. Returns `false` if
+    /// it was already subscribed.
     pub fn subscribe(&self, bell: &Arc<Bell>) -> bool {
         self.lock().bells.subscribe(bell)
     }
 
-    /// What this follower reports to its leader; `None` without a leader or while it is not online.
+    /// The fetch position to send to the leader; `None` unless this is an online follower with a
+    /// leader.
     pub fn position(&self) -> Option<ReplicaPosition> {
         let state = self.lock();
         if !matches!(state.role, Role::Following(Some(_))) || state.status != Status::Online {
             return None;
         }
         let mut reached = state.reached();
-        if self.runtime.buggify("bug.unsynced-told-as-synced") {
+        if self.runtime.buggify("bug.unsynced-reported-as-synced") {
             reached.synced = reached.end;
         }
-        // The disk lost the front of this log: the position asks where the leader's log starts, see
-        // [`ReplicaPosition::asks_start`].
+        // If the disk lost the head of this log, the position requests the leader's log start
+        // offset; see [`ReplicaPosition::asks_start`].
         let asks_start = state.lost_from.is_some_and(|hole| hole < reached.start);
         Some(ReplicaPosition {
             topic: self.topic_id(),
@@ -94,22 +98,22 @@ impl<R: Runtime> Partition<R> {
             },
             log_start: match asks_start {
                 true => state.log.start(),
-                // A deletion counts only once no power loss can undo it here.
+                // Report a deletion only once it is durable.
                 false => state.log.durable_start().min(state.log.start()),
             },
         })
     }
 
-    /// Applies an answer of the leader of `epoch`. An answer of another epoch changes nothing, and
-    /// neither do records that do not start at this log's end (kafka rule 37).
+    /// Applies a fetch response from the leader of `epoch`. Ignores responses from another epoch,
+    /// and records that do not start at the local log end offset (kafka rule 37).
     pub fn take_news(self: &Arc<Self>, epoch: LeaderEpoch, news: ReplicaNews) {
         let mut state = self.lock();
-        // Planted: an answer from an earlier leadership counts (KAFKA-18991).
-        let is_current = state.epoch == epoch || self.runtime.buggify("bug.old-leader-heard");
+        // Planted bug: a response from an earlier leader epoch is applied (KAFKA-18991).
+        let is_current = state.epoch == epoch || self.runtime.buggify("bug.stale-fetch-accepted");
         let follows = matches!(state.role, Role::Following(Some(_))) && is_current;
         if !follows || state.status != Status::Online || state.is_closed {
             if state.epoch > epoch {
-                self.runtime.mark("replica.news-too-late");
+                self.runtime.mark("replica.stale-response");
             }
             return;
         }
@@ -131,8 +135,8 @@ impl<R: Runtime> Partition<R> {
                 }
                 let follows = self.follow(&mut state, high_watermark, log_start);
                 if state.log.end() > from || follows && bytes.is_empty() {
-                    // The leader forgets a follower's position when it answers, and may have more:
-                    // this reports the position again.
+                    // The leader drops a follower's position when it responds, and may have more
+                    // records. Have the fetcher send the position again.
                     state.bells.ring(self.key());
                 }
             }
@@ -151,12 +155,12 @@ impl<R: Runtime> Partition<R> {
                 } else if start > own {
                     self.begin_at(&mut state, start);
                 } else {
-                    // The leader does not know this log's newest epoch, or did not when it
-                    // answered.
+                    // The leader does not know this log's latest epoch, or did not when it
+                    // responded.
                     self.ring_later(AGAIN_PAUSE);
                 }
             }
-            // Newer metadata, or the leader once its disk works again, brings more.
+            // Wait for a metadata update, or for the leader's disk to recover.
             ReplicaNews::NotLeader | ReplicaNews::Unavailable => {}
         }
     }
@@ -164,8 +168,9 @@ impl<R: Runtime> Partition<R> {
     /// Appends the leader's batches unchanged.
     fn copy(self: &Arc<Self>, state: &mut State<R>, segment: SegmentPlace, bytes: &Bytes) {
         if !bytes.is_empty() && state.config.no_room.load(Ordering::Relaxed) {
-            // The space that is left is for metadata: only its changes can free more.
-            self.runtime.mark("replica.no-room");
+            // The remaining space is reserved for metadata, since only metadata changes can free
+            // more.
+            self.runtime.mark("replica.low-space");
             return self.ring_later(NO_ROOM_PAUSE);
         }
         let now_ms = self.runtime.wall_ms();
@@ -187,23 +192,25 @@ impl<R: Runtime> Partition<R> {
                 self.runtime.mark("replica.full");
                 self.ring_later(AGAIN_PAUSE);
             }
-            // The log takes records again after a sync, and the end of that sync rings the bells.
+            // The log accepts records again after a sync, whose completion notifies the fetcher.
             Err(ReplicaError::Unsynced) => self.start_sync(state),
             Err(error) => match state.log.failure().cloned() {
                 Some(failure) => self.disk_failed(state, failure),
                 None => {
-                    // The records were damaged on the way or at the leader: ask for them again.
-                    self.runtime.mark("replica.refused");
-                    self.runtime
-                        .log(format_args!("{}: records refused: {error}", self.name()));
+                    // The records were corrupted in transit or on the leader. Refetch them.
+                    self.runtime.mark("replica.batch-rejected");
+                    self.runtime.log(format_args!(
+                        "{}: fetched batch rejected: {error}",
+                        self.name()
+                    ));
                     self.ring_later(AGAIN_PAUSE);
                 }
             },
         }
     }
 
-    /// Reports this replica's position again after `pause`: the leader then sends again what the
-    /// log could not take.
+    /// Notifies subscribers after `pause`, so that the fetcher refetches the records that the log
+    /// could not append.
     fn ring_later(self: &Arc<Self>, pause: Duration) {
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-again", async move {
@@ -213,9 +220,9 @@ impl<R: Runtime> Partition<R> {
         });
     }
 
-    /// Takes over the leader's high watermark and log start, as far as this log reaches
-    /// (kafka rule 11). Answers whether the log start was taken over and is durable. If not, the
-    /// bells ring once it is, or when another try is worthwhile.
+    /// Adopts the leader's high watermark and log start offset, bounded by the local log end (kafka
+    /// rule 11). Returns whether the log start offset was adopted and is durable. If not,
+    /// subscribers are notified once it is, or when a retry is due.
     fn follow(
         self: &Arc<Self>,
         state: &mut State<R>,
@@ -231,8 +238,10 @@ impl<R: Runtime> Partition<R> {
                 }
                 Err(error) => {
                     follows = false;
-                    self.runtime
-                        .log(format_args!("{}: old records stay: {error}", self.name()));
+                    self.runtime.log(format_args!(
+                        "{}: cannot advance log start: {error}",
+                        self.name()
+                    ));
                     self.ring_later(AGAIN_PAUSE);
                 }
             }
@@ -254,18 +263,18 @@ impl<R: Runtime> Partition<R> {
         follows
     }
 
-    /// Cuts the log at `to`: the leader does not have the records from there on.
+    /// Truncates the log to `to`, where it diverges from the leader's.
     pub(crate) fn cut(self: &Arc<Self>, state: &mut State<R>, to: Offset) {
         let (end, committed) = (state.log.end(), state.offsets.high_watermark);
         let now_ms = self.runtime.wall_ms();
-        // After a restart the high watermark is unknown, but metadata still tells of the unclean
+        // After a restart the high watermark is unknown, but the metadata still records the unclean
         // election.
         let why = match state.began_uncleanly() {
-            true => "they are lost, where no other replica had them (unclean leader election)",
-            false => "they were not committed, and the new leader has others or none",
+            true => "records are lost unless another replica has them (unclean leader election)",
+            false => "the records were not committed and the new leader does not have them",
         };
         let cut = if to < committed {
-            // Readers may have the cut records mapped into memory: no file may be shortened.
+            // Readers may have the committed records memory-mapped, so no file may be shortened.
             self.runtime.mark("replica.lost-committed");
             self.runtime.log(format_args!(
                 "partition {}: the new leader lacks committed records: those from offset {to} to \
@@ -281,7 +290,7 @@ impl<R: Runtime> Partition<R> {
                 self.runtime.mark("replica.truncated");
                 if new_end < end {
                     self.runtime.log(format_args!(
-                        "partition {}: the records from offset {new_end} to {end} are cut: {why}",
+                        "partition {}: truncated from offset {end} to {new_end}: {why}",
                         self.name()
                     ));
                 }
@@ -296,7 +305,8 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// The leader's log starts after this one ends: starts over, empty, at `start`.
+    /// Discards the log and restarts it at `start`, because the leader's log starts after the local
+    /// log end. Kafka: `truncateFullyAndStartAt`.
     fn begin_at(self: &Arc<Self>, state: &mut State<R>, start: Offset) {
         let now_ms = self.runtime.wall_ms();
         match state.log.restart(start, now_ms) {
@@ -319,10 +329,12 @@ impl<R: Runtime> Partition<R> {
     pub(crate) fn not_cut(self: &Arc<Self>, state: &mut State<R>, error: &LogError) {
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(state, failure),
-            // Tried again after a sync, or once there is space.
+            // Retried after a sync, or once there is space.
             None => {
-                self.runtime
-                    .log(format_args!("{}: not cut yet: {error}", self.name()));
+                self.runtime.log(format_args!(
+                    "{}: truncation deferred: {error}",
+                    self.name()
+                ));
                 self.start_sync(state);
                 self.ring_later(AGAIN_PAUSE);
             }

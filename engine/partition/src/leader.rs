@@ -1,4 +1,4 @@
-//! Replication at the leader: what followers report, and what they are sent.
+//! The leader side of replication: tracks follower positions and serves follower fetches.
 
 use std::sync::Arc;
 
@@ -12,18 +12,19 @@ use crate::role::Role;
 use crate::{Partition, ReplicaNews, Status};
 
 impl<R: Runtime> Partition<R> {
-    /// Takes the position that a replica reports. Answers whether the replica may now be ready to
-    /// join the in-sync set.
+    /// Records the fetch position of follower `broker`. Returns whether the follower may now be
+    /// ready to join the ISR.
     ///
-    /// A position from another epoch changes nothing (kafka rule 33).
+    /// A position from another leader epoch is ignored (KIP-320; kafka rule 33).
     pub fn told(&self, broker: BrokerId, incarnation: u64, position: &ReplicaPosition) -> bool {
         let mut state = self.lock();
         let (now, end) = (self.runtime.mono(), state.log.end());
-        let agrees = state.agrees_with(position) || self.runtime.buggify("bug.diverged-counts");
+        let agrees =
+            state.agrees_with(position) || self.runtime.buggify("bug.diverged-replica-counted");
         if state.epoch != position.leader_epoch || !agrees || position.asks_start() {
-            // A log that differs from the leader's does not count, however long it is
-            // (kafka rule 34). Neither does one that lost its front, until its replica knows
-            // whether the leader still has that.
+            // A diverged log does not count, however long it is (kafka rule 34). Neither does a log
+            // that lost its head, until the follower has learned whether the leader still has those
+            // records.
             return false;
         }
         let Role::Leading(leadership) = &mut state.role else {
@@ -38,16 +39,16 @@ impl<R: Runtime> Partition<R> {
         let joins = !leadership.shape().in_sync.contains(&broker);
         state.log.skip_segments(position.next_segment);
         if state.starts.insert(broker, position.log_start) != Some(position.log_start) {
-            // `Partition::trim` may wait for this replica to follow a deletion.
+            // `Partition::trim` may be waiting for this follower's log start offset to advance.
             state.bells.ring(self.key());
         }
         self.advance(&mut state);
         joins && position.end >= state.offsets.high_watermark
     }
 
-    /// What to send to the replica `asker` at `position`, with at most about `bytes_max` of
-    /// records. `None`: it lacks nothing, or cannot be served yet; the bells ring when that
-    /// changes.
+    /// Serves a fetch from follower `asker` at `position`, with up to about `bytes_max` bytes of
+    /// records. Returns `None` if the follower is up to date or cannot be served yet; subscribers
+    /// are notified when that changes.
     pub fn news_for(
         self: &Arc<Self>,
         asker: BrokerId,
@@ -58,13 +59,13 @@ impl<R: Runtime> Partition<R> {
         if state.status == Status::Deleted || position.leader_epoch < state.epoch {
             return Some(ReplicaNews::NotLeader);
         }
-        // A leader that does not know `asker` as a replica yet may take itself for the only one. It
-        // could then lose unsynced records and write others in their place in the same epoch.
+        // A leader that does not yet know `asker` as a replica may consider itself the only one. It
+        // could then lose unsynced records and write different ones at the same offsets and epoch.
         let supplies =
             matches!(&state.role, Role::Leading(led) if led.shape().replicas.contains(&asker));
         if !supplies || position.leader_epoch != state.epoch || state.status != Status::Online {
-            // This broker does not know the replica or its epoch yet, or its disk recovers: the
-            // bells ring when that changes.
+            // This broker does not know the follower or its epoch yet, or is recovering from a disk
+            // failure. Subscribers are notified when that changes.
             return None;
         }
         let (start, end) = (state.log.start(), state.log.end());
@@ -72,11 +73,12 @@ impl<R: Runtime> Partition<R> {
             return Some(ReplicaNews::OutOfRange { start, end });
         }
         if let Some(last) = position.last_epoch
-            && !self.runtime.buggify("bug.divergence-unseen")
+            && !self.runtime.buggify("bug.divergence-ignored")
         {
             match state.log.end_offset_for(last) {
                 Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
-                // Planted: an epoch that this log never had ends at the log end (KAFKA-6857).
+                // Planted bug: an epoch that this log never had is taken to end at the log end
+                // (KAFKA-6857).
                 Some(ours)
                     if ours.epoch != last && self.runtime.buggify("bug.unknown-epoch-passes") => {}
                 Some(ours) => {
@@ -111,7 +113,7 @@ impl<R: Runtime> Partition<R> {
                     if state.said_unreadable.replace(position.end) != Some(position.end) {
                         let name = self.name();
                         self.runtime
-                            .log(format_args!("{name}: no records for replicas: {error}"));
+                            .log(format_args!("{name}: read for a follower failed: {error}"));
                     }
                     drop(state);
                     self.unreadable(error);
@@ -128,8 +130,8 @@ impl<R: Runtime> Partition<R> {
         })
     }
 
-    /// Whether the records at `from` can be read now. If not, they are fetched from the device, and
-    /// the bells ring when they are in memory: no core waits for the device.
+    /// Returns whether the records at `from` are in the page cache. If not, starts a prefetch and
+    /// notifies subscribers when it completes, so that no core blocks on the disk.
     fn ensure_in_memory(
         self: &Arc<Self>,
         state: &mut State<R>,
@@ -142,7 +144,7 @@ impl<R: Runtime> Partition<R> {
         {
             let is_there = asked_at.is_none();
             if is_there {
-                // This holds for one read: the records may leave memory again.
+                // Valid for one read only: the pages may be evicted again.
                 state.fetched.remove(&asker);
             }
             return is_there;
@@ -155,7 +157,7 @@ impl<R: Runtime> Partition<R> {
         state.fetched.insert(asker, (from, Some(now)));
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-fetch", async move {
-            // The read itself reports what fails.
+            // The read that follows reports any error.
             let _ = fetching.await;
             let mut state = partition.lock();
             state.fetched.insert(asker, (from, None));
@@ -166,8 +168,8 @@ impl<R: Runtime> Partition<R> {
 }
 
 impl<R: Runtime> State<R> {
-    /// Whether this log contains the log of the replica at `position`: it has the replica's newest
-    /// epoch, and that does not end before the replica's log end.
+    /// Whether the follower's log at `position` has not diverged: this log has the follower's
+    /// latest epoch, and that epoch ends here at or after the follower's log end offset.
     fn agrees_with(&self, position: &ReplicaPosition) -> bool {
         let Some(last) = position.last_epoch else {
             return position.end <= self.log.end();

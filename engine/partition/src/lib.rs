@@ -1,11 +1,11 @@
-//! One partition as clients see it: its log, its watermarks, the requests that wait, its syncs.
+//! A partition replica: its log, watermarks, delayed requests and syncs. Kafka: `Partition`.
 //!
-//! Each kind of event has its own file: a change of leadership (`role`), an append (`append`), a
-//! sync (`sync`), a read (`read`; `near` sends readers to a closer replica), replication (`supply`
-//! at the leader, `replica` at a follower), the passing of time (`sweep`), a deletion by an
-//! operator (`trim`), damage (`scrub`), records that the disk lost (`hole`).
+//! Each kind of event has its own module: leadership changes (`role`), appends (`append`), syncs
+//! (`sync`), reads (`read`; `near` picks a preferred read replica), replication (`supply` on the
+//! leader, `replica` on a follower), time-based rolling and retention (`sweep`), DeleteRecords
+//! (`trim`), corruption (`scrub`) and records lost by the disk (`hole`).
 //!
-//! The partition's lock is held for steps on the page cache only, never across an await.
+//! The partition lock is held only for operations on the page cache, never across an await.
 
 mod append;
 mod append_sizes;

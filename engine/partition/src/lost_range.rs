@@ -1,12 +1,12 @@
-//! Synced records that the disk lost all the same.
+//! Handles records that the disk lost although they were fsynced.
 //!
 //! ```text
-//!  a start misses them --> in a sealed segment: it is copied from another replica (see `scrub`)
-//!                      --> at the front of the log: the leader says whether it still has them
+//!  missing at startup --> in a sealed segment: repaired from another replica (see `scrub`)
+//!                     --> at the head of the log: refetched if the leader still has them
 //! ```
-//! Until they are back, this replica leads only if no other one can. While the front of its log is
-//! missing, it does not even count as complete: a replica that is away may still have the front
-//! (see the broker's `tell_lost`).
+//! Until the records are restored, this replica leads only if no other can. While the head of its
+//! log is missing, it is also removed from the ISR and ELR, because a replica that is down may
+//! still have the head (see the broker's `tell_lost`).
 
 use std::sync::Arc;
 
@@ -19,44 +19,44 @@ use crate::role::Role;
 use crate::{Partition, Status};
 
 impl<R: Runtime> Partition<R> {
-    /// Notes which synced records the disk lost, as the recovery of the log reports it. Other
-    /// replicas give them back. Until then this replica does not lead if another one can.
+    /// Records the synced records that log recovery found missing. They are restored from other
+    /// replicas; until then this replica does not lead if another can.
     pub fn lacks(&self, report: &RecoveryReport) {
         self.lock().note_lost(report);
     }
 
-    /// Whether synced records are gone from the front of the log.
+    /// Whether synced records are missing from the head of the log.
     pub fn lacks_front(&self) -> bool {
         let state = self.lock();
         state.lost_from.is_some_and(|hole| hole < state.log.start())
     }
 
-    /// The log end, unless the log is offline or lacks records that it had.
+    /// The log end offset; `None` if the log is offline or has lost records.
     pub fn whole_end(&self) -> Option<Offset> {
         let state = self.lock();
         (state.status == Status::Online && !state.lacks_any()).then(|| state.log.end())
     }
 
-    /// Has the lost records copied again from another replica. The records after them stay: the
-    /// cluster may rely on this replica for those.
+    /// Queues the segment with the lost records for repair from another replica. Later records are
+    /// kept, because the cluster may rely on this replica for them.
     ///
-    /// If no segment covers the lost records, the front of the log is gone: see
+    /// If no segment covers the lost records, the head of the log is gone: see
     /// [`Partition::begins_anew`].
     pub(crate) fn fill_hole(&self, state: &mut State<R>) {
         let Some(hole) = state.lost_from else {
             return;
         };
         if matches!(state.role, Role::Leading(_)) {
-            // No other replica has more: from now on this log is the one that counts.
+            // No better replica is available, so this log is authoritative from now on.
             (state.lost_from, state.lost_end_from, state.end_before_loss) = (None, None, None);
             state.log.settle_front();
         }
         self.suspect_place(state, hole);
     }
 
-    /// Whether the front of the log is gone while the leader, whose log starts at `log_start`,
-    /// still has it. Then this log starts over, and all of it is copied again. Otherwise nothing is
-    /// missing that the leader still has.
+    /// Handles a lost head of the log, given the leader's `log_start`. If the leader still has the
+    /// lost records, truncates the whole log so that it is refetched, and returns `true`. Otherwise
+    /// the follower is missing nothing there that the leader has.
     pub(crate) fn begins_anew(self: &Arc<Self>, state: &mut State<R>, log_start: Offset) -> bool {
         let Some(hole) = state.lost_from.filter(|hole| *hole < state.log.start()) else {
             return false;
@@ -66,7 +66,7 @@ impl<R: Runtime> Partition<R> {
             state.log.settle_front();
             state.lost_from = state.lost_end_from.take();
             self.fill_hole(state);
-            // This replica counts again once it reports its position.
+            // The leader counts this follower again once it reports its position.
             state.bells.ring(self.key());
             return false;
         }
@@ -78,9 +78,9 @@ impl<R: Runtime> Partition<R> {
             Ok(end) => {
                 state.end_before_loss = state.end_before_loss.max(Some(had));
                 state.lost_end_from = None;
-                self.runtime.mark("replica.fills-hole");
+                self.runtime.mark("replica.refetches-lost-range");
                 self.runtime.log(format_args!(
-                    "partition {}: the disk lost synced records: copied again from offset {end} on",
+                    "partition {}: the disk lost synced records; refetching from offset {end}",
                     self.name()
                 ));
                 state.offsets.cut(state.log.start(), end);
@@ -96,7 +96,7 @@ impl<R: Runtime> Partition<R> {
         true
     }
 
-    /// Segment `no` has all its records: it was found to be good, or was copied anew.
+    /// Records that segment `no` is intact: it passed verification or was repaired.
     pub fn is_whole(&self, no: SegmentNo) {
         let range = self.sealed_range(no);
         let mut state = self.lock();
@@ -108,14 +108,14 @@ impl<R: Runtime> Partition<R> {
 }
 
 impl<R: Runtime> State<R> {
-    /// Notes the losses that `report` names, and keeps the known ones if it names none.
+    /// Records the losses in `report`, keeping the known ones if it has none.
     pub(crate) fn note_lost(&mut self, report: &RecoveryReport) {
         let from = |range: Option<(Offset, Offset)>| range.map(|(from, _)| from);
         self.lost_from = from(report.missing).or(self.lost_from);
         self.lost_end_from = from(report.missing_end).or(self.lost_end_from);
     }
 
-    /// Whether the disk lost records that are not copied again yet.
+    /// Whether the disk lost records that have not been restored yet.
     pub(crate) fn lacks_any(&self) -> bool {
         self.lost_from.is_some() || self.end_before_loss.is_some_and(|had| self.log.end() < had)
     }

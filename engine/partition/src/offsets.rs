@@ -1,18 +1,20 @@
-//! The watermarks of a partition and what always holds between them.
+//! A partition's watermarks and their ordering invariant.
 
 use highwater_types::Offset;
 
-/// `start <= last_stable <= high_watermark <= end`, always (kafka rule 8).
+/// A partition's watermarks. Invariant: `start <= last_stable <= high_watermark <= end` (kafka rule
+/// 8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offsets {
-    /// The first offset that can be read.
+    /// The log start offset: the first readable offset.
     pub start: Offset,
-    /// Readers of committed records see offsets below it; the high watermark while no
-    /// transaction is open.
+    /// The last stable offset, the limit for `read_committed` consumers. Equal to the high
+    /// watermark while no transaction is open.
     pub last_stable: Offset,
-    /// Readers see offsets below it: what is acknowledged at the topic's durability.
+    /// The high watermark. Records below it are committed at the topic's durability and visible to
+    /// consumers.
     pub high_watermark: Offset,
-    /// The offset that the next record gets.
+    /// The log end offset: the offset of the next record appended.
     pub end: Offset,
 }
 
@@ -39,7 +41,7 @@ impl Offsets {
         self.check();
     }
 
-    /// Moves the high watermark to `to` unless it is there or further; answers whether it moved.
+    /// Advances the high watermark to `to`, never moving it back. Returns whether it moved.
     pub fn committed(&mut self, to: Offset) -> bool {
         assert!(
             to <= self.end,
@@ -55,7 +57,7 @@ impl Offsets {
         moved
     }
 
-    /// The log is `[start, end)` now, after a cut: the watermarks follow (kafka rule 8).
+    /// Sets the log range to `[start, end)` after a truncation, and clamps the watermarks to it.
     pub fn cut(&mut self, start: Offset, end: Offset) {
         self.start = start;
         self.end = end;
@@ -64,7 +66,7 @@ impl Offsets {
         self.check();
     }
 
-    /// Moves the start forward after records were deleted; the watermarks follow (kafka rule 8).
+    /// Advances the log start offset after a deletion, raising the watermarks to it if needed.
     pub fn trimmed(&mut self, start: Offset) {
         assert!(
             start >= self.start,
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn trimming_past_the_high_watermark_takes_it_along() {
+    fn advancing_the_log_start_past_the_high_watermark_raises_it() {
         let mut offsets = Offsets::at(Offset(0), Offset(0));
         offsets.appended(Offset(10));
         offsets.trimmed(Offset(6));

@@ -22,39 +22,41 @@ use crate::{AckError, Offsets};
 /// The settings of a partition; changed at run time by [`Partition::reconfigure`].
 #[derive(Clone, Debug)]
 pub struct PartitionConfig {
-    /// The settings of its log.
+    /// The log's settings.
     pub log: LogConfig,
-    /// Whether records are acknowledged and shown once synced (`durability=fsync`), or once in the
-    /// page cache of every in-sync replica (`durability=replicated`).
+    /// `true` if records are committed once fsynced (`durability=fsync`), `false` if they are
+    /// committed once in the page cache of every ISR member (`durability=replicated`).
     pub fsync: bool,
-    /// How many in-sync replicas acks=all needs (`min.insync.replicas`).
+    /// The minimum ISR size for acks=all (`min.insync.replicas`).
     pub min_in_sync: usize,
-    /// How long a replica may lack records and stay in sync (`replica.lag.time.max.ms`).
+    /// How long a follower may lag before it is removed from the ISR (`replica.lag.time.max.ms`).
     pub lag_max: Duration,
-    /// The memory for producers' own batches, shared by all partitions of this broker.
+    /// The tail cache's memory budget, shared by all partitions of this broker.
     pub tails: Arc<TailBudget>,
-    /// The partition rings this bell when a sealed segment may be damaged.
+    /// Notified when a sealed segment of this partition may be corrupt.
     pub damage: Arc<Bell>,
-    /// The disk is too full to copy records from leaders: the rest is for metadata and deletion.
+    /// Set while the disk is too full to replicate records. The remaining space is reserved for
+    /// metadata and deletions.
     pub no_room: Arc<AtomicBool>,
-    /// Whether the next start may trust the page cache: no sync of this broker's logs has failed.
+    /// Whether the next startup may trust the page cache, which requires that no log sync has
+    /// failed on this broker.
     pub page_cache: Arc<PageCacheTrust>,
 }
 
-/// What a partition does at present.
+/// Whether a partition is online, offline or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     /// Serves reads and appends.
     Online,
-    /// A write or sync failed: appends are refused until the partition has recovered from disk.
+    /// A write or sync failed. Appends are rejected until the partition has recovered from disk.
     Offline(String),
-    /// Its topic was deleted; nothing is served any more.
+    /// The topic was deleted. No more requests are served.
     Deleted,
 }
 
-/// One partition of one topic, of which this broker has a replica. Shared by all cores.
+/// This broker's replica of one topic partition. Shared by all cores.
 pub struct Partition<R: Runtime> {
-    /// This broker, and the number of its incarnation.
+    /// This broker's id and incarnation.
     pub(crate) me: (BrokerId, u64),
     name: TopicPartition,
     topic_id: TopicId,
@@ -63,81 +65,80 @@ pub struct Partition<R: Runtime> {
     state: Mutex<State<R>>,
 }
 
-/// Everything behind the partition's lock.
+/// The state protected by the partition lock.
 pub(crate) struct State<R: Runtime> {
     pub(crate) log: Log<R>,
     pub(crate) config: PartitionConfig,
     pub(crate) status: Status,
-    /// The broker stops: nothing is appended or copied any more.
+    /// Set at shutdown. No more records are appended or replicated.
     pub(crate) is_closed: bool,
-    /// The newest leader epoch that metadata names.
+    /// The latest leader epoch in the metadata.
     pub(crate) epoch: LeaderEpoch,
-    /// The newest leader epoch that may have begun without all committed records
-    /// ([`PartitionState::unclean`]).
+    /// The leader epoch of the latest unclean election ([`PartitionState::unclean`]).
     ///
     /// [`PartitionState::unclean`]: highwater_metadata::PartitionState
     pub(crate) unclean: LeaderEpoch,
     pub(crate) role: Role,
-    /// Whether metadata has this replica in the in-sync set.
+    /// Whether the metadata lists this replica in the ISR.
     pub(crate) is_in_sync: bool,
     pub(crate) offsets: Offsets,
-    /// acks=all batches that wait for the high watermark, in order of their ends.
+    /// Delayed produces with acks=all, waiting for the high watermark. Sorted by end offset.
     pub(crate) acks: VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
-    /// The log end at the last call of [`Partition::let_go`].
+    /// The log end offset at the last call of [`Partition::let_go`].
     pub(crate) end_at_let_go: Offset,
-    /// The readers that were last sent to a replica near them.
+    /// The consumers most recently redirected to a preferred read replica.
     pub(crate) referred: VecDeque<Referral>,
-    /// When this broker last became leader or last moved the log start.
+    /// When this broker last became leader or advanced the log start offset.
     pub(crate) trimmed_at: Duration,
-    /// [`Partition::let_go`] answered the producers of batches below this offset. Until those are
-    /// committed, acks=all batches are refused.
+    /// [`Partition::let_go`] failed the delayed produces below this offset. New acks=all batches
+    /// are rejected until the high watermark reaches it.
     pub(crate) abandoned_below: Offset,
-    /// acks=1 batches that wait for this broker alone.
+    /// Delayed produces with acks=1, waiting only for the local log.
     pub(crate) own_acks: VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
     pub(crate) waiters: Waiters,
-    /// The bells to ring at each news of this partition.
+    /// The ready sets to notify whenever this partition changes.
     pub(crate) bells: Bells,
-    /// For each replica, the offset from which its records are being read from the device, and when
-    /// that read began; `None` once they are in memory.
+    /// Per follower, the offset being prefetched from disk and when the read began. The time is
+    /// `None` once the records are in the page cache.
     pub(crate) fetched: BTreeMap<BrokerId, (Offset, Option<Duration>)>,
-    /// The log start that each replica reported.
+    /// The log start offset that each follower last reported.
     pub(crate) starts: BTreeMap<BrokerId, Offset>,
     pub(crate) tail: TailCache,
-    /// A task is syncing; it ends when nothing is left to sync.
+    /// Whether the sync task is running. It exits when nothing is left to sync.
     pub(crate) syncing: bool,
-    /// When the sync that is under way began.
+    /// When the sync in progress began.
     pub(crate) sync_began: Option<Duration>,
     /// When `disk_stall` first found the disk slow.
     pub(crate) hang_seen: Option<Duration>,
-    /// When a failure of the disk was last logged.
+    /// When a disk failure was last logged.
     pub(crate) failure_said: Option<Duration>,
-    /// The last failure was not logged, because another one was shortly before.
+    /// Whether logging of the last failure was suppressed because it closely followed another.
     pub(crate) is_failure_unsaid: bool,
-    /// Those who wait for the syncing task to end.
+    /// Callers waiting for the sync task to exit.
     pub(crate) sync_waiters: Vec<oneshot::Sender<()>>,
-    /// Recovered records must be synced up to here before anything is served. An earlier run may
-    /// have served them, and no client may see the high watermark move back.
+    /// Recovered records must be synced up to this offset before any read is served. A previous
+    /// incarnation may have served them, and clients must never see the high watermark move back.
     pub(crate) unsynced_recovery_end: Option<Offset>,
-    /// The disk lost synced records from this offset on. A follower copies them again.
+    /// First offset of the synced records that the disk lost. A follower refetches them.
     pub(crate) lost_from: Option<Offset>,
-    /// Where the disk also lost the end of the log, if it lost the front: becomes `lost_from` once
-    /// it is settled what becomes of the front.
+    /// First offset of a lost tail, when the head of the log was lost too. Moves to `lost_from`
+    /// once the leader's log start offset shows that the head need not be refetched.
     pub(crate) lost_end_from: Option<Offset>,
-    /// The log end before the disk lost its tail; `None` once the tail is copied again.
+    /// The log end offset before the disk lost the tail; `None` once the tail has been refetched.
     pub(crate) end_before_loss: Option<Offset>,
     /// Bytes appended since the log was opened.
     pub(crate) appended_bytes: u64,
     /// How many of these bytes are committed.
     pub(crate) committed_bytes: u64,
     pub(crate) marks: Marks,
-    /// A read met damage in the active segment.
+    /// Whether a read found corruption in the active segment.
     pub(crate) is_damaged_at_end: bool,
-    /// Where the last failed read for a replica began; each such offset is logged once.
+    /// The offset of the last failed read for a follower, so that each such offset is logged once.
     pub(crate) said_unreadable: Option<Offset>,
-    /// Sealed segments that may be damaged, until the broker's repair takes them.
+    /// Sealed segments that may be corrupt, queued for the broker's repair task.
     pub(crate) suspects: BTreeSet<SegmentNo>,
-    /// Segments whose header the log could not read when it was opened. The next sweep adds them to
-    /// `suspects`.
+    /// Segments whose header was unreadable when the log was opened. The next
+    /// [`Partition::roll_by_time`] moves them to `suspects`.
     pub(crate) broken: Vec<SegmentNo>,
 }
 
@@ -148,9 +149,9 @@ impl<R: Runtime> fmt::Debug for Partition<R> {
 }
 
 impl<R: Runtime> Partition<R> {
-    /// The replica of broker `me`, with its `log`. Nothing is served before [`Partition::assume`]
-    /// says who leads. With `durability=fsync`, records that recovery could not prove to be on the
-    /// platter count only after another sync: call [`Partition::sync_now`].
+    /// Creates the replica of broker `me` on top of `log`. No request is served until
+    /// [`Partition::assume`] assigns a role. With `durability=fsync`, records that recovery could
+    /// not prove durable are committed only after another sync: call [`Partition::sync_now`].
     pub fn new(
         me: BrokerId,
         runtime: &R,
@@ -158,7 +159,8 @@ impl<R: Runtime> Partition<R> {
         log: Log<R>,
         config: PartitionConfig,
     ) -> Arc<Self> {
-        // Only the log start is known to be committed; the replicas tell the rest.
+        // The high watermark is not persisted: it starts at the log start and replication advances
+        // it.
         let mut offsets = Offsets::at(log.start(), log.start());
         offsets.appended(log.end());
         let (name, topic_id) = (log.name().clone(), log.topic_id());
@@ -213,56 +215,56 @@ impl<R: Runtime> Partition<R> {
         })
     }
 
-    /// The topic's name and the partition's number.
+    /// The topic name and partition index.
     pub fn name(&self) -> &TopicPartition {
         &self.name
     }
 
-    /// The topic's identity.
+    /// The topic id.
     pub fn topic_id(&self) -> TopicId {
         self.topic_id
     }
 
-    /// The watermarks, all from one moment.
+    /// A consistent snapshot of the watermarks.
     pub fn offsets(&self) -> Offsets {
         self.lock().offsets
     }
 
-    /// The newest leader epoch that metadata names.
+    /// The latest leader epoch in the metadata.
     pub fn epoch(&self) -> LeaderEpoch {
         self.lock().epoch
     }
 
-    /// What the partition does at present.
+    /// Whether the partition is online, offline or deleted.
     pub fn status(&self) -> Status {
         self.lock().status.clone()
     }
 
-    /// How many requests wait here for records or for an acknowledgement.
+    /// The number of delayed fetches and delayed produces on this partition.
     pub fn waiter_count(&self) -> usize {
         let state = self.lock();
         state.waiters.len() + state.acks.len() + state.own_acks.len()
     }
 
-    /// Looks at the log under the lock: for descriptions and checkpoints.
+    /// Runs `look` on the log under the partition lock, for example to describe or checkpoint it.
     pub fn with_log<T>(&self, look: impl FnOnce(&Log<R>) -> T) -> T {
         look(&self.lock().log)
     }
 
-    /// Acts on changed settings from now on.
+    /// Applies changed settings.
     pub fn reconfigure(self: &Arc<Self>, config: PartitionConfig) {
         let mut state = self.lock();
         state.log.reconfigure(config.log.clone());
         let is_promoted = config.fsync && !state.config.fsync;
         state.config = config;
         if is_promoted {
-            // Records that were acknowledged from memory must now be synced to count.
+            // Records acknowledged under `durability=replicated` must now be fsynced.
             self.start_sync(&mut state);
         }
         self.advance(&mut state);
     }
 
-    /// Ends the partition: wakes or fails all who wait. Nothing is served any more.
+    /// Marks the partition deleted, wakes its delayed fetches and fails its delayed produces.
     pub fn delete(&self) {
         let mut state = self.lock();
         state.status = Status::Deleted;
@@ -272,11 +274,11 @@ impl<R: Runtime> Partition<R> {
         state.bells.ring(self.key());
     }
 
-    /// Makes everything durable for a clean stop. Afterwards nothing is appended or copied: the
-    /// next start trusts the returned checkpoint to cover the whole log.
+    /// Syncs and closes the log for a clean shutdown. Later appends and replication are rejected,
+    /// because the next startup trusts the returned checkpoint to cover the whole log.
     ///
-    /// The checkpoint is not clean if the disk lost records that are not copied again yet. They may
-    /// be acknowledged, and the next start would not know that they were ever there.
+    /// The checkpoint is not marked clean if the disk lost records that have not been refetched.
+    /// They may have been acknowledged, and the next startup would not know that they had existed.
     pub async fn close(self: &Arc<Self>) -> LogCheckpoint {
         self.sync_now().await;
         {
@@ -298,7 +300,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-/// The segments whose header could not be read when `log` was opened: they are not served.
+/// The segments whose header was unreadable when `log` was opened. They are not served.
 pub(crate) fn broken_segments<R: Runtime>(log: &Log<R>) -> Vec<SegmentNo> {
     let broken = log.segments().filter(|segment| segment.broken);
     broken.map(|segment| segment.no).collect()

@@ -1,4 +1,4 @@
-//! Reads: records from an offset, the watermarks, an offset by time, an epoch's end.
+//! The read path: fetches, watermarks, offset lookup by timestamp and leader epoch end offsets.
 
 use std::fmt;
 use std::future::Future;
@@ -17,7 +17,7 @@ use crate::role::Role;
 use crate::tail::TailBatch;
 use crate::{OffsetError, Offsets, Partition, Status, Waiter};
 
-/// Which records a reader may see.
+/// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// Below the high watermark.
@@ -27,7 +27,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// The first offset that the reader may not see.
+    /// The first offset that is not visible at this isolation level.
     #[must_use]
     pub fn limit(self, offsets: &Offsets) -> Offset {
         match self {
@@ -37,36 +37,36 @@ impl Isolation {
     }
 }
 
-/// The leader epoch that a caller takes for current; `None` skips the check.
+/// The request's current leader epoch (KIP-320); `None` skips the check.
 pub type EpochFence = Option<LeaderEpoch>;
 
-/// How much a read may return, and from where.
+/// The size limits and options of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadBudget {
-    /// At most this many bytes, as they are stored.
+    /// The maximum number of bytes, measured in the stored format.
     pub max_bytes: usize,
-    /// The first batch may be larger than `max_bytes` (kafka rule 63).
+    /// Returns the first batch even if it exceeds `max_bytes` (KIP-74; kafka rule 63).
     pub at_least_one: bool,
-    /// The read may return the producers' own batches, compressed as they were sent.
+    /// Allows the read to be served from the tail cache, with the producer's original compression.
     pub tail: bool,
-    /// A follower may answer, up to the high watermark that it knows (KIP-392).
+    /// Allows a follower to serve the read, up to its own high watermark (KIP-392).
     pub any_replica: bool,
-    /// Blocks this core for bytes that are not in memory. Set after a wait for them
-    /// ([`Lookup::Cold`]), in case they have left memory again.
+    /// Blocks this core if the bytes are not in the page cache. Set after waiting on
+    /// [`Lookup::Cold`], in case they were evicted again.
     pub stall: bool,
 }
 
-/// What a read found.
+/// The batches returned by a read.
 #[derive(Debug)]
 pub enum Readable {
-    /// Stored batches, back to back, the first one holding the asked offset; may be empty.
+    /// Consecutive stored batches, the first containing the requested offset. May be empty.
     Stored {
-        /// The bytes as the log has them.
+        /// The bytes in the stored format.
         bytes: Bytes,
         /// The watermarks that limited the read.
         offsets: Offsets,
     },
-    /// The producers' own batches from the tail.
+    /// The producers' original batches, from the tail cache.
     Tail {
         /// The batches in order.
         batches: Vec<TailBatch>,
@@ -80,16 +80,16 @@ pub enum Readable {
 pub enum Lookup {
     /// The read is complete; it may have found nothing.
     Done(Readable),
-    /// The bytes are not in memory: wait for them and read again with `stall`.
+    /// The bytes are not in the page cache. Await `fetching`, then read again with `stall` set.
     Cold {
-        /// Ready when they are.
+        /// Completes when the bytes are in the page cache.
         fetching: Fetching,
-        /// The watermarks of this moment.
+        /// The watermarks at the time of the read.
         offsets: Offsets,
     },
 }
 
-/// Bytes on their way into memory. The transfer goes on when this is dropped.
+/// A prefetch from disk into the page cache. Dropping the future does not cancel the I/O.
 pub struct Fetching(Pin<Box<dyn Future<Output = Result<(), DiskError>>>>);
 
 impl Future for Fetching {
@@ -106,19 +106,20 @@ impl fmt::Debug for Fetching {
     }
 }
 
-/// The answer to "which offset has this time".
+/// The result of an offset lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundTime {
     /// The record's offset.
     pub offset: Offset,
     /// Its timestamp in ms.
     pub timestamp: i64,
-    /// The epoch of the batch that holds it.
+    /// The leader epoch of the record's batch.
     pub epoch: LeaderEpoch,
 }
 
 impl<R: Runtime> Partition<R> {
-    /// Reads whole batches, from the one that holds `from` on. `None` in `fence` skips the check.
+    /// Reads whole batches, starting with the one that contains `from`. Checks the leader epoch
+    /// unless `fence` is `None`.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -140,9 +141,10 @@ impl<R: Runtime> Partition<R> {
         let offsets = state.readable(fence, any_replica)?;
         let is_outside = from < offsets.start || from > offsets.end;
         if is_outside && fence.is_none() && matches!(state.role, Role::Following(_)) {
-            // The client may still take this broker for the leader. A lagging follower does not
-            // know the log end, and the leader may still have records that are deleted here.
-            self.runtime.mark("fetch.outside-at-follower");
+            // The client may still believe this broker is the leader. A lagging follower does not
+            // know the log end offset, and the leader may still have records that were deleted
+            // here.
+            self.runtime.mark("fetch.out-of-range-at-follower");
             return Err(OffsetError::NotLeader);
         }
         let follows_until = state.trimmed_at + 2 * state.config.lag_max;
@@ -150,10 +152,10 @@ impl<R: Runtime> Partition<R> {
             && self.runtime.mono() < follows_until
             && state.may_keep(from, self.me.0)
         {
-            // The next leader may still have these records. A client that is told that they are
-            // gone resets its position, and would skip them or read others twice. A replica that
-            // has not followed the deletion for so long has no space for it, or is gone.
-            self.runtime.mark("fetch.deleted-here-only");
+            // The next leader may still have these records. A client that gets OFFSET_OUT_OF_RANGE
+            // resets its position, and would skip them or read others twice. After the time limit,
+            // a replica that has not applied the deletion is assumed to be out of space or down.
+            self.runtime.mark("fetch.deletion-unreplicated");
             return Err(OffsetError::DeletedHere(offsets));
         }
         if is_outside {
@@ -186,14 +188,15 @@ impl<R: Runtime> Partition<R> {
             return Ok(Lookup::Cold { fetching, offsets });
         }
         let found = state.log.find(from, limit, max_bytes, at_least_one);
-        // Bytes that this process has not checked yet are checked without the lock.
+        // Bytes that this process has not verified yet are verified outside the lock.
         drop(state);
         let checked = found.and_then(FoundSlice::checked);
         let bytes = checked.map_err(|error| self.unreadable(error))?.bytes;
         Ok(Lookup::Done(Readable::Stored { bytes, offsets }))
     }
 
-    /// As [`Partition::read`], but waits outside the lock for bytes that are not in memory.
+    /// Like [`Partition::read`], but waits outside the lock for bytes that are not in the page
+    /// cache.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -227,7 +230,7 @@ impl<R: Runtime> Partition<R> {
         Ok((offsets, state.epoch))
     }
 
-    /// Whether reads are served here and the caller's epoch is current.
+    /// Checks that this broker serves reads and that the caller's leader epoch is current.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -258,7 +261,7 @@ impl<R: Runtime> Partition<R> {
         }))
     }
 
-    /// The first of the records that have the largest timestamp below `isolation`'s limit.
+    /// The first record with the largest timestamp below `isolation`'s limit.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -279,7 +282,8 @@ impl<R: Runtime> Partition<R> {
         }))
     }
 
-    /// Where the largest epoch `<= asked` ends (kafka rule 31); `None` when this log cannot say.
+    /// Returns the end offset of the largest epoch `<= asked`, or `None` if it is unknown. Serves
+    /// OffsetForLeaderEpoch (KIP-101, KIP-279; kafka rule 31).
     ///
     /// # Errors
     /// [`OffsetError`] when the caller's own epoch is not current.
@@ -291,20 +295,21 @@ impl<R: Runtime> Partition<R> {
         let state = self.lock();
         state.readable(fence, false)?;
         let end = state.log.end_offset_for(asked);
-        // An epoch that is older than all records ends where they begin.
+        // An epoch older than all records ends at the log start offset.
         Ok(end.map(|end| EpochEnd {
             end_offset: end.end_offset.max(state.log.start()),
             ..end
         }))
     }
 
-    /// The epoch of the batch at `offset`, for answers that carry one.
+    /// The leader epoch of the batch at `offset`, for responses that include it.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.lock().log.epoch_at(offset)
     }
 
-    /// Parks `waiter` until bytes can be read. Wakes it at once if the limit already differs from
-    /// `seen`, or if the partition was deleted. The waiter leaves when the answer is dropped.
+    /// Parks `waiter` on this partition until more bytes are readable. Wakes it immediately if the
+    /// isolation limit already differs from `seen` or the partition was deleted. Dropping the
+    /// returned guard unregisters it.
     pub fn park(
         self: &Arc<Self>,
         waiter: &Arc<Waiter>,
@@ -312,7 +317,7 @@ impl<R: Runtime> Partition<R> {
         seen: Offset,
     ) -> Parked<R> {
         let mut state = self.lock();
-        // An offline partition wakes its waiters once it is back; until then they wait.
+        // An offline partition keeps its delayed fetches parked and wakes them when it recovers.
         if state.status == Status::Deleted || isolation.limit(&state.offsets) != seen {
             waiter.wake();
         }
@@ -324,7 +329,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-/// A parked waiter's place in a partition; leaves on drop.
+/// The registration of a delayed fetch with a partition. Unregisters on drop.
 #[derive(Debug)]
 pub struct Parked<R: Runtime> {
     partition: Arc<Partition<R>>,
@@ -338,16 +343,16 @@ impl<R: Runtime> Drop for Parked<R> {
 }
 
 impl<R: Runtime> State<R> {
-    /// Whether earlier leaders may have committed records that this leader does not know to be
-    /// committed yet (kafka rule 99).
+    /// Whether the high watermark is still below the start of this leader's epoch, so that a
+    /// previous leader may have committed more (KIP-207; kafka rule 99).
     pub(crate) fn may_lack_commits(&self) -> bool {
         let committed = self.offsets.high_watermark;
         let lacks = |led: &Leadership| !led.is_alone() && committed < led.started_at();
         matches!(&self.role, Role::Leading(leadership) if lacks(leadership))
     }
 
-    /// The watermarks, if reads are served here and the caller's epoch is current (kafka rules 32
-    /// and 33). An offline leader still serves what it had committed.
+    /// Returns the watermarks if this broker serves reads and the caller's leader epoch is current
+    /// (KIP-320; kafka rules 32 and 33). An offline leader still serves committed records.
     fn readable(&self, fence: EpochFence, any_replica: bool) -> Result<Offsets, OffsetError> {
         let current = self.epoch;
         match fence {
@@ -359,8 +364,8 @@ impl<R: Runtime> State<R> {
         }
         let serves = match &self.role {
             Role::Leading(_) => true,
-            // A follower that is out of sync or offline may copy nothing more: its readers would
-            // wait in vain.
+            // A follower that is offline or out of the ISR may receive no more records, so its
+            // consumers would stall.
             Role::Following(_) => any_replica && self.is_in_sync && self.status == Status::Online,
             Role::Idle | Role::Resigned { .. } => false,
         };

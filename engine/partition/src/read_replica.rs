@@ -1,4 +1,4 @@
-//! Sends readers to a replica near them.
+//! Selects a preferred read replica for a consumer (KIP-392, fetch from follower).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,29 +9,29 @@ use highwater_types::{BrokerId, Offset};
 use crate::role::Role;
 use crate::{EpochFence, Partition};
 
-/// How long the leader remembers that it sent a reader away. If the reader came back without the
-/// records that it wanted, the leader serves it for this long.
+/// How long the leader remembers a redirect. A consumer that comes back without having made
+/// progress is served by the leader for this long.
 const REFERRED: Duration = Duration::from_secs(30);
 
-/// How many readers are remembered at most.
+/// The maximum number of redirects remembered.
 const REFERRED_MAX: usize = 64;
 
-/// A reader that was sent to a replica near it.
+/// A consumer that was redirected to a preferred read replica.
 #[derive(Debug)]
 pub(crate) struct Referral {
-    /// Its connection.
+    /// The consumer's socket address.
     reader: SocketAddr,
-    /// The offset that it wanted.
+    /// Its fetch offset.
     from: Offset,
-    /// When it was last sent away, or came back.
+    /// When it was last redirected, or came back.
     at: Duration,
     came_back: bool,
 }
 
 impl<R: Runtime> Partition<R> {
-    /// An in-sync replica among `near` that has the records from `from` on. `None`: there is none,
-    /// this broker does not lead, or `reader` was sent away before and came back for the same
-    /// records, so that it must be served here. Source: KIP-392.
+    /// Returns an ISR member among `near` that can serve offset `from`. Returns `None` if there is
+    /// none, if this broker is not the leader, or if `reader` was redirected before and came back
+    /// with the same offset, in which case the leader must serve it. Source: KIP-392.
     pub fn replica_near(
         &self,
         reader: SocketAddr,
@@ -44,7 +44,7 @@ impl<R: Runtime> Partition<R> {
         }
         let mut state = self.lock();
         if fence.is_some_and(|asked| asked != state.epoch) {
-            // The read itself reports the wrong epoch.
+            // The read that follows reports the epoch mismatch.
             return None;
         }
         let Role::Leading(leadership) = &state.role else {
@@ -68,9 +68,8 @@ impl<R: Runtime> Partition<R> {
             }
             known.at = now;
             if known.from == from {
-                // The replica may be out of the reader's reach, or have damage that is not known
-                // yet.
-                self.runtime.mark("fetch.came-back");
+                // The replica may be unreachable for this consumer, or have undetected corruption.
+                self.runtime.mark("fetch.returned-to-leader");
                 known.came_back = true;
                 return None;
             }

@@ -1,4 +1,5 @@
-//! Lets one task wait for news of many partitions: a replica's connection, a follower's fetcher.
+//! A readiness set that lets one task, such as a replica fetcher or a follower's connection, wait
+//! for changes on many partitions.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -8,10 +9,10 @@ use std::task::{Context, Poll, Waker};
 
 use highwater_types::TopicId;
 
-/// A topic's id and the number of one of its partitions.
+/// A topic id and partition index.
 pub type PartitionKey = (TopicId, u32);
 
-/// Collects the partitions that have news, each once, and wakes the task that waits for them.
+/// A set of partitions that have changed, with a waker for the task that consumes them.
 #[derive(Debug, Default)]
 pub struct Bell {
     inner: Mutex<Inner>,
@@ -24,13 +25,13 @@ struct Inner {
 }
 
 impl Bell {
-    /// A bell that nobody has rung.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// Says that `partition` has news.
+    /// Marks `partition` as ready and wakes the waiting task.
     pub fn ring(&self, partition: PartitionKey) {
         let mut inner = self.inner.lock().expect("no panic holds this lock");
         inner.rung.insert(partition);
@@ -41,13 +42,13 @@ impl Bell {
         }
     }
 
-    /// Takes every partition that has news, in order.
+    /// Removes and returns all ready partitions.
     #[must_use]
     pub fn take(&self) -> BTreeSet<PartitionKey> {
         std::mem::take(&mut self.inner.lock().expect("no panic holds this lock").rung)
     }
 
-    /// Ready once a partition has news that was not taken yet.
+    /// Returns a future that completes when the set is not empty.
     #[must_use]
     pub fn rung(self: &Arc<Self>) -> Rung {
         Rung {
@@ -56,7 +57,7 @@ impl Bell {
     }
 }
 
-/// The future of [`Bell::rung`].
+/// The future returned by [`Bell::rung`].
 #[derive(Debug)]
 pub struct Rung {
     bell: Arc<Bell>,
@@ -75,7 +76,8 @@ impl Future for Rung {
     }
 }
 
-/// The bells that one partition rings. A bell that nobody holds any more is dropped.
+/// The ready sets subscribed to one partition. They are held weakly, so dropping one unsubscribes
+/// it.
 #[derive(Debug, Default)]
 pub(crate) struct Bells(Vec<Weak<Bell>>);
 

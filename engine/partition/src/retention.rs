@@ -1,4 +1,4 @@
-//! Work that the clock makes due: segments are rolled and expire, also where nobody writes.
+//! Periodic work: time-based segment rolling and retention, which also apply to idle partitions.
 
 use std::sync::Arc;
 
@@ -10,24 +10,24 @@ use crate::role::Role;
 use crate::{Partition, Status};
 
 impl<R: Runtime> Partition<R> {
-    /// Frees the tail's memory if nobody used it since the last call.
-    /// What is read from the file instead is checked anew.
+    /// Frees the tail cache if it has not been used since the last call. Also forgets which bytes
+    /// of the log were verified, so that reads from the file are verified again.
     pub fn release_tail(&self) {
         let mut state = self.lock();
         state.tail.release_idle();
         state.log.forget_checks();
     }
 
-    /// Reports segments that could not be read when the log was opened, so that they are repaired.
-    /// A leader also rolls its active segment when that is due or damaged: only a sealed segment
-    /// can be copied anew. Called by the broker's one sweeper.
+    /// Rolls the leader's active segment if it is due, or if it is corrupt, since only sealed
+    /// segments can be repaired. On any replica, also queues for repair the segments that were
+    /// unreadable when the log was opened. Called by the broker's scheduler.
     pub fn roll_by_time(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.lock();
         for no in std::mem::take(&mut state.broken) {
             self.suspect(&mut state, no);
         }
         if state.status != Status::Online || !matches!(state.role, Role::Leading(_)) {
-            // Followers roll where their leader did.
+            // Followers roll at the same offsets as the leader.
             return;
         }
         let damaged = std::mem::take(&mut state.is_damaged_at_end) && state.has_others();
@@ -42,7 +42,7 @@ impl<R: Runtime> Partition<R> {
         if state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }
-        // A full disk keeps the segment open until retention has freed space.
+        // On a full disk the segment stays active until retention has freed space.
         let rolled = state.log.roll_if_idle(now_ms);
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(&mut state, failure),
@@ -54,17 +54,18 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Rolls by time and applies retention. Called by the broker's one sweeper.
+    /// Rolls by time, applies retention and expires idle producers. Called by the broker's
+    /// scheduler.
     pub fn sweep(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.lock();
         if state.status != Status::Online {
             return;
         }
-        // Also where no record ever expires: the memory for short-lived producers would grow for
-        // ever.
+        // Runs even with unlimited retention, or the state of short-lived producers would grow
+        // without bound.
         state.log.expire_producers(now_ms);
         if !matches!(state.role, Role::Leading(_)) {
-            // Followers delete what their leader deleted, and roll where it did.
+            // Followers delete only below the leader's log start offset, and roll where it did.
             let due = state.log.due_below_start(now_ms);
             if due.is_some_and(|due_ms| due_ms <= now_ms) {
                 let limit = state.offsets.high_watermark;
@@ -80,12 +81,12 @@ impl<R: Runtime> Partition<R> {
         if state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }
-        // Planted: retention deletes uncommitted records, too (KAFKA-5634).
+        // Planted bug: retention also deletes uncommitted records (KAFKA-5634).
         let limit = match self.runtime.buggify("bug.uncommitted-expires") {
             true => state.log.end(),
             false => state.offsets.high_watermark,
         };
-        // A full disk keeps the segment open; the retention that follows may free space.
+        // On a full disk the segment stays active. The retention below may free space.
         let _ = state.log.roll_if_idle(now_ms);
         let retained = state.log.retain(limit, now_ms);
         state.log.release_idle();
@@ -107,8 +108,8 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-/// What the operator is told about segments that a retention setting deleted. Segments that went
-/// because a client had deleted their records are not mentioned.
+/// The log message for segments deleted by a retention setting. Segments removed as a result of
+/// DeleteRecords are not mentioned.
 fn told(retained: &Retained, start: Offset) -> Option<String> {
     let Retained {
         by_time, by_size, ..
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_setting_deleted_is_told() {
+    fn only_segments_deleted_by_retention_are_logged() {
         let text = |segments, by_time, by_size| {
             let retained = Retained {
                 segments,

@@ -1,4 +1,4 @@
-//! What this broker does for a partition, as metadata says: lead it, follow its leader, or resign.
+//! Role transitions driven by the metadata (leader, follower, resigned), and ISR changes.
 //!
 //! ```text
 //!  Idle ------------+---> Leading { epoch } <---+
@@ -7,7 +7,7 @@
 //!                   |      Resigned ------------+
 //!                   +---> Following { epoch, leader }
 //! ```
-//! Only a newer epoch, or a newer state of the same one, changes anything.
+//! Only a newer leader epoch, or a newer partition epoch within it, changes the role.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,66 +20,67 @@ use highwater_types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::partition::State;
 use crate::{AckError, Partition, Status};
 
-/// What this broker does for a partition.
+/// This broker's role for a partition.
 #[derive(Debug)]
 pub(crate) enum Role {
-    /// Metadata has not said yet.
+    /// No partition state has been applied yet.
     Idle,
-    /// This broker decides what is in the log and what is committed.
+    /// This broker is the leader: it accepts appends and advances the high watermark.
     Leading(Leadership),
-    /// Metadata names this broker as leader, but it does not lead in this epoch, for example
-    /// because its disk failed or lost records that other replicas may have. Only a newer epoch
-    /// ends this state.
+    /// The metadata names this broker as leader, but it has resigned for this epoch, for example
+    /// because its disk failed or lost records that other replicas may have. Only a newer leader
+    /// epoch ends this state.
     Resigned {
-        /// The partition epoch of the state that it resigns from.
+        /// The partition epoch to send with the resignation.
         partition_epoch: u32,
-        /// When to ask the controller for another leader; at once when the disk is back.
+        /// When to ask the controller to elect another leader. Reset to zero when the disk
+        /// recovers.
         ask_at: Duration,
     },
-    /// This broker copies the log of the leader, if there is one.
+    /// This broker replicates from the given leader, if there is one.
     Following(Option<BrokerId>),
 }
 
-/// What a leader asks of the controller: another in-sync set, or, to resign, another leader.
+/// An AlterIsr request for one partition: the leader proposes a new ISR, or resigns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InSyncWish {
-    /// The topic.
+    /// The topic id.
     pub topic: TopicId,
-    /// The partition.
+    /// The partition index.
     pub partition: u32,
-    /// The epoch of the leader that asks.
+    /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch of the state that is to change.
+    /// The partition epoch that the change is based on.
     pub partition_epoch: u32,
-    /// The new members, each with the incarnation in which it caught up; empty to resign.
+    /// The proposed ISR, each member with the incarnation in which it caught up. Empty to resign.
     pub in_sync: Vec<(BrokerId, u64)>,
 }
 
-/// What the controller answered to an [`InSyncWish`].
+/// The outcome of sending an [`InSyncWish`] to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WishAnswer {
-    /// The change is made, or refused because metadata has changed: newer metadata is on its way
-    /// here and decides.
+    /// The change was committed, or rejected because the metadata had changed. Either way, a
+    /// metadata update will follow with the current ISR.
     Heard,
-    /// A wanted member may not be in sync now.
+    /// The controller rejected the change because a proposed member may not join the ISR now.
     Refused,
-    /// No answer came: the controller may have made the change.
+    /// No response arrived. The controller may have committed the change.
     Unanswered,
 }
 
-/// How long a resigned leader waits for metadata before it asks again.
+/// How long a resigned leader waits for a metadata update before it resends its resignation.
 const RESIGN_PAUSE: Duration = Duration::from_millis(500);
 
-/// After the first look that finds the disk slow, how long to wait before it is said to hang.
+/// The minimum time between first seeing a slow disk operation and declaring the disk hung.
 const HANG_PAUSE: Duration = Duration::from_millis(200);
 
-/// The pause before a resigned leader asks again, when the controller made it leader once more
-/// although its disk is still offline. No other replica was there to lead, and each request starts
-/// another epoch.
+/// The backoff before resigning again when the controller re-elected this broker although its disk
+/// is still offline. No other replica was available, and every resignation bumps the leader epoch.
 const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
 
 impl<R: Runtime> Partition<R> {
-    /// Takes the role that `wanted` gives this broker. A state of an older epoch changes nothing.
+    /// Applies the partition state `wanted` from the metadata, becoming leader or follower as
+    /// needed. A state with an older leader epoch is ignored.
     pub fn assume(self: &Arc<Self>, wanted: &PartitionState) {
         let mut state = self.lock();
         if state.status == Status::Deleted {
@@ -94,8 +95,8 @@ impl<R: Runtime> Partition<R> {
         state.unclean = wanted.unclean;
         state.is_in_sync = wanted.in_sync.contains(&self.me.0);
         if state.began_uncleanly() {
-            // Producers whose records were lost go on with their next sequence number
-            // (kafka rule 77).
+            // Producers whose records were lost continue with their next sequence number, so accept
+            // any sequence from an unknown producer (kafka rule 77).
             state.log.expect_old_producers(ProducerId(i64::MAX));
         }
         match &mut state.role {
@@ -115,29 +116,29 @@ impl<R: Runtime> Partition<R> {
         state.bells.ring(self.key());
     }
 
-    /// Tells the simulator when the in-sync set shrinks or grows while this broker leads.
+    /// Records a coverage mark when the ISR shrinks or expands while this broker is the leader.
     fn mark_members(&self, before: &[BrokerId], now: &[BrokerId]) {
         let lacks = |one: &[BrokerId], other: &[BrokerId]| other.iter().any(|id| !one.contains(id));
         if lacks(now, before) {
-            self.runtime.mark("in-sync.shrunk");
+            self.runtime.mark("isr.shrunk");
         }
         if lacks(before, now) {
-            self.runtime.mark("in-sync.grown");
+            self.runtime.mark("isr.expanded");
         }
     }
 
     fn become_leader(self: &Arc<Self>, state: &mut State<R>, wanted: &PartitionState) {
         let (epoch, end) = (wanted.leader_epoch, state.log.end());
         let lacks_committed = state.began_uncleanly();
-        // Planted: the new leader's epoch is not noted in its log (KAFKA-7415).
-        if !self.runtime.buggify("bug.epoch-unnoted")
+        // Planted bug: the new leader epoch is not recorded in the log (KAFKA-7415).
+        if !self.runtime.buggify("bug.epoch-not-recorded")
             && let Err(error) = state.log.become_leader(epoch)
         {
-            // The log has records of a newer epoch than metadata knows: metadata was restored from
-            // a backup. This broker must not lead in this epoch. Each request to the controller
-            // starts the next one, until one is new enough.
+            // The log has records from a newer epoch than the metadata, so the metadata was
+            // restored from a backup. This broker must not lead in this epoch. Each resignation
+            // bumps the leader epoch, until it is high enough.
             self.runtime.log(format_args!(
-                "partition {} does not lead: {error}",
+                "partition {}: cannot become leader: {error}",
                 self.name()
             ));
             self.become_follower(state, wanted);
@@ -150,19 +151,19 @@ impl<R: Runtime> Partition<R> {
         if lacks_committed {
             self.runtime.mark("partition.leads-uncleanly");
             self.runtime.log(format_args!(
-                "partition {}: this broker leads from epoch {epoch} on, and no replica that certainly had everything \
-                 was there (unclean leader election): acknowledged records from offset {end} on may be lost",
+                "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
+                 (unclean leader election): acknowledged records from offset {end} on may be lost",
                 self.name()
             ));
         }
         state.epoch = epoch;
         state.abandoned_below = Offset::ZERO;
-        // The log starts that replicas reported to an earlier leadership may be outdated.
+        // Log start offsets reported in an earlier epoch may be stale.
         state.starts.clear();
         state.trimmed_at = self.runtime.mono();
         let had_resigned = matches!(state.role, Role::Resigned { .. });
         let now = self.runtime.mono();
-        let began_at = match self.runtime.buggify("bug.joins-too-early") {
+        let began_at = match self.runtime.buggify("bug.isr-expands-too-early") {
             true => Offset::ZERO,
             false => end,
         };
@@ -172,21 +173,22 @@ impl<R: Runtime> Partition<R> {
                 true => state.log.synced().max(state.log.start()),
                 false => end,
             };
-            // This also answers producers that waited for replicas that are now removed.
+            // This also completes delayed produces that waited for replicas since removed.
             self.commit_to(state, committed.min(end));
-            // Recovered records must be synced up to here before anything is served: an earlier run
-            // may have served them.
+            // Recovered records must be synced before any read is served, because a previous
+            // incarnation may have served them.
             let behind = state.offsets.high_watermark < end;
             state.unsynced_recovery_end = (state.config.fsync && behind).then_some(end);
         } else {
             state.unsynced_recovery_end = None;
             self.runtime.mark(match state.role {
                 Role::Following(Some(_)) => "partition.taken-over",
-                // As far as this broker knows, no other one led just before.
+                // This broker knows of no immediately preceding leader.
                 _ => "partition.leads",
             });
             if state.offsets.high_watermark < end {
-                // These records may be committed all the same: a leader tells its followers later.
+                // These records may already be committed: a follower's high watermark lags the
+                // leader's.
                 self.runtime.mark("partition.leads-uncommitted");
             }
         }
@@ -204,11 +206,12 @@ impl<R: Runtime> Partition<R> {
             && wanted.in_sync.len() + wanted.eligible.len() > 1
             && (!had_resigned || !state.config.fsync)
         {
-            // Another replica has what this disk lost: it should lead, and this one copies from it.
-            // If this broker had resigned before and leads again, no other replica was there, or a
-            // move of replicas began this epoch. What was acknowledged from memory may then be gone
-            // here alone; the controller gives no leadership back to such a broker while another
-            // complete replica may come.
+            // Another replica has the records that this disk lost, so it should lead and this
+            // broker should fetch from it. If this broker had resigned and was re-elected, either
+            // no other replica was available or a reassignment bumped the epoch. With
+            // `durability=replicated`, acknowledged records may then be missing only here. The
+            // controller does not re-elect such a broker while another ISR or ELR member may
+            // return.
             self.resign(state, now);
         } else if state.lacks_any() && !state.config.fsync {
             self.tell_memory_lost(state, end);
@@ -222,12 +225,12 @@ impl<R: Runtime> Partition<R> {
         self.advance(state);
     }
 
-    /// Logs that this broker leads without records that were acknowledged from memory. Their
-    /// producers go on behind them (kafka rule 77).
+    /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
+    /// their producers continue with their next sequence number (kafka rule 77).
     pub(crate) fn tell_memory_lost(&self, state: &mut State<R>, end: Offset) {
         state.log.expect_old_producers(ProducerId(i64::MAX));
         self.runtime.log(format_args!(
-            "partition {}: records that were acknowledged from memory are lost, from offset {end} on",
+            "partition {}: lost records from offset {end} on that were acknowledged from memory",
             self.name()
         ));
     }
@@ -249,9 +252,9 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Gives the leadership up, unless no other broker has a replica. Other replicas may have
-    /// records that this disk lost, and this leader must not write others in their place.
-    /// [`Partition::wish`] asks the controller for another leader from `ask_at` on.
+    /// Resigns leadership, unless this is the only replica. Other replicas may have records that
+    /// this disk lost, and the leader must not write different records at those offsets. From
+    /// `ask_at` on, [`Partition::wish`] asks the controller to elect another leader.
     pub(crate) fn resign(&self, state: &mut State<R>, ask_at: Duration) {
         if let Role::Leading(leadership) = &state.role
             && !leadership.is_alone()
@@ -261,13 +264,14 @@ impl<R: Runtime> Partition<R> {
                 partition_epoch: leadership.shape().epoch,
                 ask_at,
             };
-            // The batches are committed if the next leader has them: their producers retry there.
+            // The batches will be committed if the next leader has them. Producers retry there.
             state.fail_acks(&AckError::NotLeader);
             state.bells.ring(self.key());
         }
     }
 
-    /// The controller ended the leadership `epoch`, but this broker's metadata does not say so yet.
+    /// Resigns from leader epoch `epoch`, which the controller has ended although the local
+    /// metadata does not show it yet.
     pub fn resign_from(&self, epoch: LeaderEpoch) {
         let mut state = self.lock();
         if state.epoch == epoch {
@@ -276,25 +280,26 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// What to ask the controller for now; `None` when there is nothing to ask, or a request is
-    /// under way. `may_join` says whether the controller would let a replica join the in-sync set.
+    /// Returns the ISR change or resignation to send to the controller now; `None` if there is none
+    /// or a request is in flight. `may_join` returns whether the controller would let a replica
+    /// join the ISR.
     pub fn wish(&self, may_join: impl Fn(BrokerId) -> bool) -> Option<InSyncWish> {
         let mut state = self.lock();
         let (now, by_sync) = (self.runtime.mono(), state.config.fsync);
         match state.disk_stall(now) {
             Some(true) if by_sync => {
-                self.runtime.mark("partition.disk-hangs");
+                self.runtime.mark("partition.disk-stalled");
                 self.resign(&mut state, now);
             }
-            // The replicas may lag because this disk hangs: until that is known none is removed
-            // from the in-sync set.
+            // Followers may be lagging because this disk hangs. Do not shrink the ISR until that is
+            // known.
             Some(false) if by_sync => return None,
             _ => {}
         }
         let own = state.reached();
         if own.end > state.offsets.high_watermark {
-            // A replica that is about to join holds the high watermark back. If it has gone silent,
-            // only this call notices.
+            // A follower that is about to join the ISR holds back the high watermark. If it has
+            // stopped fetching, only this periodic call notices.
             self.advance(&mut state);
         }
         let (high_watermark, lag_max) = (state.offsets.high_watermark, state.config.lag_max);
@@ -303,7 +308,7 @@ impl<R: Runtime> Partition<R> {
             Role::Leading(leadership) => {
                 let lag = (lag_max, now);
                 let wanted = leadership.wanted(own, high_watermark, by_sync, lag, may_join)?;
-                if self.runtime.buggify("bug.pending-not-counted") {
+                if self.runtime.buggify("bug.pending-isr-ignored") {
                     leadership.refused(now);
                 }
                 (leadership.shape().epoch, wanted)
@@ -329,7 +334,7 @@ impl<R: Runtime> Partition<R> {
         })
     }
 
-    /// Takes the controller's answer to the last wish of the leadership `epoch`.
+    /// Handles the outcome of the last AlterIsr request sent in leader epoch `epoch`.
     pub fn answered(&self, epoch: LeaderEpoch, answer: WishAnswer) {
         let mut state = self.lock();
         let now = self.runtime.mono();
@@ -340,19 +345,19 @@ impl<R: Runtime> Partition<R> {
             match answer {
                 WishAnswer::Heard => {}
                 WishAnswer::Refused => leadership.refused(now),
-                // Planted: a missing answer is taken for a refusal, but the controller may have
-                // agreed.
-                WishAnswer::Unanswered if self.runtime.buggify("bug.silence-means-no") => {
+                // Planted bug: a missing response is treated as a rejection, although the
+                // controller may have committed the change.
+                WishAnswer::Unanswered if self.runtime.buggify("bug.timeout-means-rejected") => {
                     leadership.refused(now);
                 }
                 WishAnswer::Unanswered => leadership.unanswered(now),
             }
         }
-        // A refused member no longer holds the high watermark back.
+        // A rejected member no longer holds back the high watermark.
         self.advance(&mut state);
     }
 
-    /// A broker was fenced or restarted: what it reported about its replica no longer counts.
+    /// Discards the follower state of `broker`, which was fenced or has restarted.
     pub fn forget_replica(&self, broker: BrokerId) {
         let mut state = self.lock();
         if let Role::Leading(leadership) = &mut state.role
@@ -363,28 +368,30 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Called repeatedly while this broker is cut off. Fails the acks=all batches that were in the
-    /// log at the last call, because another broker may lead by now. They stay in the log, and are
-    /// committed if the replicas follow again. Until then further acks=all batches are refused at
-    /// once.
+    /// Fails the acks=all delayed produces that were already in the log at the previous call.
+    /// Called periodically while this broker is isolated, because another broker may be the leader
+    /// by now.
+    ///
+    /// The batches stay in the log and are committed if the followers resume fetching. Until then,
+    /// new acks=all batches are rejected immediately.
     pub fn let_go(&self) {
         let mut state = self.lock();
         let end = state.log.end();
         let end_at_let_go = std::mem::replace(&mut state.end_at_let_go, end);
         while let Some((end, ack)) = state.acks.pop_front_if(|(end, _)| *end <= end_at_let_go) {
-            self.runtime.mark("produce.let-go");
+            self.runtime.mark("produce.delayed-failed");
             state.abandoned_below = state.abandoned_below.max(end);
-            // The producer may have gone; then nobody needs the answer.
+            // The receiver is gone if the producer disconnected.
             let _ = ack.send(Err(AckError::CutOff));
         }
     }
 
-    /// Whether other brokers have replicas.
+    /// Whether the partition has replicas on other brokers.
     pub fn has_others(&self) -> bool {
         self.lock().has_others()
     }
 
-    /// Whether another replica that has everything committed may lead instead.
+    /// Whether another ISR member could lead instead of this broker. Always true on a follower.
     pub fn has_heirs(&self) -> bool {
         match &self.lock().role {
             Role::Leading(leadership) => leadership.shape().in_sync.len() > 1,
@@ -393,7 +400,8 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Looks at this broker's leadership under the lock; `None` where it does not lead.
+    /// Runs `look` on the leader state under the partition lock; `None` if this broker is not the
+    /// leader.
     pub fn with_leadership<T>(&self, look: impl FnOnce(&Leadership) -> T) -> Option<T> {
         match &self.lock().role {
             Role::Leading(leadership) => Some(look(leadership)),
@@ -406,7 +414,8 @@ impl<R: Runtime> Partition<R> {
         matches!(self.lock().role, Role::Leading(_))
     }
 
-    /// The leader that this broker copies from, and its epoch; `None` when it copies from nobody.
+    /// The leader that this broker fetches from, and its epoch; `None` if this broker is not a
+    /// follower or there is no leader.
     pub fn follows(&self) -> Option<(BrokerId, LeaderEpoch)> {
         let state = self.lock();
         match state.role {
@@ -416,8 +425,8 @@ impl<R: Runtime> Partition<R> {
     }
 
     fn shape(&self, state: &PartitionState) -> Shape {
-        // Eligible replicas keep a leader from committing: the planted bug hides them.
-        let eligible = match self.runtime.buggify("bug.min-in-sync-ignored") {
+        // Planted bug: hides the ELR, which keeps the leader from committing while non-empty.
+        let eligible = match self.runtime.buggify("bug.min-isr-ignored") {
             true => Vec::new(),
             false => state.eligible.clone(),
         };
@@ -430,8 +439,8 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Moves the high watermark as far as the replicas allow, and answers the producers that
-    /// waited.
+    /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
+    /// Kafka: `maybeIncrementLeaderHW`.
     pub(crate) fn advance(&self, state: &mut State<R>) {
         let Role::Leading(leadership) = &state.role else {
             return;
@@ -443,10 +452,10 @@ impl<R: Runtime> Partition<R> {
             false => self.runtime.mono(),
         };
         let mut own = state.reached();
-        if self.runtime.buggify("bug.unsynced-counts") {
+        if self.runtime.buggify("bug.unsynced-counted") {
             own.synced = own.end;
         }
-        let min = match self.runtime.buggify("bug.min-in-sync-ignored") {
+        let min = match self.runtime.buggify("bug.min-isr-ignored") {
             true => 1,
             false => min,
         };
@@ -467,13 +476,12 @@ impl<R: Runtime> State<R> {
         self.unclean > self.log.epoch_newest().unwrap_or_default()
     }
 
-    /// Whether the disk hangs while another in-sync replica could lead. The signs are a sync,
-    /// without which the leader commits nothing, or a read for a replica. `Some(false)`: one has
-    /// been under way for half of `lag_max`. `Some(true)`: for all of it, and the disk hangs.
-    /// `None`: nothing is suspicious.
+    /// Checks for a hung disk while another ISR member could lead. Looks at the oldest sync or
+    /// follower prefetch in progress. Returns `Some(false)` if it has taken half of `lag_max`,
+    /// `Some(true)` if it has taken all of `lag_max` (the disk hangs), and `None` otherwise.
     ///
-    /// If this process itself stood still, operations look slow and end a moment later. So the disk
-    /// hangs only if a second look, at least [`HANG_PAUSE`] after the first, finds the same.
+    /// After this process was paused, operations look slow but complete a moment later. So the disk
+    /// is declared hung only if a second check, at least [`HANG_PAUSE`] after the first, agrees.
     fn disk_stall(&mut self, now: Duration) -> Option<bool> {
         let lag_max = self.config.lag_max;
         let reads = self.fetched.values().filter_map(|(_, asked_at)| *asked_at);
@@ -488,7 +496,7 @@ impl<R: Runtime> State<R> {
         Some(now >= (began + lag_max).max(seen + HANG_PAUSE))
     }
 
-    /// Whether other brokers have replicas.
+    /// Whether the partition has replicas on other brokers.
     pub(crate) fn has_others(&self) -> bool {
         match &self.role {
             Role::Leading(leadership) => !leadership.is_alone(),
@@ -497,7 +505,7 @@ impl<R: Runtime> State<R> {
         }
     }
 
-    /// How far this replica's log reaches.
+    /// The local log's start, end and synced offsets.
     pub(crate) fn reached(&self) -> Reached {
         Reached {
             start: self.log.start(),
@@ -506,18 +514,18 @@ impl<R: Runtime> State<R> {
         }
     }
 
-    /// Tells all producers that wait for an acknowledgement that none will come.
+    /// Fails all delayed produces with `error`.
     pub(crate) fn fail_acks(&mut self, error: &AckError) {
         for (_, ack) in self.acks.drain(..).chain(self.own_acks.drain(..)) {
-            // The producer may have gone; then nobody needs the answer.
+            // The receiver is gone if the producer disconnected.
             let _ = ack.send(Err(error.clone()));
         }
     }
 
-    /// Answers acks=1 producers, which wait for this broker alone.
+    /// Completes the acks=1 delayed produces that end at or below `reached`.
     fn answer_own(&mut self, reached: Offset) {
         while let Some((_, ack)) = self.own_acks.pop_front_if(|(end, _)| *end <= reached) {
-            // The producer may have gone; then nobody needs the answer.
+            // The receiver is gone if the producer disconnected.
             let _ = ack.send(Ok(()));
         }
     }

@@ -1,7 +1,7 @@
-//! Finding and replacing damaged sealed segments; the cluster has their checksums on record.
+//! Detects and replaces corrupt sealed segments, using the checksums recorded in the metadata.
 //!
 //! ```text
-//!  a read or a scrub meets damage --> suspects --> the broker's repair checks and replaces them
+//!  a read or scrub finds corruption --> suspects --> the repair task verifies and replaces them
 //! ```
 
 use std::collections::BTreeSet;
@@ -15,22 +15,22 @@ use crate::partition::State;
 use crate::role::Role;
 use crate::{OffsetError, Partition, Status};
 
-/// What the cluster does not have on record yet of a partition that this broker leads.
+/// The changes to a leader's sealed segments that are not yet recorded in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unrecorded {
-    /// The epoch of this leadership.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The log start.
+    /// The log start offset.
     pub start: Offset,
     /// Sealed segments, in order; empty when old segments were deleted and no new one is sealed.
     pub segments: Vec<SegmentNo>,
 }
 
 impl<R: Runtime> Partition<R> {
-    /// What this leader must report about its sealed segments, when `known` (in order) is on
-    /// record. `None`: nothing is new, this broker does not lead, or there is no other replica to
-    /// compare with. Uncommitted segments are left out: another leader may have other records
-    /// there.
+    /// Compares the log's sealed segments with `known`, the sorted list in the metadata, and
+    /// returns what the leader must report. Returns `None` if nothing changed, this broker is not
+    /// the leader, or there is no other replica. Uncommitted segments are omitted, because another
+    /// leader may have different records there.
     pub fn unrecorded(&self, known: &[SealedSegment]) -> Option<Unrecorded> {
         let state = self.lock();
         let leads = matches!(&state.role, Role::Leading(leadership) if !leadership.is_alone());
@@ -56,7 +56,7 @@ impl<R: Runtime> Partition<R> {
         })
     }
 
-    /// Start and end of segment `no`; `None` if it does not exist or is still appended to, or if
+    /// The start and end offsets of segment `no`; `None` if it does not exist or is active, or if
     /// the partition was deleted.
     pub fn sealed_range(&self, no: SegmentNo) -> Option<(Offset, Offset)> {
         let state = self.lock();
@@ -68,8 +68,8 @@ impl<R: Runtime> Partition<R> {
         found.map(|(_, start, end)| (start, end))
     }
 
-    /// Something is wrong with the records at `from`: their segment is checked soon, unless it is
-    /// still appended to.
+    /// Queues the segment that contains offset `from` for verification, unless it is the active
+    /// one.
     pub fn suspect_at(&self, from: Offset) {
         self.suspect_place(&mut self.lock(), from);
     }
@@ -83,7 +83,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Segment `no` may be damaged: it is checked soon.
+    /// Queues segment `no` for verification because it may be corrupt.
     pub fn suspect_segment(&self, no: SegmentNo) {
         self.suspect(&mut self.lock(), no);
     }
@@ -94,14 +94,14 @@ impl<R: Runtime> Partition<R> {
         state.config.damage.ring(self.key());
     }
 
-    /// The error that a reader gets for `error`. If the read met damage or a sector that cannot be
-    /// read, its segment is checked soon. The active segment is sealed first, see
+    /// Maps a failed read to the error for the client. If the read hit corruption or an unreadable
+    /// sector, queues the segment for verification. An active segment is sealed first; see
     /// [`Partition::roll_by_time`].
     pub(crate) fn unreadable(&self, error: ReadError) -> OffsetError {
         let mut state = self.lock();
         let is_disk = matches!(error, ReadError::Disk(_));
-        // While the log is offline a disk error says nothing about a segment: the log is opened
-        // again.
+        // While the log is offline, a disk error does not implicate a segment: the log will be
+        // reopened.
         let is_told = !is_disk || state.status == Status::Online;
         let Some(segment) = state.log.segment_of(&error).filter(|_| is_told) else {
             return error.into();
@@ -118,8 +118,8 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Where this leader's log has uncommitted records that it cannot send to its replicas, because
-    /// they are damaged. From there on nothing is committed while it leads.
+    /// The offset of uncommitted records that this leader cannot send to its followers because they
+    /// are corrupt. The high watermark cannot pass it while this broker leads.
     #[must_use]
     pub fn stuck_at(&self) -> Option<Offset> {
         let state = self.lock();
@@ -130,18 +130,19 @@ impl<R: Runtime> Partition<R> {
         (is_uncommitted && state.log.replica_read(refused, 1).is_err()).then_some(refused)
     }
 
-    /// Takes the segments that may be damaged. The caller must check them: nobody else will.
+    /// Removes and returns the segments that may be corrupt. The caller must verify them.
     #[must_use]
     pub fn take_suspects(&self) -> BTreeSet<SegmentNo> {
         std::mem::take(&mut self.lock().suspects)
     }
 
-    /// Damage was found in segment `no`: none of its bytes is served without a check from now on.
+    /// Marks segment `no` as corrupt, so that every later read from it is verified.
     pub fn distrust(&self, no: SegmentNo) {
         self.lock().log.distrust(no);
     }
 
-    /// Begins a new file for the damaged segment `wanted`; only one at a time per partition.
+    /// Starts a replacement file for the corrupt segment `wanted`. At most one per partition may be
+    /// in progress.
     ///
     /// # Errors
     /// See [`ReplaceError`].
@@ -164,7 +165,7 @@ impl<R: Runtime> Partition<R> {
     ) -> Result<(), ReplaceError> {
         let mut state = self.lock();
         if state.status != Status::Online {
-            // The folder may be gone, or belong to another topic of the same name.
+            // The directory may be gone, or belong to a new topic with the same name.
             return Err(ReplaceError::Changed(no));
         }
         let replaced = state.log.replace(new);

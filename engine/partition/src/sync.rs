@@ -1,5 +1,5 @@
-//! Making appended batches durable. One task per partition syncs until nothing is left: all batches
-//! appended during a sync share the next one, and no append waits for a sync.
+//! Group commit, and recovery from disk failures. One task per partition fsyncs until nothing is
+//! left. All batches appended during a sync share the next one, and no append blocks on a sync.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::{AckError, Offsets, Partition, Status};
 const RECOVERY_PAUSE: Duration = Duration::from_millis(500);
 const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// How long further failures of a partition are not logged after one was.
+/// After a disk failure is logged, further failures of the partition are not logged for this long.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 
-/// A sync that takes longer may still be under way, and fail, when this process is killed: the next
-/// start must not trust the page cache.
+/// A sync that takes longer than this may still be in progress, and then fail, when the process is
+/// killed. The next startup must then not trust the page cache.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// Why an offline partition stays offline.
@@ -30,15 +30,14 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 enum ReopenError {
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Records after the last good sync may never reach the platter from their file. They must be
-    /// written to another file before anything is appended after them.
-    #[error("no space on the disk to move the unsynced records to a new file")]
+    /// Records after the last successful sync may never become durable unless they are rewritten,
+    /// which must happen before any further append. The disk has no space for that.
+    #[error("no space on the disk to rewrite the unsynced records")]
     NoSpace,
 }
 
 impl<R: Runtime> Partition<R> {
-    /// Makes sure that everything appended so far gets synced: starts the syncing task unless it
-    /// runs.
+    /// Starts the sync task unless it is running, so that everything appended so far gets synced.
     pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State<R>) {
         if state.syncing {
             return;
@@ -50,7 +49,7 @@ impl<R: Runtime> Partition<R> {
         });
     }
 
-    /// Starts a sync of what was appended so far, also for topics that acknowledge without one.
+    /// Starts a sync of everything appended so far, even with `durability=replicated`.
     pub fn flush(self: &Arc<Self>) {
         let mut state = self.lock();
         if state.status == Status::Online {
@@ -69,7 +68,7 @@ impl<R: Runtime> Partition<R> {
         self.syncs_ended().await;
     }
 
-    /// Waits until the syncing task has ended.
+    /// Waits until the sync task has exited.
     async fn syncs_ended(&self) {
         let ended = {
             let mut state = self.lock();
@@ -84,10 +83,15 @@ impl<R: Runtime> Partition<R> {
         let _ = ended.await;
     }
 
-    /// Waits until nothing writes to this partition any more; it must have been deleted. Only then
-    /// may its folder be removed, and its name be used again.
+    /// Waits until all writes to this deleted partition have finished. Only then may its directory
+    /// be removed and its name reused.
     pub async fn ended(&self) {
-        assert_eq!(self.status(), Status::Deleted, "{} lives", self.name());
+        assert_eq!(
+            self.status(),
+            Status::Deleted,
+            "{} is not deleted",
+            self.name()
+        );
         if self.lock().syncing {
             self.runtime.mark("partition.deletion-waited");
         }
@@ -99,7 +103,7 @@ impl<R: Runtime> Partition<R> {
         let waiters = {
             let mut state = self.lock();
             if state.syncing {
-                // Another core has started a new syncing task, which answers the waiters.
+                // Another core has started a new sync task, which will wake the waiters.
                 return;
             }
             std::mem::take(&mut state.sync_waiters)
@@ -116,7 +120,7 @@ impl<R: Runtime> Partition<R> {
             let job = {
                 let mut state = self.lock();
                 if state.status == Status::Deleted {
-                    // The folder may soon belong to another topic of the same name.
+                    // The directory may soon belong to a new topic with the same name.
                     state.syncing = false;
                     return;
                 }
@@ -173,11 +177,11 @@ impl<R: Runtime> Partition<R> {
         result
     }
 
-    /// After a failed write or sync nothing is retried on the same file: the partition goes
-    /// offline, tells everybody who waits, and recovers from disk.
+    /// Takes the partition offline after a failed write or sync, fails its delayed requests and
+    /// starts recovery from disk. The failed operation is never retried on the same file.
     pub(crate) fn disk_failed(self: &Arc<Self>, state: &mut State<R>, failure: DiskError) {
         let why = failure.to_string();
-        // Before anything else: the next process must not trust the page cache.
+        // Do this first: the next incarnation must not trust the page cache.
         state.config.page_cache.sync_failed(self.runtime.disk());
         self.runtime.mark("partition.offline");
         if state.status == Status::Deleted {
@@ -197,8 +201,8 @@ impl<R: Runtime> Partition<R> {
         );
     }
 
-    /// Logs why the partition goes offline. A producer that tries the same batch again may cause the
-    /// same failure after each recovery: only the first of them is named, and its recovery.
+    /// Logs why the partition goes offline. A retrying producer may trigger the same failure after
+    /// each recovery, so only the first failure per [`FAILURE_PAUSE`] and its recovery are logged.
     fn log_failure(&self, state: &mut State<R>, why: &str) {
         let now = self.runtime.mono();
         let said = state
@@ -208,18 +212,19 @@ impl<R: Runtime> Partition<R> {
         if said.is_none() {
             state.failure_said = Some(now);
             self.runtime.log(format_args!(
-                "partition {} is offline until it recovers: {why}; if that happens again within a \
-                 minute, it is not logged",
+                "partition {} is offline until it recovers: {why}; further failures within a \
+                 minute are not logged",
                 self.name()
             ));
         }
     }
 
-    /// For a start that found unsynced records, but no space to write them again or to go on behind
-    /// a torn tail. Nothing is appended until there is space. With `durability=fsync` nothing is
-    /// served either: an earlier run may have seen the sync of these records fail, so that a power
-    /// loss would take them; and a high watermark below them may be lower than one that clients
-    /// saw.
+    /// Keeps the partition offline until the disk has space. Used when startup found no space to
+    /// rewrite unsynced records or to continue after a torn tail.
+    ///
+    /// With `durability=fsync` reads are not served either. A previous incarnation may have seen
+    /// the sync of these records fail, so a power loss could drop them, and a high watermark below
+    /// them could be lower than one that clients have seen.
     pub fn await_space(self: &Arc<Self>) {
         self.runtime.mark("partition.awaits-space");
         let mut state = self.lock();
@@ -232,7 +237,7 @@ impl<R: Runtime> Partition<R> {
         );
     }
 
-    /// Tries until the log is open again. Batches that are not durable are written to a new file.
+    /// Retries with backoff until the log is reopened. Batches that are not durable are rewritten.
     async fn recover(self: &Arc<Self>) {
         let mut pause = RECOVERY_PAUSE;
         loop {
@@ -252,8 +257,8 @@ impl<R: Runtime> Partition<R> {
                     if let Role::Resigned { ask_at, .. } = &mut state.role {
                         *ask_at = Duration::ZERO;
                     }
-                    // A sync that ended while the partition was offline did not move the high
-                    // watermark, and no other one may follow.
+                    // A sync that completed while the partition was offline did not advance the
+                    // high watermark, and there may be no further sync.
                     self.advance(&mut state);
                     state.tail.clear();
                     state.waiters.wake();
@@ -267,7 +272,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Opens the log again. Recovery begins at the last place that is certainly on the platter.
+    /// Reopens the log. Recovery starts from the last position known to be durable.
     fn reopen(&self, state: &mut State<R>) -> Result<(), ReopenError> {
         let options = OpenOptions {
             topic_id: self.topic_id(),
@@ -300,32 +305,32 @@ impl<R: Runtime> Partition<R> {
         if matches!(state.role, Role::Leading(_))
             && let Err(error) = state.log.become_leader(state.epoch)
         {
-            // Only records of a newer leader could prevent this, and a lone replica has none.
+            // Only records from a newer leader could cause this, and a sole replica has none.
             self.runtime.log(format_args!(
-                "{}: its epoch stays unnoted: {error}",
+                "{}: cannot record the leader epoch: {error}",
                 self.name()
             ));
         }
         state.note_lost(&report);
         let committed = state.offsets.high_watermark;
         if !matches!(&state.role, Role::Leading(leadership) if leadership.is_alone()) {
-            // The other replicas have what this one may have lost: only what is in this log counts,
-            // and the rest is copied again.
+            // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
+            // the rest.
             state.end_before_loss = state.end_before_loss.max(Some(had));
             state.offsets.cut(start, end);
             state.marks.cut(end);
             return Ok(());
         }
-        // The log start that readers have seen may not have been durable: it is moved there again.
+        // The log start offset that clients have seen may not have been durable, so restore it.
         let start = state.log.delete_before(state.offsets.start.min(end));
-        let start = start.expect("it is not past the end");
+        let start = start.expect("the offset is at most the log end");
         state.marks.cut(end);
         if end < committed {
             // The topic may have had `durability=replicated` until a moment ago. Then committed
             // records may be lost, but never synced ones.
             assert!(
                 !state.config.fsync || end >= synced,
-                "recovery cut synced records: end {end} is below {synced}"
+                "recovery truncated synced records: end {end} is below {synced}"
             );
             self.tell_memory_lost(state, end);
             state.offsets = Offsets::at(start, end);

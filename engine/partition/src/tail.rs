@@ -1,9 +1,9 @@
-//! The producers' own batches of the newest records: readers at the tail get them without
-//! re-encoding.
+//! The tail cache: keeps the newest batches as producers sent them, so that caught-up consumers are
+//! served without re-encoding.
 //!
-//! The log is the only truth: a run with this cache off returns the same records. A batch is kept
-//! as it was sent. Its base offset and leader epoch, which its CRC does not cover, are patched when
-//! it is served.
+//! The log is the source of truth: disabling the cache does not change the records returned. A
+//! batch's base offset and leader epoch, which its CRC does not cover, are patched when it is
+//! served.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use highwater_types::{LeaderEpoch, Offset};
 
-/// One producer's batch as it was sent.
+/// A record batch as the producer sent it.
 #[derive(Clone, Debug)]
 pub struct TailBatch {
     /// The offset of its first record.
@@ -25,7 +25,7 @@ pub struct TailBatch {
     pub wire: Bytes,
 }
 
-/// The memory that all tails of a broker share.
+/// The memory budget shared by all tail caches of a broker.
 #[derive(Debug)]
 pub struct TailBudget {
     bytes_max: usize,
@@ -33,7 +33,7 @@ pub struct TailBudget {
 }
 
 impl TailBudget {
-    /// A budget of `bytes_max` bytes; 0 keeps no batch anywhere.
+    /// Creates a budget of `bytes_max` bytes; 0 disables the tail cache.
     #[must_use]
     pub fn new(bytes_max: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -42,19 +42,19 @@ impl TailBudget {
         })
     }
 
-    /// Whether any batch is kept.
+    /// Whether the tail cache is enabled.
     #[must_use]
     pub fn keeps_any(&self) -> bool {
         self.bytes_max > 0
     }
 
-    /// Bytes of all kept batches.
+    /// The total size of all cached batches, in bytes.
     #[must_use]
     pub fn bytes_used(&self) -> usize {
         self.bytes_used.load(Ordering::Relaxed)
     }
 
-    /// Takes `bytes` from the budget if it has as many left.
+    /// Reserves `bytes`; returns `false` if the budget is exhausted.
     fn take(&self, bytes: usize) -> bool {
         let used = self.bytes_used.fetch_add(bytes, Ordering::Relaxed);
         let fits = used.saturating_add(bytes) <= self.bytes_max;
@@ -87,9 +87,9 @@ impl TailCache {
         }
     }
 
-    /// Keeps the batch that was just appended, and drops the oldest ones of this partition if the
-    /// budget is used up. If the batch before it was not kept, drops all older ones: the cache has
-    /// no gaps.
+    /// Caches the batch that was just appended, evicting this partition's oldest batches if the
+    /// budget is exhausted. If the preceding batch is not cached, clears the cache first so that it
+    /// has no gaps.
     pub(crate) fn push(&mut self, base: Offset, end: Offset, epoch: LeaderEpoch, wire: Bytes) {
         self.used = true;
         if self
@@ -120,8 +120,8 @@ impl TailCache {
         }
     }
 
-    /// Batches below `limit`, from the one that holds `from` on: at most `bytes_max` bytes, but the
-    /// first one in any case if `at_least_one`. Empty when `from` is not cached.
+    /// Returns batches below `limit`, starting with the one that contains `from`, up to `bytes_max`
+    /// bytes. With `at_least_one` the first batch may exceed that. Empty if `from` is not cached.
     pub(crate) fn read(
         &mut self,
         from: Offset,
@@ -152,7 +152,7 @@ impl TailCache {
         found
     }
 
-    /// Drops batches that end before the log's new start.
+    /// Evicts the batches that end at or before the new log start offset.
     pub(crate) fn trim(&mut self, start: Offset) {
         while self
             .batches
@@ -170,7 +170,7 @@ impl TailCache {
     }
 
     fn drop_oldest(&mut self) {
-        let oldest = self.batches.pop_front().expect("the caller saw one");
+        let oldest = self.batches.pop_front().expect("the cache is not empty");
         self.budget.give(oldest.wire.len());
     }
 }
@@ -214,24 +214,24 @@ mod tests {
     }
 
     #[test]
-    fn a_read_brings_one_batch_even_when_it_is_too_large() {
+    fn a_read_returns_one_batch_even_if_it_is_too_large() {
         let mut cache = cache_of(&[(0, 3), (3, 5)], 100);
         assert_eq!(bases(&mut cache, 0, 5, 1), [0]);
         assert!(cache.read(Offset(0), Offset(5), 1, false).is_empty());
     }
 
     #[test]
-    fn the_oldest_batches_go_when_the_cache_is_full() {
+    fn the_oldest_batches_are_evicted_when_the_cache_is_full() {
         let mut cache = cache_of(&[(0, 3), (3, 5), (5, 9)], 20);
         assert!(
             bases(&mut cache, 0, 9, 100).is_empty(),
-            "what is not cached comes from the log"
+            "evicted batches are read from the log"
         );
         assert_eq!(bases(&mut cache, 3, 9, 100), [3, 5]);
     }
 
     #[test]
-    fn an_idle_cache_gives_its_memory_back() {
+    fn an_idle_cache_releases_its_memory() {
         let budget = TailBudget::new(100);
         let mut cache = TailCache::new(&budget);
         cache.push(Offset(0), Offset(1), EPOCH, Bytes::from(vec![0; 10]));

@@ -1,4 +1,4 @@
-//! Partitions on simulated disks. The tests play metadata and the other replicas.
+//! Tests partitions on simulated disks, standing in for the metadata and the other replicas.
 
 mod disks;
 
@@ -53,7 +53,7 @@ fn config() -> PartitionConfig {
 
 fn create(rt: &TestRuntime, me: BrokerId) -> TestPartition {
     let log = Log::create(rt, None, &name(), TOPIC, LogConfig::default(), NOW_MS);
-    Partition::new(me, rt, None, log.expect("a new folder"), config())
+    Partition::new(me, rt, None, log.expect("a new directory"), config())
 }
 
 /// The partition's state with this `leader` and these `replicas`, all of them in sync.
@@ -94,7 +94,7 @@ fn append(partition: &TestPartition, sequence: i32, value: &str) -> Result<Ack, 
     appended.map(|appended| appended.ack)
 }
 
-/// Has `follower` report its position to `leader` once and take the answer, if there is one.
+/// Runs one follower fetch. Returns whether the leader had a response.
 fn exchange(leader: &TestPartition, follower: &TestPartition) -> bool {
     let position = follower.position().expect("it follows");
     leader.told(TWO, 1, &position);
@@ -106,7 +106,7 @@ fn exchange(leader: &TestPartition, follower: &TestPartition) -> bool {
 }
 
 #[test]
-fn a_batch_synced_while_its_partition_was_offline_is_committed_when_that_is_back() {
+fn a_batch_synced_while_offline_is_committed_after_recovery() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, ONE);
     partition.assume(&led_by(ONE, 1, &[ONE]));
@@ -114,7 +114,7 @@ fn a_batch_synced_while_its_partition_was_offline_is_committed_when_that_is_back
     let ack = append(&partition, 0, "a").expect("space");
     rt.advance(SYNC / 2);
     rt.disk().set_faults(|faults| faults.read_only = true);
-    append(&partition, 1, "b").expect_err("the disk refuses");
+    append(&partition, 1, "b").expect_err("the disk is read-only");
     rt.disk().set_faults(|faults| faults.read_only = false);
     assert!(matches!(partition.status(), Status::Offline(_)));
     drop(ack);
@@ -126,7 +126,7 @@ fn a_batch_synced_while_its_partition_was_offline_is_committed_when_that_is_back
 }
 
 #[test]
-fn what_was_in_flight_behind_a_refused_batch_is_refused_too() {
+fn batches_in_flight_after_a_rejected_batch_are_rejected_too() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, TWO);
     // A log that starts at offset 100 does not know what producers wrote below it.
@@ -142,13 +142,13 @@ fn what_was_in_flight_behind_a_refused_batch_is_refused_too() {
     let place = batch(40, "a").facts().producer;
     partition.refuse(&place.expect("it has one"));
     partition.assume(&led_by(TWO, 2, &[TWO]));
-    append(&partition, 41, "b").expect_err("the batch before it was refused");
+    append(&partition, 41, "b").expect_err("the batch before it was rejected");
     append(&partition, 40, "a").expect("it leads");
     append(&partition, 41, "b").expect("it is next");
 }
 
 #[test]
-fn producers_that_wait_for_a_replica_are_answered_when_it_is_none_any_more() {
+fn delayed_produces_complete_when_the_awaited_replica_is_removed() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let leader = create(&rt, ONE);
     leader.assume(&led_by(ONE, 1, &[ONE, TWO]));
@@ -162,7 +162,7 @@ fn producers_that_wait_for_a_replica_are_answered_when_it_is_none_any_more() {
 }
 
 #[test]
-fn a_replica_that_lost_records_does_not_lead_while_an_eligible_one_has_them() {
+fn a_replica_that_lost_records_does_not_lead_while_an_elr_member_has_them() {
     let (_, other, _, follower) = copied();
     let follower = damaged(&other, follower, |file| {
         other.disk().remove(file).expect("it is there");
@@ -181,20 +181,20 @@ fn address(port: u16) -> SocketAddr {
 }
 
 #[test]
-fn a_reader_that_comes_back_from_a_replica_near_it_is_served_by_the_leader() {
+fn a_consumer_that_returns_from_its_read_replica_is_served_by_the_leader() {
     let (rt, _, leader, follower) = copied();
     let position = follower.position().expect("it follows");
     leader.told(TWO, 1, &position);
     let (reader, other) = (address(1), address(2));
     let near = || leader.replica_near(reader, Offset(0), &[TWO], None);
     let fenced = leader.replica_near(reader, Offset(0), &[TWO], Some(LeaderEpoch(0)));
-    assert_eq!(fenced, None, "the reader means an earlier leadership");
+    assert_eq!(fenced, None, "the consumer has a stale leader epoch");
     assert_eq!(near(), Some(TWO));
-    assert_eq!(near(), None, "it had nothing to give");
+    assert_eq!(near(), None, "the consumer made no progress");
     assert_eq!(leader.replica_near(reader, Offset(1), &[TWO], None), None);
     for from in [0, 1] {
         let another = leader.replica_near(other, Offset(from), &[TWO], None);
-        assert_eq!(another, Some(TWO), "it may have more luck");
+        assert_eq!(another, Some(TWO), "another consumer is still redirected");
     }
     rt.advance(Duration::from_secs(60));
     assert_eq!(near(), Some(TWO));
@@ -211,7 +211,7 @@ fn a_reader_that_comes_back_from_a_replica_near_it_is_served_by_the_leader() {
 }
 
 #[test]
-fn producers_do_not_wait_for_a_leader_that_let_others_go() {
+fn acks_all_is_rejected_after_an_isolated_leader_failed_its_delayed_produces() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
@@ -223,7 +223,7 @@ fn producers_do_not_wait_for_a_leader_that_let_others_go() {
     leader.let_go();
     leader.let_go();
     assert_eq!(rt.block_on(ack), Ok(Err(AckError::CutOff)));
-    let refused = append(&leader, 1, "b").expect_err("it is cut off");
+    let refused = append(&leader, 1, "b").expect_err("the leader is isolated");
     assert!(matches!(refused, ProduceError::NotLeader), "{refused}");
     assert!(exchange(&leader, &follower));
     rt.advance(SYNC * 9);
@@ -233,7 +233,7 @@ fn producers_do_not_wait_for_a_leader_that_let_others_go() {
 }
 
 #[test]
-fn producers_whose_records_an_unclean_election_lost_go_on() {
+fn producers_continue_after_an_unclean_election_lost_their_records() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, TWO);
     partition.assume(&led_by(TWO, 1, &[TWO]));
@@ -247,7 +247,7 @@ fn producers_whose_records_an_unclean_election_lost_go_on() {
 }
 
 #[test]
-fn a_new_leader_says_no_end_before_it_knows_what_the_last_one_committed() {
+fn a_new_leader_reports_no_offsets_until_its_high_watermark_has_caught_up() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (old, new) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
@@ -256,14 +256,16 @@ fn a_new_leader_says_no_end_before_it_knows_what_the_last_one_committed() {
     append(&old, 0, "a").expect("space");
     assert!(exchange(&old, &new));
     rt.advance(SYNC * 10);
-    // The new leader has the record, but was not told that it is committed.
+    // The new leader has the record, but its high watermark is still below it.
     new.assume(&led_by(TWO, 2, &[ONE, TWO]));
-    let unknown = new.watermarks(None).expect_err("it may be");
+    let unknown = new
+        .watermarks(None)
+        .expect_err("the record may be committed");
     assert!(matches!(unknown, OffsetError::Unproven(_)), "{unknown}");
 }
 
 #[test]
-fn nothing_comes_after_a_clean_stop_has_said_what_is_there() {
+fn nothing_is_appended_after_close() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
@@ -273,7 +275,7 @@ fn nothing_comes_after_a_clean_stop_has_said_what_is_there() {
     assert!(exchange(&leader, &follower));
     rt.block_on(follower.close());
     append(&leader, 1, "b").expect("space");
-    assert!(exchange(&leader, &follower), "it is told");
+    assert!(exchange(&leader, &follower), "the leader responds");
     assert_eq!(follower.with_log(|log| log.end()), Offset(1));
     rt.block_on(leader.close());
     append(&leader, 2, "c").expect_err("the broker stops");
@@ -282,9 +284,9 @@ fn nothing_comes_after_a_clean_stop_has_said_what_is_there() {
     }
 }
 
-/// A move of replicas that ends begins a new epoch with the same leader.
+/// Completing a reassignment starts a new epoch with the same leader.
 #[test]
-fn a_leader_that_lost_what_was_in_memory_does_not_lead_on_in_the_next_epoch() {
+fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
     let from_memory = PartitionConfig {
@@ -305,13 +307,13 @@ fn a_leader_that_lost_what_was_in_memory_does_not_lead_on_in_the_next_epoch() {
     rt.advance(Duration::from_secs(2));
     assert_eq!(leader.with_log(|log| log.end()), Offset(0), "it is lost");
     leader.assume(&led_by(ONE, 2, &[ONE, TWO]));
-    assert!(!leader.is_leader(), "the follower would cut its log");
+    assert!(!leader.is_leader(), "the follower would truncate its log");
     leader.assume(&led_by(ONE, 3, &[ONE]));
-    assert!(leader.is_leader(), "nobody else has it");
+    assert!(leader.is_leader(), "it is the only replica");
 }
 
 #[test]
-fn a_clean_stop_does_not_hide_what_a_failed_sync_took() {
+fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let other = rt.beside(2, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&other, TWO));
@@ -338,7 +340,7 @@ fn a_clean_stop_does_not_hide_what_a_failed_sync_took() {
 }
 
 #[test]
-fn a_deletion_is_followed_when_no_power_loss_can_undo_it() {
+fn delete_records_completes_once_it_is_durable_on_the_follower() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let slow = rt.beside(2, SYNC * 100);
     let (leader, follower) = (create(&rt, ONE), create(&slow, TWO));
@@ -362,7 +364,7 @@ fn a_deletion_is_followed_when_no_power_loss_can_undo_it() {
         leader.read(Offset(0), budget, Isolation::ReadUncommitted, None)
     };
     let trimmed = rt.block_on(leader.trim(Some(Offset(1)), Duration::ZERO));
-    trimmed.expect_err("the follower has not heard of it");
+    trimmed.expect_err("the follower has not fetched the new log start");
     assert!(
         matches!(read(), Err(OffsetError::DeletedHere(_))),
         "it may lead next"
@@ -386,7 +388,7 @@ fn a_deletion_is_followed_when_no_power_loss_can_undo_it() {
 }
 
 #[test]
-fn a_leader_knows_its_epoch_after_it_took_back_its_first_records() {
+fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
     partition.assume(&led_by(ONE, 1, &[ONE]));
@@ -398,13 +400,13 @@ fn a_leader_knows_its_epoch_after_it_took_back_its_first_records() {
     let mut batches = [batch(1, "b"), batch(2, &long)];
     let refused = partition.append_all(&mut batches, NOW_MS);
     refused.expect_err("the second one does not fit");
-    assert_eq!(rt.marked("partition.append-taken-back"), 1);
+    assert_eq!(rt.marked("partition.append-rolled-back"), 1);
     let newest = partition.with_log(|log| log.epoch_newest());
     assert_eq!(newest, Some(LeaderEpoch(2)));
 }
 
 #[test]
-fn a_leader_that_lost_synced_records_gives_its_leadership_to_one_that_has_them() {
+fn a_leader_that_lost_synced_records_resigns() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
     partition.lacks(&RecoveryReport {
@@ -418,10 +420,10 @@ fn a_leader_that_lost_synced_records_gives_its_leadership_to_one_that_has_them()
         Some(Vec::new())
     );
     partition.assume(&led_by(ONE, 2, &[ONE, TWO]));
-    assert!(partition.is_leader(), "nobody else is there");
+    assert!(partition.is_leader(), "no other replica is available");
 }
 
-/// Copies until the follower has all that `leader` has.
+/// Fetches until the follower has caught up.
 fn copy(rt: &TestRuntime, leader: &TestPartition, follower: &TestPartition) {
     while exchange(leader, follower) {
         rt.advance(SYNC * 10);
@@ -457,7 +459,7 @@ fn reopened(
     (Partition::new(me, rt, None, log, config()), report)
 }
 
-/// The replica of broker 2 after its disk did `damage` to the only segment, and after a restart.
+/// Applies `damage` to the only segment of broker 2's replica and reopens the replica.
 fn damaged(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) -> TestPartition {
     let checkpoint = replica.with_log(Log::checkpoint);
     drop(replica);
@@ -469,7 +471,7 @@ fn damaged(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) 
 }
 
 #[test]
-fn a_log_that_is_newer_than_the_metadata_asks_for_leaderships_until_one_is_new_enough() {
+fn a_log_newer_than_the_metadata_resigns_until_the_leader_epoch_catches_up() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
     partition.assume(&led_by(ONE, 5, &[ONE]));
@@ -489,14 +491,14 @@ fn a_log_that_is_newer_than_the_metadata_asks_for_leaderships_until_one_is_new_e
 }
 
 #[test]
-fn a_sole_leader_with_a_dead_disk_makes_no_epoch_after_epoch() {
+fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
     state.in_sync = vec![ONE];
     partition.assume(&state);
     rt.disk().set_faults(|faults| faults.read_only = true);
-    append(&partition, 0, "a").expect_err("the disk refuses");
+    append(&partition, 0, "a").expect_err("the disk is read-only");
     let mut pass = |seconds: u64| {
         for _ in 0..4 * seconds {
             rt.advance(Duration::from_millis(250));
@@ -517,7 +519,7 @@ fn a_sole_leader_with_a_dead_disk_makes_no_epoch_after_epoch() {
 }
 
 #[test]
-fn a_follower_without_room_copies_nothing_and_asks_again() {
+fn a_follower_with_a_full_disk_appends_nothing_and_refetches() {
     let rt = TestRuntime::new(1);
     let (leader, follower) = (create(&rt, ONE), create(&rt.machine(2), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
@@ -541,7 +543,7 @@ fn a_follower_without_room_copies_nothing_and_asks_again() {
 }
 
 #[test]
-fn damage_is_outlived_when_all_others_in_sync_start_behind_it() {
+fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
     let rt = TestRuntime::new(1);
     let mut small = config();
     small.log.segment_bytes = 300;
@@ -557,7 +559,7 @@ fn damage_is_outlived_when_all_others_in_sync_start_behind_it() {
     let (_, start, end) = leader
         .with_log(|log| log.sealed_segments().next())
         .expect("it has rolled");
-    assert_eq!(leader.outlived(start), None, "nobody has told");
+    assert_eq!(leader.outlived(start), None, "no follower has fetched");
     while exchange(&leader, &follower) {
         rt.advance(SYNC * 9);
     }
@@ -571,7 +573,7 @@ fn damage_is_outlived_when_all_others_in_sync_start_behind_it() {
 }
 
 #[test]
-fn a_leader_gives_nothing_to_a_replica_that_it_does_not_know_of() {
+fn a_leader_does_not_serve_an_unknown_replica() {
     let rt = TestRuntime::new(1);
     let (leader, newcomer) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
     leader.assume(&led_by(ONE, 1, &[ONE]));
@@ -587,7 +589,7 @@ fn a_leader_gives_nothing_to_a_replica_that_it_does_not_know_of() {
 }
 
 #[test]
-fn a_follower_of_an_epoch_that_its_leader_does_not_know_asks_again() {
+fn a_follower_refetches_if_the_leader_does_not_know_its_epoch() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, TWO);
     partition.assume(&led_by(ONE, 1, &[ONE, TWO]));
@@ -601,7 +603,7 @@ fn a_follower_of_an_epoch_that_its_leader_does_not_know_asks_again() {
 }
 
 #[test]
-fn a_replica_that_goes_while_it_joins_holds_nobody_up_for_long() {
+fn a_joining_follower_that_stops_fetching_holds_back_commits_only_briefly() {
     let rt = TestRuntime::new(1);
     let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
@@ -620,7 +622,7 @@ fn a_replica_that_goes_while_it_joins_holds_nobody_up_for_long() {
 }
 
 #[test]
-fn a_deletion_whose_sync_failed_succeeds_when_it_is_asked_for_again() {
+fn delete_records_succeeds_on_retry_after_a_failed_sync() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, ONE);
     partition.assume(&led_by(ONE, 1, &[ONE]));
@@ -644,7 +646,7 @@ fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
     let found = leader.find_time(0, Isolation::ReadUncommitted, None);
     found.expect_err("it cannot be read");
     leader.roll_by_time(NOW_MS);
-    assert_eq!(leader.take_suspects().len(), 1, "it is copied anew");
+    assert_eq!(leader.take_suspects().len(), 1, "it is queued for repair");
 }
 
 /// What brokers ONE and TWO have in their active segments.
@@ -654,7 +656,7 @@ fn active(rt: &TestRuntime, replica: &TestPartition) -> Vec<u8> {
 }
 
 #[test]
-fn files_are_equal_again_after_a_cut_when_the_leader_rolls() {
+fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     let (rt, other, one, two) = copied();
     let both = [ONE, TWO];
     append(&one, 1, "of the old leader alone").expect("space");
@@ -664,8 +666,8 @@ fn files_are_equal_again_after_a_cut_when_the_leader_rolls() {
     copy(&rt, &two, &one);
     assert_eq!(one.offsets().end, two.offsets().end);
     let no = |replica: &TestPartition| replica.with_log(|log| log.segment_place().no);
-    assert_ne!(no(&one), no(&two), "the cut took a number");
-    // As after damage: the segment is sealed, and the next one begins.
+    assert_ne!(no(&one), no(&two), "truncation used a segment number");
+    // Corruption makes the leader roll the segment.
     assert!(other.disk().spoil("orders-0/0.msg", 0, 512));
     let found = two.find_time(0, Isolation::ReadUncommitted, None);
     found.expect_err("it cannot be read");
@@ -676,7 +678,7 @@ fn files_are_equal_again_after_a_cut_when_the_leader_rolls() {
 }
 
 #[test]
-fn idle_producers_are_forgotten_where_no_record_ever_expires() {
+fn idle_producers_expire_even_with_unlimited_retention() {
     for leader in [ONE, TWO] {
         let rt = TestRuntime::with_sync_time(1, SYNC);
         let partition = create(&rt, ONE);
@@ -689,12 +691,12 @@ fn idle_producers_are_forgotten_where_no_record_ever_expires() {
         partition.assume(&led_by(leader, 2, &[ONE, TWO]));
         partition.sweep(NOW_MS + 2 * 24 * 3_600_000);
         partition.assume(&led_by(ONE, 3, &[ONE, TWO]));
-        append(&partition, 9, "b").expect("nobody knows it any more");
+        append(&partition, 9, "b").expect("the producer has expired");
     }
 }
 
 #[test]
-fn a_replica_that_ends_with_another_record_where_the_log_starts_begins_anew() {
+fn a_follower_that_diverged_below_the_leaders_log_start_truncates_fully() {
     let (rt, _, one, two) = copied();
     let both = [ONE, TWO];
     let mut lost = batch_by(ProducerId(6), 0, "of the old leader alone");

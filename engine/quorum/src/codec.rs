@@ -1,17 +1,17 @@
-//! The encoding that messages and files share; every integer is big-endian.
+//! Encodings shared by quorum messages and journal files. All integers are big-endian.
 //!
 //! ```text
-//! place    index u64 | term u64
+//! log_id   index u64 | term u64
 //! members  voter_count u16 | broker u32* | learner_count u16 | broker u32*
-//! base     place | members | state_len u32 | state
+//! base     log_id | members | state_len u32 | state
 //! entries  entry_count u32 | entry*
-//! entry    term u64 | kind u8 | body            its index is one more than that of the entry before
+//! entry    term u64 | kind u8 | body            its index is the previous entry's index + 1
 //! body     0: nothing
 //!          1: ticket u64 | payload_len u32 | payload
 //!          2: change u8 (1 add learner, 2 add voter, 3 remove) | broker u32
 //! ```
 //!
-//! Specified in `docs/format/quorum.md`; a change here changes that page and both versions.
+//! Specified in `docs/format/quorum.md`; a change here must update that page and both versions.
 
 use bytes::{Buf, BufMut, Bytes};
 use highwater_types::BrokerId;
@@ -19,7 +19,7 @@ use highwater_types::BrokerId;
 use crate::entry::{Base, Body, Entry, Place};
 use crate::members::{Change, Members};
 
-/// Terms and indexes are smaller than this, so no sum of them overflows.
+/// Exclusive upper bound on terms and indexes, so that adding them cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
 const EMPTY: u8 = 0;
@@ -30,13 +30,13 @@ const ADD_LEARNER: u8 = 1;
 const ADD_VOTER: u8 = 2;
 const REMOVE: u8 = 3;
 
-/// A term or an index.
+/// Decodes a term or an index.
 pub(crate) fn number(input: &mut Bytes) -> Option<u64> {
     let number = input.try_get_u64().ok()?;
     (number < NUMBER_MAX).then_some(number)
 }
 
-/// The next `len` bytes, without copying; `None` when there are fewer.
+/// Takes the next `len` bytes without copying; returns `None` if the input is shorter.
 fn take(input: &mut Bytes, len: u32) -> Option<Bytes> {
     let len = usize::try_from(len).ok()?;
     (len <= input.len()).then(|| input.split_to(len))
@@ -59,7 +59,7 @@ pub(crate) fn place(input: &mut Bytes) -> Option<Place> {
     })
 }
 
-/// A node's number, which is never 0.
+/// Decodes a node id, which is never 0.
 fn broker(input: &mut Bytes) -> Option<BrokerId> {
     let id = input.try_get_u32().ok()?;
     (id != 0).then_some(BrokerId(id))
@@ -89,8 +89,8 @@ pub(crate) fn put_base(base: &Base, out: &mut Vec<u8>) {
     put_bytes(&base.state, out);
 }
 
-/// A state and its place. Either it stands after an entry and its members can form a quorum, or it
-/// is the empty state before the first entry.
+/// Decodes a snapshot. It must either follow an entry and have a valid membership, or be the empty
+/// snapshot that precedes the first entry.
 pub(crate) fn base(input: &mut Bytes) -> Option<Base> {
     let (place, members) = (place(input)?, members(input)?);
     let len = input.try_get_u32().ok()?;
@@ -105,7 +105,7 @@ pub(crate) fn base(input: &mut Bytes) -> Option<Base> {
 }
 
 pub(crate) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
-    out.put_u32(u32::try_from(entries.len()).expect("memory holds fewer entries"));
+    out.put_u32(u32::try_from(entries.len()).expect("the entry count fits in a u32"));
     for entry in entries {
         out.put_u64(entry.term);
         match &entry.body {
@@ -123,13 +123,14 @@ pub(crate) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
     }
 }
 
-/// The entries after `after`, whose terms never fall and stay at or below `term_max`.
+/// Decodes the entries that follow `after`. Their terms must be non-decreasing and at most
+/// `term_max`.
 ///
 /// Payloads are copied, so that an entry in memory does not keep a whole message or file alive.
 pub(crate) fn entries(input: &mut Bytes, after: Place, term_max: u64) -> Option<Vec<Entry>> {
     let count = input.try_get_u32().ok()?;
     let mut last = after;
-    // Grows as entries are read: the count alone allocates nothing.
+    // Not preallocated: `count` is untrusted.
     let mut entries = Vec::new();
     for _ in 0..count {
         let term = number(input)?;
@@ -161,7 +162,7 @@ fn body(input: &mut Bytes) -> Option<Body> {
     })
 }
 
-/// A change of members: its kind and the node.
+/// Encodes a membership change: its kind and the node id.
 pub(crate) fn change_bytes(change: Change) -> [u8; 5] {
     let (kind, id) = match change {
         Change::AddLearner(id) => (ADD_LEARNER, id),

@@ -1,11 +1,11 @@
-//! The interface of the consensus algorithm: events in, work out. It has no clock, disk or network.
+//! The interface to the consensus algorithm: a state machine without clock, disk or network access.
 //!
 //! ```text
 //! tick, campaign, receive, propose, change, transfer, written --> Consensus --> work
 //! ```
-//! After every event the caller takes [`Consensus::work`] until there is none, and carries it out
-//! in order. A write may take any time, while other events come in. The caller reports each
-//! finished write with [`Consensus::written`].
+//! After every event the caller drains [`Consensus::work`] and performs the work in order. Writes
+//! are asynchronous, and other events may arrive meanwhile. The caller reports each completed write
+//! with [`Consensus::written`].
 
 use bytes::Bytes;
 use highwater_types::BrokerId;
@@ -15,109 +15,112 @@ use crate::error::ChangeError;
 use crate::members::{Change, Members};
 use crate::message::{Letter, Message};
 
-/// An algorithm by which a majority of nodes agrees on one log.
+/// A consensus algorithm by which a majority of nodes agrees on one log.
 pub(crate) trait Consensus {
-    /// One tick of time passed. Unless this node leads, all its work must be written before.
+    /// Advances time by one tick. Unless this node is the leader, all its work must be durable
+    /// first.
     fn tick(&mut self);
 
-    /// Starts an election at once, if this node has a vote. All its work must be written before.
+    /// Starts an election immediately if this node is a voter. All its work must be durable first.
     fn campaign(&mut self);
 
-    /// Receives a message from another node. Returns `false` if the message was ignored: no correct
-    /// node sends it to this one, or it came too early.
+    /// Handles a message from another node. Returns `false` if the message was ignored, because no
+    /// correct node would send it to this one or because it arrived too early.
     fn receive(&mut self, from: BrokerId, message: Message) -> bool;
 
-    /// Appends commands to the log. Only while [`Standing::accepts`].
+    /// Appends commands to the log. Only allowed while [`Standing::accepts`] is true.
     fn propose(&mut self, commands: Vec<Command>);
 
-    /// Begins a change of members. Returns the entry whose commit completes it, or `None` if the
-    /// members are already as `change` wants them.
+    /// Proposes a membership change. Returns the id of the entry whose commit completes it, or
+    /// `None` if the membership already reflects `change`.
     ///
     /// # Errors
-    /// [`ChangeError`]; nothing was begun.
+    /// [`ChangeError`]; nothing was proposed.
     fn change(&mut self, change: Change) -> Result<Option<Place>, ChangeError>;
 
-    /// Asks `to` to lead instead of this node, once `to` has the whole log.
+    /// Transfers leadership to `to` once it has caught up with the log.
     fn transfer(&mut self, to: BrokerId);
 
-    /// The next work that follows from the events so far; `None` when there is none.
+    /// Returns the next work resulting from the events so far, if any.
     fn work(&mut self) -> Option<Work>;
 
-    /// All work up to `number` is on the platter.
+    /// Reports that all work up to `number` is durable.
     fn written(&mut self, number: u64);
 
-    /// The node's role and term now.
+    /// Returns the node's current role and term.
     fn standing(&self) -> Standing;
 
-    /// What the node must keep on disk.
+    /// Returns the state that the node must persist.
     fn hard_state(&self) -> HardState;
 
-    /// The members after all committed entries that [`Consensus::work`] returned.
+    /// Returns the membership as of the last committed entry returned by [`Consensus::work`].
     fn members(&self) -> &Members;
 
-    /// The last entry that `id` is known to have on its platter, while this node leads.
+    /// Returns the match index of `id`: the last entry known to be durable there. `None` unless
+    /// this node is the leader.
     fn matched(&self, id: BrokerId) -> Option<u64>;
 
-    /// Whether a majority of voters has on its platter that everything up to `index` is committed.
-    /// Only a leader can tell.
+    /// Whether a majority of voters has persisted a commit index of at least `index`. Always false
+    /// unless this node is the leader.
     fn is_known(&self, index: u64) -> bool;
 
-    /// Sends the other nodes the newest commit again.
+    /// Sends the latest commit index to the other nodes again.
     fn remind(&mut self);
 
-    /// The entries from `first` on.
+    /// Returns the entries starting at index `first`.
     fn entries_from(&self, first: u64) -> Vec<Entry>;
 
-    /// A snapshot on the platter covers the entries up to `index`: drops them from memory, except
-    /// the newest ones that fit into `bytes_max`, for followers that are a little behind.
+    /// Drops the entries up to `index`, which a durable snapshot covers, from memory. Retains the
+    /// newest `bytes_max` bytes of them for slightly lagging followers.
     fn forget(&mut self, index: u64, bytes_max: u64);
 }
 
-/// What a node starts with.
+/// The recovered state from which a node starts.
 pub(crate) struct Start {
     pub hard: HardState,
-    /// The place before the first of `entries`.
+    /// The id of the entry preceding `entries`.
     pub base: Place,
     pub entries: Vec<Entry>,
-    /// The last entry that the machine applied; `members` are those after it.
+    /// The last entry applied to the state machine; `members` is the membership as of this entry.
     pub applied: Place,
     pub members: Members,
 }
 
-/// A proposal.
+/// A proposed state machine command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Command {
     pub ticket: u64,
     pub payload: Bytes,
 }
 
-/// What the caller must do, in the order of the fields.
+/// Actions that the caller must perform, in field order. Corresponds to raft-rs's `Ready`.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
-    /// Rises with each work.
+    /// The sequence number of this work; increases with each one.
     pub number: u64,
-    /// The machine takes this state, and the log restarts after it.
+    /// A snapshot to install: the state machine restores it, and the log restarts after it.
     pub snapshot: Option<Base>,
-    /// Whether something must be on the platter before `promises` leave.
+    /// Whether a journal write must be durable before `promises` are sent.
     pub must_write: bool,
-    /// The first entry that was appended or replaced.
+    /// The index of the first entry that was appended or replaced.
     pub changed_from: Option<u64>,
-    /// Entries that the machine must apply.
+    /// Committed entries to apply to the state machine.
     pub committed: Vec<Entry>,
-    /// Messages that may leave at once. The sender fills in the state of a snapshot.
+    /// Messages that may be sent immediately. The caller fills in the state of a snapshot message.
     pub letters: Vec<Letter>,
-    /// Messages that may leave once everything up to this work is on the platter.
+    /// Messages that are held back until all work up to this one is durable.
     pub promises: Vec<Letter>,
 }
 
-/// A node's role, as the algorithm sees it.
+/// A node's role and term, as seen by the consensus algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
     pub term: u64,
     pub leads: bool,
-    /// Whether the node leads and is not handing over its leadership.
+    /// Whether the node accepts proposals: it is the leader and no leadership transfer is in
+    /// progress.
     pub accepts: bool,
-    /// May be this node.
+    /// The current leader, if known; may be this node.
     pub leader: Option<BrokerId>,
     pub last: u64,
     /// See [`crate::Status::forgot`].

@@ -1,20 +1,20 @@
-//! The entries of the log, and what else a node must keep on disk.
+//! Raft log entries, snapshots and the hard state.
 
 use bytes::Bytes;
 use highwater_types::BrokerId;
 
 use crate::members::{Change, Members};
 
-/// An entry's place in the log. Two logs that share a place are equal up to it.
+/// The index and term of a log entry. Two logs that contain the same id are identical up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// The entry's number, from 1 on; 0 is the place before the first entry.
+    /// The entry's index, starting at 1; 0 denotes the position before the first entry.
     pub index: u64,
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: u64,
 }
 
-/// One entry of the log.
+/// One entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub index: u64,
@@ -22,18 +22,18 @@ pub(crate) struct Entry {
     pub body: Body,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// Nothing. A new leader appends it, because its commit commits all entries before it, too.
+    /// A no-op. A new leader appends one, because committing it also commits all earlier entries.
     Empty,
-    /// A change of the machine.
+    /// A state machine command.
     Command {
-        /// The proposer's number for the command.
+        /// The proposer's sequence number for the command.
         ticket: u64,
         payload: Bytes,
     },
-    /// A change of the quorum's members.
+    /// A membership change.
     Change(Change),
 }
 
@@ -46,22 +46,22 @@ impl Entry {
     }
 }
 
-/// What a node must keep on disk: without it the node could vote twice in one term.
+/// Raft's persistent state. Without it a node could vote twice in one term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HardState {
-    /// The newest term that the node knows of.
+    /// The latest term that the node has seen.
     pub term: u64,
-    /// The node that it voted for in that term.
+    /// The candidate that the node voted for in that term.
     pub vote: Option<BrokerId>,
-    /// All entries up to this one are committed; newer ones may be, too.
+    /// The commit index: all entries up to it are committed, and later ones may be.
     pub commit: u64,
 }
 
-/// A snapshot: the machine's state and the members after the entry at `place`.
+/// A snapshot: the state machine's state and the membership as of the entry [`Base::place`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Base {
     pub place: Place,
     pub members: Members,
-    /// The machine's state; empty at index 0.
+    /// The serialized state machine; empty at index 0.
     pub state: Bytes,
 }

@@ -1,4 +1,4 @@
-//! Errors of a start and of a change of members.
+//! Errors from opening the quorum and from membership changes.
 
 use highwater_runtime::DiskError;
 use highwater_types::BrokerId;
@@ -6,101 +6,101 @@ use thiserror::Error;
 
 use crate::journal::FOLDER;
 
-/// Why a quorum cannot be opened. Nothing that was there is lost.
+/// An error from opening the quorum. No existing data has been lost.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum OpenError {
-    /// The disk refuses to give what it holds, or to take a new log.
+    /// An I/O error while reading the log or creating a new one.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A newer version of Highwater wrote this file: start that version.
+    /// A newer version of Highwater wrote this file: run that version.
     #[error("{path:?} has format version {version}; this version reads up to {newest}")]
     Newer {
-        /// The file.
+        /// The file's path.
         path: String,
-        /// Its version.
+        /// The file's format version.
         version: u16,
-        /// The newest version that this code reads.
+        /// The newest format version that this build reads.
         newest: u16,
     },
-    /// The file is damaged in a place that a crash does not damage: restore it from a backup, or
-    /// remove the node from the quorum and let it join anew.
-    #[error("{path:?} is damaged at byte {at}: {why}")]
+    /// The file is corrupt in a way that a crash cannot explain: restore it from a backup, or
+    /// remove the node from the quorum and add it again.
+    #[error("{path:?} is corrupt at byte {at}: {why}")]
     Damaged {
-        /// The file.
+        /// The file's path.
         path: String,
-        /// Where.
+        /// The byte position of the corruption.
         at: u64,
-        /// What is wrong.
+        /// The kind of corruption.
         why: Damage,
     },
-    /// The machine cannot read its state or a change in this log.
-    #[error("the state in {FOLDER:?} cannot be used: {why}")]
+    /// The state machine cannot decode the snapshot or an entry of this log.
+    #[error("cannot load the metadata in {FOLDER:?}: {why}")]
     State {
-        /// The machine's reason.
+        /// The state machine's error message.
         why: String,
     },
-    /// There is no log: found a new quorum, or join one.
-    #[error("{FOLDER:?} holds no log")]
+    /// There is no log: bootstrap a new quorum, or join one.
+    #[error("{FOLDER:?} contains no metadata log")]
     Missing,
-    /// There is a log already, which a new one would replace.
-    #[error("{FOLDER:?} holds a log already")]
+    /// A log already exists, and creating a new one would overwrite it.
+    #[error("{FOLDER:?} already contains a metadata log")]
     Exists,
 }
 
-/// What is wrong with damaged bytes.
+/// The kind of corruption found in a journal.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Damage {
-    /// The header.
-    #[error("its header is not one of ours")]
+    /// The file header is invalid.
+    #[error("invalid file header")]
     Header,
-    /// A frame that was whole on disk once.
-    #[error("a record is not whole, or its checksum is wrong")]
+    /// A frame that was once durable is incomplete or fails its checksum.
+    #[error("a record is incomplete or fails its checksum")]
     Frame,
-    /// A whole frame with contents that no node writes.
-    #[error("a record is whole, but says nothing that can be true")]
+    /// A frame has a valid checksum, but contents that no correct node writes.
+    #[error("a record has a valid checksum but invalid contents")]
     Content,
-    /// Whole entries that cannot follow the ones before.
-    #[error("entry {found} stands where an entry up to {expected} should")]
+    /// A valid frame's entries do not continue the preceding ones.
+    #[error("found entry {found}, expected an index of at most {expected}")]
     Order {
-        /// The largest number that could stand there.
+        /// The largest index that is valid at this position.
         expected: u64,
-        /// The number that is there.
+        /// The index that was found.
         found: u64,
     },
 }
 
-/// Why the members did not change.
+/// An error from a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ChangeError {
-    /// Ask the leader.
-    #[error("only the leader of the quorum changes its members")]
+    /// This node is not the leader: send the request to the leader.
+    #[error("only the quorum leader can change the membership")]
     NotLeader {
-        /// Who leads, if this node knows.
+        /// The current leader, if known.
         leader: Option<BrokerId>,
     },
-    /// Another change is under way, or the leader is new: try again in a moment.
-    #[error("another change of the quorum is under way")]
+    /// Another change is in progress, or the leader was just elected: retry shortly.
+    #[error("another quorum membership change is in progress")]
     Busy,
-    /// The node is not a learner, or lacks too many entries. Add it as a learner, and try again
-    /// once it has caught up: a voter that lacks entries holds up every commit.
-    #[error("the node has entries up to {matched} of {last}: it cannot vote yet")]
+    /// The node is not a learner, or lags too far behind. Add it as a learner and retry once it has
+    /// caught up: a lagging voter delays every commit.
+    #[error("the node cannot become a voter yet: it has replicated {matched} of {last} entries")]
     Behind {
-        /// The last entry that the node is known to have.
+        /// The last index that the node is known to have.
         matched: u64,
-        /// The last entry of the log.
+        /// The last index of the leader's log.
         last: u64,
     },
-    /// The quorum would be without a voter.
+    /// The change would leave the quorum without a voter.
     #[error("the last voter cannot be removed")]
     LastVoter,
-    /// The leader would remove itself: the other nodes might never learn that the change is
-    /// committed. Transfer the leadership, and ask the new leader.
-    #[error("the leader must hand over before it is removed")]
+    /// The leader cannot remove itself: the other nodes might never learn that the change was
+    /// committed. Transfer leadership and retry on the new leader.
+    #[error("the leader must transfer leadership before it is removed")]
     Transfer,
-    /// The leadership ended before the change was decided: look at the members, and ask again.
-    #[error("the leadership ended before the change was decided")]
+    /// Leadership was lost before the outcome was known: check the membership and retry.
+    #[error("leadership was lost before the outcome of the change was known")]
     Undecided,
-    /// This node takes no part in the quorum any more.
+    /// This node no longer participates in the quorum.
     #[error("the quorum was stopped on this node")]
     Stopped,
 }

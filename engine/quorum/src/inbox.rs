@@ -1,4 +1,4 @@
-//! Events for the quorum's task, sent from any core, and the status that the task publishes.
+//! The quorum task's event queue, which any core may write to, and the status that it publishes.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -15,26 +15,26 @@ use crate::journal::Journal;
 use crate::members::Change;
 use crate::status::Status;
 
-/// How many messages may wait. Further ones are dropped, as a network may drop them.
+/// The maximum number of queued messages. Further ones are dropped, which Raft tolerates.
 const MESSAGES_MAX: usize = 1024;
 
-/// Bytes of messages that may wait; one message may be larger.
+/// The maximum total size of queued messages; a single message may exceed it.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// What happened since the task took the last batch.
+/// The events queued since the task took the previous batch.
 pub(crate) struct Batch<D: Disk> {
-    /// The journal and the outcome of the write that ended.
+    /// The journal, handed back by a completed write, and the result of that write.
     pub written: Option<(Journal<D>, Result<(), DiskError>)>,
     pub messages: Vec<(BrokerId, Bytes)>,
     pub proposals: VecDeque<Proposal>,
     pub changes: Vec<(Change, oneshot::Sender<Result<(), ChangeError>>)>,
     pub transfer: Option<BrokerId>,
-    /// Callers that want the task to end.
+    /// Callers waiting for the task to stop.
     pub stops: Vec<oneshot::Sender<()>>,
     message_bytes: usize,
 }
 
-/// A change of the machine that this node proposes as the leader of `term`.
+/// A state machine command that this node proposes as the leader of `term`.
 pub(crate) struct Proposal {
     pub term: u64,
     pub ticket: u64,
@@ -65,7 +65,7 @@ impl<D: Disk> Batch<D> {
             && self.stops.is_empty()
     }
 
-    /// Adds a message, unless too many wait.
+    /// Queues a message, or drops it if the queue is full.
     pub fn add_message(&mut self, from: BrokerId, message: Bytes) {
         let bytes = self.message_bytes.saturating_add(message.len());
         let is_full = self.messages.len() >= MESSAGES_MAX || bytes > MESSAGE_BYTES_MAX;
@@ -76,8 +76,8 @@ impl<D: Disk> Batch<D> {
     }
 }
 
-/// What the task shares with other tasks. Both locks are held briefly, and no other lock is taken
-/// under them, so they may be taken under any other lock.
+/// State shared between the quorum task and other tasks. Both locks are leaf locks that are held
+/// briefly, so they may be taken under any other lock.
 pub(crate) struct Shared<D: Disk> {
     inbox: Mutex<Inbox<D>>,
     status: Mutex<Status>,
@@ -85,9 +85,9 @@ pub(crate) struct Shared<D: Disk> {
 
 struct Inbox<D: Disk> {
     batch: Batch<D>,
-    /// Wakes the task; set while it waits.
+    /// Wakes the task; set while it is waiting.
     waker: Option<Waker>,
-    /// The task ended: new events are dropped.
+    /// Set once the task has exited; new events are then dropped.
     is_closed: bool,
 }
 
@@ -104,11 +104,11 @@ impl<D: Disk> Shared<D> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inbox<D>> {
-        self.inbox.lock().expect("no step under this lock panics")
+        self.inbox.lock().expect("no panic holds this lock")
     }
 
-    /// Adds an event and wakes the task. Once the task has ended, nothing is added, and what `add`
-    /// holds is dropped.
+    /// Queues an event and wakes the task. If the task has exited, `add` is dropped without being
+    /// called.
     pub fn push(&self, add: impl FnOnce(&mut Batch<D>)) {
         let mut inbox = self.lock();
         if inbox.is_closed {
@@ -123,7 +123,7 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Waits until something happened, and returns it.
+    /// Waits for at least one event and returns all queued events.
     pub async fn next(&self) -> Batch<D> {
         poll_fn(|cx| {
             let mut inbox = self.lock();
@@ -136,7 +136,7 @@ impl<D: Disk> Shared<D> {
         .await
     }
 
-    /// The task ends. Returns the events that it did not take.
+    /// Closes the queue when the task exits, and returns the unprocessed events.
     pub fn close(&self) -> Batch<D> {
         let mut inbox = self.lock();
         inbox.is_closed = true;
@@ -152,6 +152,6 @@ impl<D: Disk> Shared<D> {
     }
 
     fn lock_status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().expect("no step under this lock panics")
+        self.status.lock().expect("no panic holds this lock")
     }
 }

@@ -1,20 +1,21 @@
-//! One log of changes that a majority of nodes agrees on.
+//! The metadata quorum: a log replicated with Raft. Kafka: KRaft.
 //!
 //! ```text
-//!             propose, receive, change, transfer, stop            (any core, never wait)
+//!             propose, receive, change, transfer, stop            (any core, non-blocking)
 //!                                |
 //!                              inbox
 //!                                |
-//!  Machine <-- apply, role -- the task -- messages --> Post --> other nodes
+//!  Machine <-- apply, role -- the task -- messages --> Transport --> other nodes
 //!                              |     |
 //!                       Consensus   Journal -- append, sync --> quorum/{number}.journal
 //! ```
-//! Each node runs one task: it waits for events, passes them to the consensus algorithm, and
-//! carries out the resulting work in order. A user of this crate implements [`Machine`], the state
-//! that the log changes, and [`Post`], which carries messages to other nodes.
-//! `docs/format/quorum.md` specifies the messages and the files.
+//! Each node runs one task, which waits for events, passes them to the consensus algorithm, and
+//! performs the resulting work in order. Users of this crate implement [`Machine`], the replicated
+//! state machine, and [`Post`], which sends messages to other nodes. `docs/format/quorum.md`
+//! specifies the messages and the files.
 //!
-//! A single node is a quorum of one: it leads as soon as it has started, and a commit is one sync.
+//! A single node is a quorum of one: it is the leader right after startup, and a commit costs one
+//! fsync.
 
 mod codec;
 mod consensus;

@@ -1,85 +1,87 @@
-//! What users of the quorum implement: the state that its log changes, and the way to other nodes.
+//! The traits that users of the quorum implement: the state machine and the transport.
 
 use bytes::Bytes;
 use highwater_runtime::DiskError;
 use highwater_types::BrokerId;
 
-/// The state that committed entries change; the same on every node.
+/// The replicated state machine, to which every node applies the committed entries.
 ///
-/// The methods are short and never block. The quorum's task calls them, in order, and holds no lock
-/// meanwhile. So they may take the machine's own lock and call [`crate::Quorum::propose`] under it.
+/// The methods must be short and must not block. The quorum task calls them in order and without
+/// holding a lock, so they may take the state machine's own lock and call
+/// [`crate::Quorum::propose`] under it.
 pub trait Machine: Send + Sync + 'static {
-    /// Applies a committed change. A process applies each change at most once, in log order.
+    /// Applies a committed command. A process applies each command at most once, in log order.
     ///
     /// # Errors
-    /// Why this node cannot read the change: a newer version proposed it. The machine's state then
-    /// matches no place in the log, and the node stops taking part in the quorum.
+    /// A message if the command cannot be decoded because a newer version proposed it. The state
+    /// then corresponds to no log index, and the node stops participating in the quorum.
     fn apply(&self, entry: &Committed) -> Result<(), String>;
 
-    /// The whole state after the last applied entry, for [`Machine::restore`].
+    /// Serializes the full state as of the last applied entry, for [`Machine::restore`].
     fn snapshot(&self) -> Bytes;
 
-    /// Replaces the state with `snapshot`, which holds every commit up to `index`. It may or may
-    /// not hold this node's proposals that were not applied yet.
+    /// Replaces the state with `snapshot`, which covers all commits up to `index`. The snapshot may
+    /// or may not include this node's outstanding proposals.
     ///
     /// # Errors
-    /// Why this node cannot read `snapshot`. The node then stops taking part in the quorum.
+    /// A message if `snapshot` cannot be decoded. The node then stops participating in the quorum.
     fn restore(&self, index: u64, snapshot: &Bytes) -> Result<(), String>;
 
-    /// This node's role changed. [`Role::Leads`] comes once every entry of earlier terms is
-    /// applied: from then on the machine may propose.
+    /// Called when this node's role changes. [`Role::Leads`] is reported once all entries of
+    /// earlier terms are applied; from then on the state machine may propose.
     fn role(&self, role: Role);
 
-    /// Proposals of `term` from `ticket` on will never be committed: they were not appended, or a
-    /// later leader replaced them. May be called more than once for a term, and always before this
-    /// node leads again.
+    /// Called when the proposals of `term` from `ticket` onwards will never be committed: they were
+    /// not appended, or a later leader overwrote them. May be called more than once per term, and
+    /// is always called before this node becomes leader again.
     fn dropped(&self, term: u64, ticket: u64);
 
-    /// The disk refuses writes of the log (`Some`), or takes them again (`None`). New proposals
-    /// wait meanwhile. What becomes of earlier ones is decided once the disk takes writes again.
+    /// Called when journal writes start failing (`Some`) or succeed again (`None`). New proposals
+    /// are held meanwhile. The outcome of earlier ones is decided once writes succeed again.
     fn disk(&self, failure: Option<DiskError>);
 
-    /// The last start of `node` that the state knows of; 0 if there is none.
+    /// Returns the latest incarnation id that the state records for `node`, or 0 if there is none.
     fn incarnation(&self, node: BrokerId) -> u64;
 
-    /// Whether this node's disk is from before its start `incarnation`, which a newer state than
-    /// this one names. Such a node does not vote.
+    /// Whether this node's data directory predates its own `incarnation`, which a newer state than
+    /// this one records. A node with such a stale copy does not vote.
     fn has_forgotten(&self, incarnation: u64) -> bool;
 }
 
-/// One committed change.
+/// A committed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its index in the log. Rises with gaps: the quorum keeps some entries to itself.
+    /// The log index. Indexes increase with gaps, because the quorum's internal entries are not
+    /// applied to the state machine.
     pub index: u64,
-    /// The term of the leader that proposed it.
+    /// The term of the leader that proposed the command.
     pub term: u64,
-    /// The proposer's number for it; rises by one within a term.
+    /// The proposer's sequence number for the command; increases by one within a term.
     pub ticket: u64,
-    /// What was proposed.
+    /// The proposed bytes.
     pub payload: Bytes,
 }
 
 /// A node's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// This node leads, and may propose in this term.
+    /// This node is the leader and may propose in this term.
     Leads {
-        /// The term.
+        /// The current term.
         term: u64,
     },
     /// This node may not propose.
     Follows {
-        /// The newest term that this node knows of.
+        /// The latest term that this node has seen.
         term: u64,
-        /// The node that leads in that term, if it is known; never this node.
+        /// The leader of that term, if known; never this node.
         leader: Option<BrokerId>,
     },
 }
 
-/// How messages reach other nodes.
+/// The transport that delivers quorum messages to other nodes.
 pub trait Post: Send + Sync + 'static {
-    /// Sends `message`; the receiver passes it to [`crate::Quorum::receive`]. Never blocks. A
-    /// message may get lost, come late, twice, or after a later one.
+    /// Sends `message` without blocking; the receiver passes it to [`crate::Quorum::receive`].
+    /// Messages may be lost, delayed, duplicated or reordered.
     fn send(&self, to: BrokerId, message: Bytes);
 }

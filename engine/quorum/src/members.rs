@@ -1,19 +1,19 @@
-//! The members of a quorum, and how they change.
+//! Quorum membership and membership changes.
 
 use highwater_types::BrokerId;
 
-/// A change of the quorum's members. Each is an entry of the log; only one is under way at a time.
+/// A membership change. Each is one log entry, and only one is in progress at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a node that copies the log and has no vote. A voter stays a voter.
+    /// Adds a non-voting node that replicates the log. An existing voter remains a voter.
     AddLearner(BrokerId),
-    /// Gives a learner a vote. It must have nearly the whole log, because commits then count on it.
+    /// Promotes a learner to voter. It must be nearly caught up, because commits then depend on it.
     AddVoter(BrokerId),
     /// Removes a node.
     Remove(BrokerId),
 }
 
-/// The members at one place of the log. Each list is sorted, and no node is in both.
+/// The membership as of some log entry. Both lists are sorted, and they are disjoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
     pub voters: Vec<BrokerId>,
@@ -21,7 +21,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// A quorum of one.
+    /// Returns the membership of a single-node quorum.
     pub fn alone(me: BrokerId) -> Self {
         Self {
             voters: vec![me],
@@ -39,7 +39,7 @@ impl Members {
         self.is_sole_voter(me) && self.learners.is_empty()
     }
 
-    /// Whether the members are already as `change` wants them.
+    /// Whether the membership already reflects `change`.
     pub fn have(&self, change: Change) -> bool {
         match change {
             Change::AddLearner(id) => self.voters.contains(&id) || self.learners.contains(&id),
@@ -48,7 +48,8 @@ impl Members {
         }
     }
 
-    /// Carries out a committed change; returns whether it changed anything. The last voter stays.
+    /// Applies a committed change and returns whether it had any effect. Never removes the last
+    /// voter.
     pub fn apply(&mut self, change: Change) -> bool {
         if self.have(change) || matches!(change, Change::Remove(id) if self.is_sole_voter(id)) {
             return false;
@@ -67,7 +68,7 @@ impl Members {
         true
     }
 
-    /// Whether a quorum can have these members: there is a voter, and no node is listed twice.
+    /// Whether the membership is valid: there is a voter, and no node is listed twice.
     pub fn is_sound(&self) -> bool {
         let rises = |ids: &[BrokerId]| ids.is_sorted_by(|one, next| one < next);
         let is_learner = |voter: &BrokerId| self.learners.contains(voter);

@@ -1,23 +1,24 @@
-//! The messages between the nodes of a quorum, and their bytes; every integer is big-endian.
+//! Raft messages and their wire format. All integers are big-endian.
 //!
 //! ```text
 //! message  version u8 | kind u8 | term u64 | fields | crc u32
-//! kind 1   append        after place | commit u64 | entries
-//!      2   appended      index u64 | commit u64
-//!      3   refused       index u64 | commit u64 | hint place
-//!      4   vote          last place | commit place | asks u8 (0 would you, 1 do, 2 do at once)
-//!                        | incarnation u64
-//!      5   voted         asks u8 (0 or 1) | granted u8 | commit place
-//!      6   snapshot      base
-//!      7   heartbeat     commit u64 | sent u64
-//!      8   alive         sent u64
-//!      9   take over     nothing
+//! kind 1   append           after log_id | commit u64 | entries
+//!      2   append accepted  index u64 | commit u64
+//!      3   append rejected  index u64 | commit u64 | hint log_id
+//!      4   vote             last log_id | commit log_id
+//!                           | vote_kind u8 (0 pre-vote, 1 vote, 2 transfer) | incarnation u64
+//!      5   vote response    vote_kind u8 (0 or 1) | granted u8 | commit log_id
+//!      6   snapshot         base
+//!      7   heartbeat        commit u64 | sent u64
+//!      8   heartbeat resp.  sent u64
+//!      9   timeout now      no fields
 //! ```
-//! `crc` is the CRC-32C of everything before it: what a network damaged must not become metadata.
-//! The connection knows sender and receiver. Specified in `docs/format/quorum.md`.
+//! `crc` is the CRC-32C of all preceding bytes, so that network corruption cannot reach the
+//! metadata. Sender and receiver are implied by the connection. Specified in
+//! `docs/format/quorum.md`.
 //!
-//! Decoding refuses what no correct node sends in any state. What contradicts this node's own log
-//! is refused later, in `raft.rs`.
+//! Decoding rejects messages that no correct node sends in any state. Messages that contradict this
+//! node's own log are rejected later, in `raft.rs`.
 
 use std::time::Duration;
 
@@ -27,10 +28,10 @@ use highwater_types::BrokerId;
 use crate::codec;
 use crate::entry::{Base, Entry, Place};
 
-/// The version that this code writes, and the only one that it reads.
+/// The message version that this build writes, and the only one that it reads.
 const VERSION: u8 = 3;
 
-/// Bytes of the checksum at a message's end.
+/// The length of the checksum at the end of a message.
 pub(crate) const CRC_BYTES: usize = 4;
 
 const APPEND: u8 = 1;
@@ -43,75 +44,78 @@ const HEARTBEAT: u8 = 7;
 const ALIVE: u8 = 8;
 const TAKE_OVER: u8 = 9;
 
-/// A message with its receiver.
+/// A message and its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Letter {
     pub to: BrokerId,
     pub message: Message,
 }
 
-/// One message.
+/// A Raft message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Message {
-    /// The sender's term; in a pre-vote, the term that the candidate would begin.
+    /// The sender's term; in a pre-vote, the term that the candidate would start.
     pub term: u64,
     pub content: Content,
 }
 
-/// What a message says.
+/// The type-specific part of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// In the leader's log, `entries` follow the entry at `after`.
+    /// Raft's AppendEntries: in the leader's log, `entries` follow the entry `after`.
     Append {
         after: Place,
         commit: u64,
         entries: Vec<Entry>,
     },
-    /// The sender's log agrees with the leader's up to `index`, and the sender knows that `commit`
-    /// is committed. Both are on its platter.
+    /// A successful append response: the sender's log matches the leader's up to `index`, and its
+    /// commit index is `commit`. Both are durable on the sender.
     Appended { index: u64, commit: u64 },
-    /// The sender lacks the leader's entry at `index`; `hint` is the last place that may agree.
+    /// A failed append response: the sender lacks the leader's entry at `index`. `hint` is the last
+    /// entry that may match.
     Refused {
         index: u64,
         commit: u64,
         hint: Place,
     },
-    /// The sender wants to lead; its log ends with `last`.
+    /// Raft's RequestVote, or a pre-vote; `last` is the candidate's last entry.
     Vote {
         last: Place,
         commit: Place,
         asks: Asks,
-        /// The receiver's last start that the sender knows of: [`crate::Machine::incarnation`].
+        /// The receiver's latest incarnation known to the sender; see
+        /// [`crate::Machine::incarnation`].
         incarnation: u64,
     },
-    /// The answer to a vote, or to a pre-vote (`is_rehearsal`).
+    /// The response to a vote or pre-vote request.
     Voted {
         is_rehearsal: bool,
         granted: bool,
         commit: Place,
     },
-    /// The receiver lacks entries that the leader no longer keeps: this is the state after them.
+    /// Raft's InstallSnapshot, sent when the receiver needs entries that the leader has compacted.
     Snapshot(Base),
-    /// The sender leads, and knows that the receiver has everything up to `commit`.
+    /// A leader heartbeat. The leader knows that the receiver has all entries up to `commit`.
     Heartbeat {
         commit: u64,
-        /// When it was sent, by the leader's clock, in microseconds. The answer repeats it.
+        /// The send time on the leader's clock, in microseconds. The response echoes it.
         sent_us: u64,
     },
-    /// The answer to a heartbeat. It leaves at once, so it promises nothing about the disk.
+    /// The response to a heartbeat. It is sent immediately, so it implies nothing about durability.
     Alive { sent_us: u64 },
-    /// The leader wants the receiver to lead.
+    /// Leadership transfer: the leader asks the receiver to start an election immediately.
     TakeOver,
 }
 
-/// What a candidate asks for.
+/// The kind of a vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asks {
-    /// A pre-vote: whether the receiver would vote for it. No term changes.
+    /// A pre-vote: asks whether the receiver would grant its vote. No term changes.
     WouldYou,
-    /// A vote.
+    /// A regular vote.
     Do,
-    /// A vote although there is a leader: that leader asked the candidate to take over.
+    /// A vote to be granted even though there is a leader, because that leader is transferring
+    /// leadership to the candidate.
     DoAtOnce,
 }
 
@@ -126,8 +130,9 @@ impl Message {
         seal(out)
     }
 
-    /// When a leader of `term` sent the heartbeat that this message answers. Nothing else shows a
-    /// leader since when the sender has certainly voted for nobody.
+    /// If this is a heartbeat response in `term`, returns the time at which the leader sent the
+    /// heartbeat. Only this proves to the leader that the sender has not voted for another
+    /// candidate since a known time.
     pub fn answers(&self, term: u64) -> Option<Duration> {
         match self.content {
             Content::Alive { sent_us } if self.term == term => Some(Duration::from_micros(sent_us)),
@@ -135,7 +140,7 @@ impl Message {
         }
     }
 
-    /// `None` for bytes that no correct node of this version sends.
+    /// Decodes a message; returns `None` for bytes that no correct node of this version sends.
     pub fn decode(mut input: Bytes) -> Option<Self> {
         let crc = input.split_off(input.len().checked_sub(CRC_BYTES)?);
         if crc != crc32c::crc32c(&input).to_be_bytes()[..] {
@@ -232,7 +237,7 @@ impl Content {
     fn decode(kind: u8, term: u64, input: &mut Bytes) -> Option<Self> {
         Some(match kind {
             APPEND => {
-                // A log begins with a state, so there is a place before every entry.
+                // Every log starts with a snapshot, so every entry has a predecessor.
                 let after = codec::place(input).filter(|after| is_in(*after, term))?;
                 Self::Append {
                     after,
@@ -279,7 +284,7 @@ impl Content {
     }
 }
 
-/// Whether a node of `term` can know an entry at `place`.
+/// Whether the given entry can exist in the log of a node that is in `term`.
 fn is_in(place: Place, term: u64) -> bool {
     place.index > 0 && (1..=term).contains(&place.term)
 }

@@ -1,4 +1,4 @@
-//! The handle on a node's quorum task, and how that task starts.
+//! The public handle to a node's quorum task, and the task's startup.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::raft::Raft;
 use crate::status::Status;
 use crate::task::{Parts, Task};
 
-/// The place of a new log's founding state; the first entry comes after it. So a node that joins
-/// with an empty log must get this state first.
+/// The log id of a new quorum's bootstrap snapshot. The first entry follows it, so a node that
+/// joins with an empty log must receive this snapshot first.
 const FOUNDED: Place = Place { index: 1, term: 1 };
 
-/// The handle on a node's quorum task. Clones share the task; any core may use them.
+/// A handle to a node's quorum task. Clones refer to the same task and may be used on any core.
 pub struct Quorum<R: Runtime, M> {
     shared: Arc<Shared<R::Disk>>,
     machine: PhantomData<fn(M)>,
@@ -39,25 +39,25 @@ impl<R: Runtime, M> Clone for Quorum<R, M> {
     }
 }
 
-/// How a node starts.
+/// How a node initializes its log at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// Continue with the log in the folder.
+    /// Continue with the existing log in the data directory.
     Existing,
-    /// Found a new quorum of this node alone.
+    /// Bootstrap a new quorum with this node as its only member.
     Found {
-        /// The machine's first state: empty, or taken over from an older format.
+        /// The initial state of the state machine: empty, or migrated from an older format.
         snapshot: Bytes,
     },
-    /// Start with an empty log, which a leader fills once it has added this node as a learner.
-    /// Until then the node does not vote: it may have been a member before, and lost its votes.
+    /// Start with an empty log, which the leader fills after adding this node as a learner. Until
+    /// then the node does not vote: it may be a former member that lost the record of its votes.
     Join,
 }
 
-/// Options of a quorum.
+/// Quorum configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Bytes that are appended to a journal before the next one takes its place.
+    /// The number of bytes appended to a journal before it is replaced by a new one.
     pub journal_bytes_max: u64,
 }
 
@@ -69,22 +69,22 @@ impl Default for Options {
     }
 }
 
-/// What was found at the start.
+/// The result of recovery at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// Whether there was no log.
     pub fresh: bool,
-    /// The last entry that is certainly committed, and applied.
+    /// The last entry that is known to be committed and has been applied.
     pub applied: u64,
-    /// A torn end that was cut.
+    /// The torn tail that was truncated, if any.
     pub cut: Option<Cut>,
 }
 
 impl<R: Runtime, M: Machine> Quorum<R, M> {
-    /// Whether the data folder holds a log.
+    /// Whether the data directory contains a quorum log.
     ///
     /// # Errors
-    /// The disk refuses to say.
+    /// [`DiskError`] if the directory cannot be listed.
     pub fn exists(runtime: &R) -> Result<bool, DiskError> {
         match runtime.disk().list(FOLDER) {
             Ok(entries) => Ok(entries.iter().any(|entry| number_of(&entry.name).is_some())),
@@ -93,15 +93,15 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         }
     }
 
-    /// Starts this node's quorum task on this core, as node `me`.
+    /// Starts the quorum task of node `me` on the current core.
     ///
-    /// Returns once everything that is certainly committed is applied. If this node is the only
-    /// voter, that is the whole log, and the node leads by then. If the disk refuses writes, this
-    /// returns all the same: the machine is told, and the task keeps trying. Only a new log fails
-    /// with the disk's error.
+    /// Returns once all entries known to be committed are applied. If this node is the only voter,
+    /// that is the whole log, and the node is the leader by then. If journal writes fail, this
+    /// still succeeds: [`Machine::disk`] is called and the task keeps retrying. Only the creation
+    /// of a new log fails with the write error.
     ///
     /// # Errors
-    /// [`OpenError`]; nothing that was there is lost.
+    /// [`OpenError`]; no existing data is lost.
     pub async fn open(
         runtime: R,
         me: BrokerId,
@@ -147,7 +147,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
             started,
         });
         runtime.spawn("quorum", task.run());
-        answer.await.expect("the task says how it started")?;
+        answer.await.expect("the task reports its startup result")?;
         let quorum = Self {
             shared,
             machine: PhantomData,
@@ -155,8 +155,9 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         Ok((quorum, recovery))
     }
 
-    /// Proposes a change, as the leader of `term`. `ticket` is one more than that of the previous
-    /// proposal in this term. Only queues the proposal: may be called under the machine's own lock.
+    /// Proposes a command as the leader of `term`. `ticket` must be one more than that of the
+    /// previous proposal in this term. Only queues the proposal, so it may be called under the
+    /// state machine's own lock.
     ///
     /// [`Machine::apply`] or [`Machine::dropped`] reports the outcome. After [`Machine::restore`]
     /// the outcome is unknown.
@@ -170,13 +171,15 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         });
     }
 
-    /// Receives a message that node `from` sent with [`Post::send`]. `message` may be any bytes.
+    /// Delivers a message that node `from` sent with [`Post::send`]. `message` may be arbitrary
+    /// bytes.
     pub fn receive(&self, from: BrokerId, message: Bytes) {
         self.shared.push(|batch| batch.add_message(from, message));
     }
 
-    /// Changes the members, one change at a time. Returns once a majority of voters has on disk
-    /// that the change is committed. Waits as long as this node does not know the outcome.
+    /// Changes the membership, one change at a time. Returns once a majority of voters has
+    /// persisted that the change is committed. Waits for as long as this node does not know the
+    /// outcome.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -187,30 +190,31 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         answer.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
-    /// Asks `to`, which must be a voter, to lead instead of this node. Proposals wait meanwhile.
-    /// This node goes on to lead if `to` does not take over within an election timeout.
+    /// Transfers leadership to `to`, which must be a voter. Proposals are held meanwhile. This node
+    /// remains the leader if the transfer does not complete within an election timeout.
     pub fn transfer(&self, to: BrokerId) {
         self.shared.push(|batch| batch.transfer = Some(to));
     }
 
-    /// What this node knows of the quorum.
+    /// Returns this node's view of the quorum.
     #[must_use]
     pub fn status(&self) -> Status {
         self.shared.status()
     }
 
-    /// Ends the task after the write under way. Then nothing is proposed, received or applied.
+    /// Stops the task after the write in flight completes. Afterwards nothing is proposed, received
+    /// or applied.
     pub async fn stop(&self) {
         let (sender, ended) = oneshot::channel();
         self.shared.push(|batch| batch.stops.push(sender));
-        // If the task had ended before, the sender was dropped.
+        // If the task had already exited, the sender was dropped.
         let _ = ended.await;
     }
 }
 
-/// Applies the whole log in a data folder to `machine`, and changes nothing there. Returns `false`
-/// if there is no log. For inspection only: the last entries may not be committed, and another
-/// leader may still replace them.
+/// Applies the whole log of a data directory to `machine`, without modifying the disk. Returns
+/// `false` if there is no log. For inspection only: the last entries may be uncommitted, and
+/// another leader may still overwrite them.
 ///
 /// # Errors
 /// [`OpenError`], which names the file.
@@ -220,12 +224,12 @@ pub fn read_log<D: Disk, M: Machine>(disk: &D, machine: &M) -> Result<bool, Open
     };
     let mut log = found.log;
     log.hard.commit = log.base.place.index + log.entries.len() as u64;
-    // No broker has the number 0, so `commit` alone decides what is applied.
+    // No broker has id 0, so `commit` alone determines which entries are applied.
     bring_up(machine, BrokerId(0), log)?;
     Ok(true)
 }
 
-/// The log of a new quorum.
+/// Returns the initial log of a new quorum.
 fn founded(me: BrokerId, state: Bytes) -> Whole {
     Whole {
         hard: HardState {
@@ -242,10 +246,10 @@ fn founded(me: BrokerId, state: Bytes) -> Whole {
     }
 }
 
-/// Applies everything that is certainly committed to the machine.
+/// Applies all entries that are known to be committed to the state machine.
 ///
-/// A sole voter's log is committed up to the entry that adds another voter: no other node had a
-/// say, and none can replace these entries.
+/// A sole voter's log is committed up to the entry that adds another voter: no other node's
+/// acknowledgement was needed, and no other node can overwrite these entries.
 fn bring_up<M: Machine>(machine: &M, me: BrokerId, log: Whole) -> Result<Start, OpenError> {
     let Whole {
         mut hard,

@@ -1,8 +1,8 @@
-//! Consensus by the `raft` crate, which no other module names.
+//! Implements [`Consensus`] with the `raft` crate (raft-rs), which only this module uses.
 //!
-//! The crate panics when a message contradicts its log, and draws election timeouts from the
-//! system's randomness. [`Raft::admits`] keeps such messages out, and [`Raft::keep_time`] replaces
-//! the timeouts. `docs/adr/0013-metadata-quorum.md` says how each was found.
+//! raft-rs panics when a message contradicts its log, and draws election timeouts from system
+//! randomness. [`Raft::admits`] filters out such messages, and [`Raft::keep_time`] overrides the
+//! timeouts. `docs/adr/0013-metadata-quorum.md` describes how each problem was found.
 
 mod convert;
 mod memory;
@@ -26,40 +26,41 @@ use crate::error::ChangeError;
 use crate::members::{Change, Members};
 use crate::message::{Content, Message};
 
-/// Ticks between two heartbeats.
+/// The heartbeat interval, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
 
-/// A follower that hears no leader for this many ticks, and up to as many more, starts an election.
+/// The minimum election timeout, in ticks. A follower starts an election after one to two times
+/// this long without a message from the leader.
 const ELECTION_TICKS: usize = 10;
 
-/// How many more ticks a candidate waits before it starts a new election. A voter writes its vote
-/// to disk before it answers: with a slow disk and a shorter wait, every answer would come too
-/// late. Nodes that did not hear of the candidate do not wait for it.
+/// Additional ticks that a candidate waits before starting a new election. A voter persists its
+/// vote before responding, so with a slow disk and a shorter wait every response would arrive too
+/// late. Nodes that did not receive the candidate's request do not wait for it.
 const VOTE_TICKS: usize = 4 * ELECTION_TICKS;
 
-/// A follower that answers heartbeats, and this many ticks after a snapshot was sent still waits
-/// for it, never got it.
+/// A snapshot is considered lost if the follower responds to heartbeats but still needs it this
+/// many ticks after it was sent.
 const SNAPSHOT_TICKS: u64 = 10;
 
-/// Bytes of entries in one message; one entry may be larger.
+/// The maximum size of the entries in one message; a single entry may exceed it.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// How many messages with entries a follower may leave unanswered.
+/// The maximum number of unacknowledged append messages per follower.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// A learner that lacks more entries than this gets no vote.
+/// A learner that lags by more than this many entries cannot be promoted to voter.
 const BEHIND_MAX: u64 = 100;
 
-/// The election timeouts, in ticks, from which the voter at `rank` of `voters` draws. No two voters
-/// share a timeout: candidates that start at once split the votes, which costs another election.
-/// With more than ten voters, all draw from the whole range.
+/// Returns the range of election timeouts, in ticks, for the voter at `rank` of `voters`. The
+/// ranges are disjoint, because simultaneous candidates split the vote, which costs another
+/// election. With more than ten voters, all use the whole range.
 fn timeouts(rank: usize, voters: usize) -> Range<usize> {
     if voters > ELECTION_TICKS {
         return ELECTION_TICKS..2 * ELECTION_TICKS;
     }
     let width = ELECTION_TICKS / voters.max(1);
     let first = ELECTION_TICKS + rank * width;
-    // If there is room, a tick between two ranges stays free: two nodes' ticks are not in step.
+    // If possible, leave one tick between ranges: the nodes' ticks are not synchronized.
     let free = usize::from(voters > 1 && width > 1);
     first..first + width - free
 }
@@ -67,26 +68,27 @@ fn timeouts(rank: usize, voters: usize) -> Range<usize> {
 /// The source of randomness for election timeouts.
 pub(crate) type Draw = Box<dyn Fn() -> u64 + Send>;
 
-/// One node's part in the algorithm.
+/// One node's Raft instance.
 pub(crate) struct Raft {
     node: RawNode<Memory>,
     me: BrokerId,
     draw: Draw,
-    /// The election timeout in ticks, until the next one is drawn.
+    /// The current election timeout, in ticks.
     timeout: usize,
-    /// The last work that changed the term or the vote, until it is written.
+    /// The number of the last work that changed the term or vote, until that work is durable.
     unwritten_vote: Option<u64>,
     ticks: u64,
-    /// When a snapshot was sent to a node, in ticks.
+    /// The tick at which a snapshot was sent, by destination node.
     snapshots: BTreeMap<u64, u64>,
-    /// The leader counts on entries that this node has lost.
+    /// Whether this node has lost entries that it once acknowledged to a leader.
     forgot: bool,
-    /// The last entry that any leader counted on. Kept because a new leader counts on none yet.
+    /// The highest index that any leader's heartbeat showed this node to have acknowledged. Kept
+    /// across terms, because a new leader does not know the match index yet.
     counted_on: u64,
 }
 
 impl Raft {
-    /// Starts node `me` from `start`.
+    /// Creates the instance for node `me` from its recovered state.
     pub fn new(me: BrokerId, start: Start, draw: Draw) -> Self {
         let config = Config {
             id: raft_id(me),
@@ -108,7 +110,7 @@ impl Raft {
             applied: start.applied,
         };
         let silent = slog::Logger::root(slog::Discard, slog::o!());
-        let node = RawNode::new(&config, memory, &silent).expect("the start was checked");
+        let node = RawNode::new(&config, memory, &silent).expect("the initial state was validated");
         let mut raft = Self {
             node,
             me,
@@ -132,9 +134,10 @@ impl Raft {
         self.node.raft.raft_log.last_index()
     }
 
-    /// Replaces the election timeout that the crate may have drawn from the system with one of
-    /// ours. The crate draws a timeout whenever it sets `election_elapsed` to 0, and reads it in
-    /// `tick` only. This runs after every step that may draw, so the crate's draw is never used.
+    /// Overrides the election timeout that raft-rs may have drawn from system randomness with a
+    /// deterministic one. raft-rs draws a timeout whenever it resets `election_elapsed` to 0, and
+    /// reads it only in `tick`. This runs after every step that may draw, so raft-rs's value is
+    /// never used.
     fn keep_time(&mut self) {
         if self.node.raft.election_elapsed == 0 {
             let voters = &self.members().voters;
@@ -150,30 +153,31 @@ impl Raft {
         self.node.raft.set_randomized_election_timeout(timeout);
     }
 
-    /// Whether a correct node can have sent `message`, given this node's log. The crate would panic
-    /// on other messages, or believe them.
+    /// Whether a correct node could have sent `message`, given this node's log. raft-rs would panic
+    /// on other messages, or act on them.
     fn admits(&self, from: BrokerId, message: &Message) -> bool {
         let (log, last) = (&self.node.raft.raft_log, self.last());
-        // A node without a log has lost its votes, or never voted.
+        // A node without a log has lost the record of its votes, or never voted.
         let is_new = last == 0;
         match &message.content {
-            // A node without a log does not vote. Nor does one that lost entries: its vote could
-            // elect a leader that lacks committed entries.
+            // A node without a log does not vote. Neither does one that lost entries: its vote
+            // could elect a leader that lacks committed entries.
             Content::Vote { .. } => !is_new && !self.forgot,
-            // The winner leads at once, so its log must be written by now.
+            // The winner becomes leader immediately, so its log must already be durable.
             Content::Voted { .. } | Content::TakeOver => log.persisted == last && !self.forgot,
-            // If the snapshot names this empty node as a voter, the node has lost its log, and must
-            // be removed first. Otherwise, a snapshot of the newest committed place must agree with
-            // this node's log.
+            // If the snapshot lists this empty node as a voter, the node has lost its log and must
+            // be removed first. Otherwise, a snapshot at the commit index must match this node's
+            // log.
             Content::Snapshot(base) if is_new => base.members.learners.contains(&self.me),
             Content::Snapshot(Base { place, .. }) => {
                 place.index != log.committed || log.match_term(place.index, place.term)
             }
-            // A follower never has more than this node sent, and a leader counts only on entries
-            // that this node once had.
+            // A follower never acknowledges more than this node sent, and a leader's heartbeat only
+            // refers to entries that this node once had.
             Content::Appended { index, .. } => *index <= last,
             Content::Heartbeat { commit, .. } => *commit <= last,
-            // A follower that lost entries must not silently get them again: a heartbeat tells it.
+            // A follower that lost entries must not silently receive them again; it detects the
+            // loss from a heartbeat.
             Content::Refused { hint, .. } => self
                 .matched(from)
                 .is_none_or(|matched| matched <= hint.index),
@@ -181,8 +185,8 @@ impl Raft {
         }
     }
 
-    /// `from` answered a heartbeat. If it has waited too long for a snapshot, tells the crate that
-    /// the snapshot got lost.
+    /// Handles a heartbeat response. If `from` has waited too long for a snapshot, reports the
+    /// snapshot to raft-rs as failed.
     fn note_alive(&mut self, from: BrokerId) {
         let id = raft_id(from);
         let waits = self.node.raft.prs().get(id);
@@ -197,28 +201,28 @@ impl Raft {
         }
     }
 
-    /// Learns from the answer to a vote what is committed. The crate drops answers of earlier
-    /// terms, but a commit stays true. Without it, a node that does not know that a voter was
-    /// removed would ask that voter forever.
+    /// Advances the commit index from a vote response. raft-rs drops responses from earlier terms,
+    /// but their commit index is still valid. Without this, a node that does not know that a voter
+    /// was removed would request its vote forever.
     fn note_commit(&mut self, term: u64, commit: Place) {
         let raft = &mut self.node.raft;
         let is_news = term < raft.term && raft.state != StateRole::Leader && commit.term > 0;
         let is_taken = is_news && raft.raft_log.maybe_commit(commit.index, commit.term);
         if is_taken && raft.state != StateRole::Follower {
-            // The commit may change the members, and so who must vote.
+            // The commit may change the membership, and with it the set of voters.
             let term = raft.term;
             raft.become_follower(term, INVALID_ID);
         }
     }
 
-    /// Carries out a committed change of members.
+    /// Applies a committed membership change.
     fn apply_change(&mut self, change: Change) {
         let mut members = self.members().clone();
         if !members.apply(change) {
             return;
         }
         let applied = self.node.apply_conf_change(&conf_change(change));
-        applied.expect("one change of sound members gives sound members");
+        applied.expect("a single change keeps the membership valid");
         let may_lead = members.voters.contains(&self.me);
         self.node.mut_store().members = members;
         if !may_lead && self.node.raft.state != StateRole::Follower {
@@ -226,10 +230,10 @@ impl Raft {
         }
     }
 
-    /// Stops leading, or trying to lead, a quorum in which this node no longer has a vote.
+    /// Becomes a follower after this node has been removed from the voters.
     fn step_down(&mut self) {
         let voters = &self.node.store().members.voters;
-        // The first of the voters that have the most entries.
+        // The successor is the first of the voters with the highest match index.
         let heir = voters
             .iter()
             .rev()
@@ -242,7 +246,7 @@ impl Raft {
         self.node.raft.become_follower(term, INVALID_ID);
     }
 
-    /// Tells the crate which entries were applied. The crate accepts only those that are written.
+    /// Reports the applied index to raft-rs, which accepts only indexes that are durable.
     fn note_applied(&mut self) {
         let log = &self.node.raft.raft_log;
         let applied = self.node.store().applied.index;
@@ -265,7 +269,7 @@ impl Consensus for Raft {
 
     fn campaign(&mut self) {
         if self.members().voters.contains(&self.me) && !self.forgot {
-            // The crate ignores this while the node leads, which is fine.
+            // raft-rs ignores this on a leader, which is fine.
             let _ = self.node.campaign();
             self.keep_time();
         }
@@ -274,7 +278,7 @@ impl Consensus for Raft {
     fn receive(&mut self, from: BrokerId, message: Message) -> bool {
         let is_current = message.term >= self.node.raft.term && !self.leads();
         if let (Content::Heartbeat { commit, .. }, true) = (&message.content, is_current) {
-            // A leader names no entry that this node has not once reported to be on its platter.
+            // A heartbeat's commit index never exceeds what this node has acknowledged as durable.
             self.counted_on = self.counted_on.max(*commit);
             self.forgot = (1..self.counted_on).contains(&self.last());
         }
@@ -299,7 +303,7 @@ impl Consensus for Raft {
         message.from = raft_id(self.me);
         message.set_entries(entries.into());
         let taken = self.node.step(message);
-        taken.expect("a leader that hands nothing over takes every command");
+        taken.expect("a leader with no transfer in progress accepts every command");
         self.keep_time();
     }
 
@@ -336,7 +340,7 @@ impl Consensus for Raft {
         }
         let context = codec::change_bytes(change).to_vec();
         let proposed = self.node.propose_conf_change(context, conf_change(change));
-        proposed.expect("a leader that hands nothing over takes every change");
+        proposed.expect("a leader with no transfer in progress accepts every change");
         self.keep_time();
         let index = last + 1;
         Ok(Some(Place { index, term }))
@@ -357,7 +361,7 @@ impl Consensus for Raft {
         let leads = self.leads();
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
-        // The order of the crate's messages comes from a hash table.
+        // raft-rs emits messages in hash map order; sort them for determinism.
         messages.sort_by_key(|message| message.to);
         let mut work = Work {
             number: ready.number(),
@@ -380,7 +384,8 @@ impl Consensus for Raft {
         let entries = ready.take_entries();
         work.changed_from = entries.first().map(|entry| entry.index);
         memory.append(entries);
-        // Nodes that hear that this one knows of the change rely on that, even after a power loss.
+        // Persist the commit of a membership change: once this node reports it, other nodes rely on
+        // it even after a power loss.
         work.must_write |= memory.changes_members(known);
         work.committed = ready
             .take_committed_entries()
@@ -392,7 +397,7 @@ impl Consensus for Raft {
         for entry in &work.committed {
             if let Body::Change(change) = entry.body {
                 self.apply_change(change);
-                // A removed node may be gone for good, so its vote must never be needed again.
+                // A removed node may never return, so its vote must never be needed again.
                 work.must_write = true;
             }
         }
@@ -402,7 +407,8 @@ impl Consensus for Raft {
         self.note_applied();
         self.keep_time();
 
-        // A sole voter leads before its vote is written: until then even a leader's messages wait.
+        // A sole voter becomes leader before its vote is durable; until then, even a leader's
+        // messages are held.
         let is_bound = self.unwritten_vote.is_some();
         for message in messages {
             if message.get_msg_type() == MessageType::MsgSnapshot {
@@ -493,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_voters_want_to_lead_at_one_time() {
+    fn election_timeout_ranges_of_voters_are_disjoint() {
         let all = ELECTION_TICKS..2 * ELECTION_TICKS;
         for voters in 1..=ELECTION_TICKS {
             let mut free = all.start;
@@ -503,7 +509,7 @@ mod tests {
                 free = drawn.end;
             }
         }
-        assert_eq!(timeouts(0, 1), all, "a lone voter waits for nobody");
+        assert_eq!(timeouts(0, 1), all, "a sole voter uses the whole range");
         assert_eq!(timeouts(11, 12), all);
     }
 }

@@ -1,28 +1,29 @@
-//! What a node knows of its quorum, for callers outside this crate.
+//! A node's view of the quorum, for callers outside this crate.
 
 use std::time::Duration;
 
 use highwater_types::BrokerId;
 
-/// The quorum as one node sees it.
+/// The quorum's status as seen by one node. Kafka: DescribeQuorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The newest term that the node knows of.
+    /// The latest term that the node has seen.
     pub term: u64,
-    /// The leader of that term, if it is known; may be this node.
+    /// The leader of that term, if known; may be this node.
     pub leader: Option<BrokerId>,
-    /// The node that this one voted for in that term.
+    /// The candidate that this node voted for in that term.
     pub vote: Option<BrokerId>,
-    /// The last entry that is known to be committed.
+    /// The commit index.
     pub commit: u64,
-    /// The last entry that the machine applied.
+    /// The last index applied to the state machine.
     pub applied: u64,
-    /// The last entry of the node's log.
+    /// The last index of the node's log.
     pub last: u64,
-    /// The leader counts on entries that this node has lost: its disk is an older copy. The node
-    /// neither votes nor leads until it was removed from the quorum and added again.
+    /// Whether this node has lost entries that it once acknowledged, because its data directory is
+    /// a stale copy. The node neither votes nor leads until it is removed from the quorum and added
+    /// again.
     pub forgot: bool,
-    /// The members, in the order of their numbers.
+    /// The members, sorted by id.
     pub members: Vec<Member>,
 }
 
@@ -31,21 +32,22 @@ pub struct Status {
 pub struct Member {
     /// The node's id.
     pub id: BrokerId,
-    /// Whether the node votes; otherwise it is a learner.
+    /// Whether the node is a voter; otherwise it is a learner.
     pub is_voter: bool,
-    /// The last entry that the node is known to have on disk. Only the leader knows.
+    /// The last index known to be durable on the node. Only set on the leader.
     pub matched: Option<u64>,
-    /// The last sign of life from this node, as a [`highwater_runtime::Runtime::mono`] time: when
-    /// its last message came, or on a leader, when the last heartbeat that it answered was sent.
-    /// `None` for the node itself, and for one that was silent since this process started.
+    /// The last contact with the node, as a [`highwater_runtime::Runtime::mono`] time: the arrival
+    /// of its last message or, on a leader, the send time of the last heartbeat that it
+    /// acknowledged. `None` for the local node, and if there has been no contact since process
+    /// start.
     pub heard: Option<Duration>,
 }
 
 impl Status {
-    /// The latest time since which a majority of voters follows this node, which is `me` and counts
-    /// as heard `now`. Until an election timeout after that time, no other leader can have been
-    /// elected. `None` while too few voters were heard, and when this node does not lead: then
-    /// messages of its successor count as signs of life, too.
+    /// Returns the latest time at which a majority of voters was known to follow `me`, which counts
+    /// as in contact at `now`. No other leader can be elected until an election timeout after that
+    /// time. Returns `None` if too few voters have been in contact, or if `me` is not the leader,
+    /// because messages from its successor would then count as contact too.
     #[must_use]
     pub fn majority_heard(&self, me: BrokerId, now: Duration) -> Option<Duration> {
         if self.leader != Some(me) {
@@ -58,7 +60,7 @@ impl Status {
         };
         let mut heard: Vec<Option<Duration>> = voters.map(heard).collect();
         heard.sort_unstable();
-        // This voter and all that were heard later are a majority.
+        // This voter and those with a later contact form a majority.
         let last = heard.len().checked_sub(1)?;
         heard[last / 2]
     }
@@ -69,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_is_heard_of_when_its_last_member_was() {
+    fn majority_contact_is_the_oldest_contact_within_the_latest_majority() {
         let heard = |me: u32, heard: &[Option<u64>]| {
             let member = |(id, heard): (u32, &Option<u64>)| Member {
                 id: BrokerId(id),

@@ -1,14 +1,14 @@
-//! The task behind a quorum: it waits for events, passes them to the consensus algorithm, and
-//! carries out the work that follows.
+//! The quorum task: waits for events, passes them to the consensus algorithm, and performs the
+//! resulting work.
 //!
 //! ```text
-//!  inbox, clock --> consensus --work--> machine, post, journal
+//!  inbox, clock --> consensus --work--> machine, transport, journal
 //!                       ^                           |
 //!                       +--------- written ---------+
 //! ```
-//! Writes run in a task of their own, so during a slow write a leader still sends heartbeats and
-//! entries. While the disk refuses writes, the node sends and reads no messages: a node that can
-//! write takes over.
+//! Journal writes run in a separate task, so a leader keeps sending heartbeats and entries during a
+//! slow write. While writes fail, the node neither sends nor processes messages, so that a node
+//! with a working disk becomes leader.
 
 mod abstain;
 mod follow;
@@ -36,25 +36,25 @@ use crate::members::Change;
 use crate::message::{Content, Letter, Message};
 use crate::status::{Member, Status};
 
-/// The algorithm's unit of time.
+/// The duration of one Raft tick.
 const TICK: Duration = Duration::from_millis(50);
 
-/// What the task is made of.
+/// The arguments of [`Task::new`].
 pub(crate) struct Parts<R: Runtime, M, C> {
     pub runtime: R,
     pub me: BrokerId,
     pub post: Arc<dyn Post>,
     pub machine: Arc<M>,
-    /// The last entry that the machine applied.
+    /// The last entry applied to the state machine.
     pub applied: Place,
     pub consensus: C,
     pub journal: Journal<R::Disk>,
-    /// Bytes of entries that stay in memory although a written snapshot covers them.
+    /// The number of bytes of entries kept in memory even though a durable snapshot covers them.
     pub kept_bytes_max: u64,
     pub shared: Arc<Shared<R::Disk>>,
-    /// Whether there is no log yet. If the disk then refuses the new log, the task ends.
+    /// Whether the log is yet to be created. If creating it fails, the task exits.
     pub is_new: bool,
-    /// Told once everything that the start found is durable, or the disk refused it.
+    /// Signalled once the recovered state is durable, or writing it has failed.
     pub started: oneshot::Sender<Result<(), DiskError>>,
 }
 
@@ -69,20 +69,20 @@ pub(crate) struct Task<R: Runtime, M, C> {
     shared: Arc<Shared<R::Disk>>,
     is_new: bool,
     started: Option<oneshot::Sender<Result<(), DiskError>>>,
-    /// Proposals that wait while this node hands over its leadership, or the disk refuses writes.
+    /// Proposals held back during a leadership transfer or while journal writes fail.
     held: Vec<Proposal>,
-    /// Committed changes of members, until a majority of voters knows that they are committed.
+    /// Committed membership changes, until a majority of voters knows that they are committed.
     changed: Vec<Changed>,
     next_tick: Option<Duration>,
-    /// The last sign of life from each node; see [`Member::heard`].
+    /// The last contact with each node; see [`Member::heard`].
     heard: BTreeMap<BrokerId, Duration>,
-    /// The last entry that the snapshot of the journal being published covers.
+    /// The last index covered by the snapshot in the journal that is being created.
     covers: Option<u64>,
-    /// The task ends as soon as no write is under way.
+    /// Whether the task exits as soon as no write is in flight.
     is_ending: bool,
-    /// The machine refused a state or a change: nothing more of the log reaches it.
+    /// Whether the state machine rejected a snapshot or an entry; nothing more is applied then.
     gave_up: bool,
-    /// The log has a line on why this node does not vote.
+    /// Whether the reason why this node does not vote has been logged.
     said_abstained: bool,
     stops: Vec<oneshot::Sender<()>>,
 }
@@ -112,9 +112,10 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
     }
 
-    /// Runs until a caller stops it, the machine refuses a change, or the disk refuses a new log.
+    /// Runs until a caller stops the task, the state machine rejects an entry, or creating a new
+    /// log fails.
     pub async fn run(mut self) {
-        // No work was given out yet, so none is unwritten, as `campaign` demands.
+        // No work has been produced yet, so all work is durable, as `campaign` requires.
         if self.consensus.members().is_sole_voter(self.me) {
             self.consensus.campaign();
         }
@@ -131,14 +132,14 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 self.settle();
             }
         }
-        // Callers that wait for another answer see their sender dropped: none comes.
+        // Callers waiting for any other response see their channel close.
         let left = self.shared.close();
         for stop in self.stops.drain(..).chain(left.stops) {
             let _ = stop.send(());
         }
     }
 
-    /// Waits for events, at most until the next tick or the next try to write.
+    /// Waits for events, at most until the next tick or the next write retry.
     async fn wait(&self) -> Batch<R::Disk> {
         let times = [self.next_tick, self.writes.wakes_at()];
         let Some(until) = times.into_iter().flatten().min() else {
@@ -166,9 +167,9 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 .as_ref()
                 .is_some_and(|message| self.is_outgrown(message))
             {
-                self.runtime.mark("quorum.outgrown");
-                let why = "its folder is an old copy, from a time when it was the only voter";
-                return self.give_up(why.to_owned(), "start it with an empty folder");
+                self.runtime.mark("quorum.stale-single-voter");
+                let why = "its data directory is an old copy from when it was the only voter";
+                return self.give_up(why.to_owned(), "restart it with an empty data directory");
             }
             if message.as_ref().is_some_and(|one| self.abstains(one)) {
                 self.say_abstained(from);
@@ -181,7 +182,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 false => Some(now),
             };
             if !message.is_some_and(|message| self.consensus.receive(from, message)) {
-                self.runtime.mark("quorum.message-refused");
+                self.runtime.mark("quorum.message-rejected");
             } else if let Some(heard_at) = heard_at {
                 let last = self.heard.entry(from).or_default();
                 *last = heard_at.clamp(*last, now);
@@ -209,13 +210,13 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 index: self.follow.applied().index,
                 answer,
             }),
-            // The caller may have gone away.
+            // The caller may have dropped its receiver.
             Err(error) => drop(answer.send(Err(error))),
         }
     }
 
-    /// Answers the callers whose change of members a majority of voters knows to be committed. From
-    /// then on a removed node may be gone for good, and any minority of the others may fail.
+    /// Completes the membership changes that a majority of voters knows to be committed. From then
+    /// on a removed node may be shut down permanently, and any minority of the rest may fail.
     fn tell_changed(&mut self) {
         let leads = self.consensus.standing().leads;
         for changed in std::mem::take(&mut self.changed) {
@@ -232,8 +233,8 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
     }
 
-    /// Whether a tick is due. A long pause counts as one tick: messages that came meanwhile were
-    /// read first, and may show that the others are alive.
+    /// Whether a tick is due. A long pause counts as a single tick: the messages that arrived
+    /// meanwhile were processed first, and may show that the other nodes are alive.
     fn is_tick_due(&mut self) -> bool {
         let leads = self.consensus.standing().leads;
         let members = self.consensus.members();
@@ -249,11 +250,11 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
         let next = due + TICK;
         self.next_tick = Some(if next > now { next } else { now + TICK });
-        // Without a tick, a node that has unwritten work starts no election.
+        // Skip the tick on a non-leader with pending writes, so that it cannot start an election.
         leads || self.writes.is_settled()
     }
 
-    /// Carries out all work, until only time or new events can bring more.
+    /// Performs all pending work, until only time or new events can produce more.
     fn settle(&mut self) {
         self.feed();
         let mut campaigned = false;
@@ -281,20 +282,21 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
     }
 
-    /// Whether this node must start an election at once: no other node has a vote, so there is no
-    /// leader to wait for.
+    /// Whether this node must start an election immediately: it is the only voter, so there is no
+    /// other leader to wait for.
     fn must_lead(&self) -> bool {
         let decides_alone = self.consensus.members().is_sole_voter(self.me);
         decides_alone && !self.consensus.standing().leads && self.writes.is_settled()
     }
 
-    /// Passes proposals to the algorithm, and drops those of terms that this node does not lead.
+    /// Passes held proposals to Raft, and drops those of terms in which this node is not the
+    /// leader.
     fn feed(&mut self) {
         if self.held.is_empty() {
             return;
         }
         let standing = self.consensus.standing();
-        // Once the machine knows its role, it proposes nothing in vain.
+        // Report the role first, so that the state machine stops proposing if it is not the leader.
         self.follow.tell_role(&standing);
         let term = standing.term;
         let is_open = standing.accepts && !self.writes.is_refused();
@@ -329,12 +331,13 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         {
             return self.give_up(why, OTHER_VERSION);
         }
-        // A former leader's machine must know its role before it sees another leader's changes.
+        // A former leader's state machine must learn its role before it applies another leader's
+        // entries.
         self.follow.tell_role(&self.consensus.standing());
         let mut promises = Vec::new();
         for entry in work.committed {
-            // Planted: a node that does not lead misses a change that the others apply.
-            if self.runtime.buggify("bug.change-missed")
+            // Planted bug: a follower skips an entry that the other nodes apply.
+            if self.runtime.buggify("bug.metadata-change-missed")
                 && entry.index % 16 == 0
                 && !self.consensus.standing().leads
             {
@@ -359,7 +362,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
 
     fn send(&self, mut letter: Letter) {
         match &mut letter.message.content {
-            // The snapshot is made now, from the machine's newest state.
+            // The snapshot is taken now, from the state machine's latest state.
             Content::Snapshot(base) => *base = self.base(),
             Content::Vote { incarnation, .. } => {
                 *incarnation = self.follow.machine().incarnation(letter.to);

@@ -1,5 +1,5 @@
-//! Making a stored batch: its records are written once; offsets and epoch are filled in later,
-//! under the log's lock.
+//! Builds a stored batch. Records are written once; offsets and the leader epoch are filled in
+//! later, under the log's lock.
 
 use bytes::{BufMut, BytesMut};
 use highwater_types::{LeaderEpoch, Offset};
@@ -11,7 +11,7 @@ use crate::{BatchFacts, BatchKind, FIXED_BYTES, Flags, Producer, crc};
 /// One record to be stored, borrowing the producer's bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct NewRecord<'a> {
-    /// Milliseconds since 1970, -1 for none.
+    /// Milliseconds since the Unix epoch, or -1 for none.
     pub timestamp: i64,
     /// The key; `None` is null.
     pub key: Option<&'a [u8]>,
@@ -21,7 +21,7 @@ pub struct NewRecord<'a> {
     pub headers: &'a [u8],
 }
 
-/// Writes the frames of one batch in one pass, without an allocation per record.
+/// Writes the frames of one batch in a single pass, with no allocation per record.
 #[derive(Debug)]
 pub struct BatchBuilder {
     frames: BytesMut,
@@ -30,8 +30,9 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// Starts a batch of application records (or a control batch when `flags` says so), with
-    /// room for `reserve` bytes of frames. `attributes` are Kafka's bits, stored as given.
+    /// Starts a batch of application records, or a control batch if `flags` has [`Flags::CONTROL`],
+    /// with capacity for `reserve` bytes of frames. `attributes` are Kafka's batch attributes,
+    /// stored unchanged.
     #[must_use]
     pub fn new(flags: Flags, attributes: u16, producer: Option<Producer>, reserve: usize) -> Self {
         let kind = if flags.has(Flags::CONTROL) {
@@ -51,11 +52,12 @@ impl BatchBuilder {
         }
     }
 
-    /// Appends one record with offset delta `record_count` (deltas are contiguous from 0).
-    /// Returns the CRC-32C of its value, which the caller may need, too.
+    /// Appends one record with offset delta `record_count` (deltas are contiguous from 0). Returns
+    /// the CRC-32C of its value, for reuse by the caller.
     ///
     /// # Panics
-    /// When the record is larger than [`crate::SECTIONS_BYTES_MAX`]: admission bounds it.
+    /// If the record is larger than [`crate::SECTIONS_BYTES_MAX`], which request validation
+    /// prevents.
     #[inline]
     pub fn push(&mut self, record: &NewRecord<'_>) -> u32 {
         let value = record.value.unwrap_or_default();
@@ -64,8 +66,7 @@ impl BatchBuilder {
         data_crc
     }
 
-    /// As [`BatchBuilder::push`], when the CRC-32C of the value is already known from another
-    /// frame.
+    /// Like [`BatchBuilder::push`], for a value whose CRC-32C is already known from another frame.
     ///
     /// # Panics
     /// As [`BatchBuilder::push`].
@@ -74,7 +75,7 @@ impl BatchBuilder {
         let is_first = self.facts.record_count == 0;
         let facts;
         let protocol_data: &[u8] = if is_first {
-            // Only reserves the bytes: `finish` and `assign` write the final facts over them.
+            // Only reserves space: `finish` and `assign` overwrite it with the final batch facts.
             facts = self.facts.encoded(Offset::ZERO);
             &facts
         } else {
@@ -96,27 +97,27 @@ impl BatchBuilder {
         self.facts.max_timestamp = self.facts.max_timestamp.max(record.timestamp);
     }
 
-    /// Bytes of the frames so far.
+    /// Returns the size in bytes of the frames written so far.
     #[must_use]
     pub fn len(&self) -> usize {
         self.frames.len()
     }
 
-    /// Whether no record was pushed yet.
+    /// Whether no record has been pushed yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.facts.record_count == 0
     }
 
-    /// Ends the batch.
+    /// Finishes the batch.
     ///
     /// # Panics
-    /// When no record was pushed: a batch has at least one.
+    /// If no record was pushed: a batch has at least one.
     #[must_use]
     pub fn finish(mut self) -> StagedBatch {
         assert!(!self.is_empty(), "a batch has at least one record");
         self.facts.frames_len =
-            u32::try_from(self.frames.len()).expect("admission bounds a batch below 4 GiB");
+            u32::try_from(self.frames.len()).expect("validation limits a batch to under 4 GiB");
         self.facts.last_delta = self.facts.record_count - 1;
         let mut staged = StagedBatch {
             frames: self.frames,
@@ -127,7 +128,7 @@ impl BatchBuilder {
     }
 }
 
-/// The facts of a batch of `kind` that holds nothing yet.
+/// Returns the batch facts of an empty batch of `kind`.
 fn empty_facts(kind: BatchKind) -> BatchFacts {
     BatchFacts {
         kind,
@@ -143,14 +144,14 @@ fn empty_facts(kind: BatchKind) -> BatchFacts {
     }
 }
 
-/// A whole batch that has no offsets yet; [`StagedBatch::assign`] gives it its place in the log.
+/// A complete batch without offsets; [`StagedBatch::assign`] assigns them.
 pub struct StagedBatch {
     frames: BytesMut,
     facts: BatchFacts,
 }
 
 impl std::fmt::Debug for StagedBatch {
-    /// Only the facts: they tell the length, and the frames would fill the page.
+    /// Prints only the batch facts, which include the length; the frames would be too long.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StagedBatch")
             .field("facts", &self.facts)
@@ -159,18 +160,18 @@ impl std::fmt::Debug for StagedBatch {
 }
 
 impl StagedBatch {
-    /// A batch of one frame that carries no application record and takes one offset: a
-    /// placeholder.
+    /// Creates a placeholder batch: one frame that has no application record and occupies one
+    /// offset.
     ///
     /// # Panics
-    /// When `kind` is anything else. Records go through [`BatchBuilder`], a segment's header
-    /// through [`crate::SegmentHeader`].
+    /// If `kind` is not [`BatchKind::Placeholder`]. Use [`BatchBuilder`] for records and
+    /// [`crate::SegmentHeader`] for segment headers.
     #[must_use]
     pub fn marker(kind: BatchKind, timestamp: i64) -> Self {
         assert_eq!(
             kind,
             BatchKind::Placeholder,
-            "only a placeholder has nothing more to say"
+            "a marker batch must be a placeholder"
         );
         Self::of_one_frame(
             BatchFacts {
@@ -181,11 +182,11 @@ impl StagedBatch {
         )
     }
 
-    /// The frame that keeps `facts` when no record of their batch is left.
+    /// Creates the placeholder that preserves `facts` after all records of their batch are removed.
     #[must_use]
     pub fn placeholder(facts: &BatchFacts) -> Self {
         let kind = BatchKind::Placeholder;
-        // The one frame stands at the batch's last offset: the log end survives with it.
+        // The frame gets the batch's last offset, which preserves the log end offset.
         let base_delta = facts.last_delta;
         Self::of_one_frame(
             BatchFacts {
@@ -197,7 +198,8 @@ impl StagedBatch {
         )
     }
 
-    /// One frame without key and value; `extra` is what the kind adds to the facts.
+    /// Creates a batch of one frame without key or value; `extra` is the kind-specific data after
+    /// the batch facts.
     pub(crate) fn of_one_frame(facts: BatchFacts, extra: &[u8]) -> Self {
         let mut protocol_data = facts.encoded(Offset::ZERO);
         protocol_data.put_slice(extra);
@@ -224,26 +226,26 @@ impl StagedBatch {
         staged
     }
 
-    /// The batch's facts; `leader_epoch` is 0 until [`StagedBatch::assign`].
+    /// Returns the batch facts; `leader_epoch` is 0 until [`StagedBatch::assign`] is called.
     #[must_use]
     pub fn facts(&self) -> &BatchFacts {
         &self.facts
     }
 
-    /// Bytes of all frames.
+    /// Returns the total size of the frames in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.frames.len()
     }
 
-    /// Never: a batch has at least one frame.
+    /// Always false: a batch has at least one frame.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         false
     }
 
-    /// Overwrites the timestamps of all records and of the batch by `now_ms` and sets the
-    /// append-time bits (`message.timestamp.type=LogAppendTime`). Recomputes the frames' CRCs.
+    /// Overwrites the timestamps of the batch and all its records with `now_ms` and sets the
+    /// append-time bits (`message.timestamp.type=LogAppendTime`). Recomputes the frame CRCs.
     pub fn stamp_append_time(&mut self, now_ms: i64) {
         self.facts.max_timestamp = now_ms;
         self.facts.attributes |= ATTRIBUTE_APPEND_TIME;
@@ -263,8 +265,8 @@ impl StagedBatch {
         self.seal(first_offset);
     }
 
-    /// Gives the records offsets from `base` on, and the batch its leader epoch. May be called
-    /// again after a failed append: the last call counts.
+    /// Assigns offsets starting at `base`, and the leader epoch. May be called again after a failed
+    /// append; the last call wins.
     pub fn assign(&mut self, base: Offset, epoch: LeaderEpoch) {
         self.facts.leader_epoch = epoch;
         let first = base.plus(u64::from(self.facts.base_delta));
@@ -279,18 +281,18 @@ impl StagedBatch {
         assert_eq!(
             offset,
             first.0 + u64::from(self.facts.record_count),
-            "one offset a record"
+            "one offset per record"
         );
         self.seal(first);
     }
 
-    /// The frames as they go to disk.
+    /// Returns the frames in their on-disk form.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.frames
     }
 
-    /// The frames as they go to disk, for a caller that keeps them.
+    /// Consumes the batch and returns the frames in their on-disk form.
     #[must_use]
     pub fn into_bytes(self) -> BytesMut {
         self.frames
@@ -301,7 +303,7 @@ impl StagedBatch {
         Offset(u64::from_be_bytes(*field))
     }
 
-    /// Writes the facts into the first frame and recomputes that frame's CRC.
+    /// Writes the batch facts into the first frame and recomputes that frame's CRC.
     fn seal(&mut self, first_offset: Offset) {
         let facts = self.facts.encoded(first_offset);
         let facts_at = at::METADATA + read_u32(&self.frames, at::METADATA_LEN) as usize + 4;
@@ -312,11 +314,11 @@ impl StagedBatch {
     }
 }
 
-/// Kafka's attribute bit of a batch whose timestamp is the time of the append.
+/// The timestamp type bit in Kafka's batch attributes; set for `LogAppendTime`.
 const ATTRIBUTE_APPEND_TIME: u16 = 1 << 3;
 
-/// The length of the frame at the front of `frames`, with and without its data. This module wrote
-/// the frame, so its lengths are right.
+/// Returns the length of the first frame in `frames`, with and without its data. This module wrote
+/// the frame, so its length fields are trusted.
 fn frame_lens(frames: &[u8]) -> (usize, usize) {
     let frame_len = FIXED_BYTES + read_u32(frames, at::TOTAL_LEN) as usize;
     let protocol_data_at = at::METADATA + read_u32(frames, at::METADATA_LEN) as usize;
@@ -327,6 +329,6 @@ fn frame_lens(frames: &[u8]) -> (usize, usize) {
 fn read_u32(bytes: &[u8], at: usize) -> u32 {
     let field = bytes[at..]
         .first_chunk()
-        .expect("this module wrote whole frames");
+        .expect("this module wrote complete frames");
     u32::from_be_bytes(*field)
 }

@@ -1,9 +1,9 @@
-//! A stored batch with some of its records left out: what compaction writes.
+//! Rewrites a stored batch with some of its records removed, for log compaction.
 //!
-//! Offsets do not change, so the batch gets gaps. The first remaining frame takes over the facts.
-//! Each later one states its offset delta, because its neighbours no longer tell it. A batch
-//! without any record left becomes a placeholder, which keeps the producer's sequence and the end
-//! of the log.
+//! Offsets are preserved, so the batch may have gaps. The first remaining frame carries the batch
+//! facts. Each later frame stores its offset delta, which can no longer be derived from its
+//! neighbours. A batch with no records left becomes a placeholder, which preserves the producer's
+//! sequence number and the log end offset.
 
 use bytes::{BufMut, BytesMut};
 
@@ -12,12 +12,12 @@ use crate::new_frame::NewFrame;
 use crate::{BatchFacts, BatchKind, Corrupt, Flags, FrameView, StagedBatch, StoredBatch};
 
 impl StoredBatch<'_> {
-    /// The batch with only the frames that `keep` wants, as it goes to disk.
+    /// Returns the on-disk form of the batch with only the frames for which `keep` returns true.
     ///
-    /// The batch must be verified: CRCs of values are copied, not computed.
+    /// The batch must already be verified: value CRCs are copied, not recomputed.
     ///
     /// # Errors
-    /// [`Corrupt`] when the batch is not what [`StoredBatch::verify`] accepts.
+    /// [`Corrupt`] if the batch would not pass [`StoredBatch::verify`].
     pub fn retain(
         &self,
         delete_horizon: Option<i64>,
@@ -45,7 +45,7 @@ impl StoredBatch<'_> {
         facts.record_count = survivors.len() as u32;
         facts.base_delta = (first.offset.0 - base.0) as u32;
         let has_gaps = facts.has_gaps();
-        // The first frame holds the length of all frames, so the later ones are written first.
+        // The first frame stores the total length, so encode the later frames first.
         let mut later = BytesMut::with_capacity(self.bytes.len());
         for frame in &survivors[1..] {
             let delta = has_gaps.then_some((frame.offset.0 - base.0) as u32);
@@ -61,7 +61,8 @@ impl StoredBatch<'_> {
         Ok(out)
     }
 
-    /// The protocol data of `frame` without what belongs to the batch: facts or offset delta.
+    /// Returns the protocol data of `frame` without its batch-level prefix (batch facts or offset
+    /// delta).
     fn own_data<'f>(&self, frame: &FrameView<'f>) -> &'f [u8] {
         let batch_len = if frame.flags.has(Flags::FIRST_OF_BATCH) {
             self.head.facts.encoded(self.head.first_offset).len()
@@ -74,7 +75,7 @@ impl StoredBatch<'_> {
     }
 }
 
-/// How the protocol data of a later frame starts.
+/// Encodes the protocol data prefix of a frame other than the first.
 fn prefix(offset_delta: Option<u32>) -> BytesMut {
     let mut out = BytesMut::new();
     if let Some(delta) = offset_delta {

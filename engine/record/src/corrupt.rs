@@ -1,45 +1,46 @@
-//! Bytes that no version of this codec wrote.
+//! Errors for corrupt on-disk records.
 
 use highwater_types::Position;
 
-/// Bytes that no version of this codec wrote. The segment must not be served past `at`.
+/// A frame that no version of this codec could have written. The segment must not be served past
+/// `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("corrupt record at byte {at}: {reason}")]
 pub struct Corrupt {
-    /// Where the bad frame starts in its segment.
+    /// The position of the corrupt frame in its segment.
     pub at: Position,
-    /// What contradicts.
+    /// The check that failed.
     pub reason: CorruptReason,
 }
 
-/// What contradicts.
+/// The reason why a frame is considered corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CorruptReason {
-    /// The section lengths do not add up, or a length is past its bound.
-    #[error("its lengths contradict each other")]
+    /// The section lengths do not add up, or a length exceeds its limit.
+    #[error("inconsistent length fields")]
     Lengths,
-    /// The device does not give the bytes.
-    #[error("the device cannot read it")]
+    /// The device returned a read error.
+    #[error("read error from the device")]
     Unreadable,
-    /// A version of the metadata or of the facts that this build does not know.
-    #[error("format version {0} is not known")]
+    /// This build does not support the version of the frame metadata or of the batch facts.
+    #[error("unknown format version {0}")]
     Version(u8),
-    /// The CRC over the frame differs.
-    #[error("the frame's CRC differs")]
+    /// The frame CRC does not match.
+    #[error("frame CRC mismatch")]
     FrameCrc,
-    /// The CRC over the data differs.
-    #[error("the data's CRC differs")]
+    /// The data CRC does not match.
+    #[error("data CRC mismatch")]
     DataCrc,
-    /// A batch was expected to start here and the frame is not a first one, or the reverse.
-    #[error("a batch does not start where it should")]
+    /// A frame at a batch boundary is not flagged as first, or a frame inside a batch is.
+    #[error("misplaced batch boundary")]
     BatchStart,
-    /// The facts of the batch do not agree with its frames.
-    #[error("the batch's facts do not agree with its frames")]
+    /// The batch facts are inconsistent with the batch's frames.
+    #[error("the batch header does not match its records")]
     Facts,
-    /// Offsets inside the batch do not rise, or leave the batch's range.
-    #[error("offsets do not rise")]
+    /// Offsets within the batch are not increasing, or are outside the batch's range.
+    #[error("offsets are out of order")]
     Offsets,
-    /// Key or header lengths inside the metadata do not fit.
+    /// The key or header lengths do not fit the frame metadata.
     #[error("the metadata is malformed")]
     Metadata,
 }

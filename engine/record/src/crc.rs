@@ -1,30 +1,30 @@
-//! CRC-32C of bytes, and of joined runs of bytes of which only the CRCs are known.
+//! CRC-32C, including the CRC of a concatenation computed from the CRCs of its parts.
 //!
-//! The polynomial is Castagnoli's, as in Kafka's v2 batches. Long runs go to the `crc32c` crate,
-//! which interleaves three streams. Runs of up to [`SHORT_BYTES_MAX`] use the processor's CRC
-//! instruction in a plain loop, where the crate's set-up would cost more than the work.
+//! The polynomial is Castagnoli's, as in Kafka's v2 batches. Long inputs go to the `crc32c` crate,
+//! which interleaves three streams. Inputs of up to [`SHORT_BYTES_MAX`] bytes use the CPU's CRC
+//! instruction in a plain loop, because the crate's setup cost would dominate.
 //!
-//! `unsafe` in this file only calls functions that need special instructions, right after a check
-//! that the processor has them. Each has a safe twin, which other processors use and tests compare
-//! with.
+//! `unsafe` in this file only calls functions that need specific CPU features, right after
+//! detecting them. Each has a portable fallback, which other CPUs use and which tests compare
+//! against.
 
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
-/// Longest run that the plain instruction loop takes.
+/// The longest input that is handled by the plain instruction loop.
 const SHORT_BYTES_MAX: usize = 256;
 
 /// The polynomial with its bits reversed: bit 31 is the coefficient of x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// CRC-32C of `bytes`.
+/// Returns the CRC-32C of `bytes`.
 #[inline]
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     append(0, bytes)
 }
 
-/// CRC-32C of a run whose CRC is `crc`, followed by `bytes`.
+/// Extends the CRC-32C `crc` with `bytes`.
 #[inline]
 #[must_use]
 pub fn append(crc: u32, bytes: &[u8]) -> u32 {
@@ -36,8 +36,8 @@ pub fn append(crc: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, bytes)
 }
 
-/// CRC-32C of three words and a half one, each as big-endian bytes, three zero bytes before the
-/// half word, and `rest`: the shape of a frame. The words need not be written to memory first.
+/// Returns the CRC-32C of `words`, three zero bytes, `half` and `rest`, with integers in big-endian
+/// order. This is the layout of a frame; the words need not be written to memory first.
 #[inline]
 #[must_use]
 pub(crate) fn of_words(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
@@ -49,7 +49,7 @@ pub(crate) fn of_words(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
     of_words_soft(words, half, rest)
 }
 
-/// [`of_words`] whose `rest` is one word.
+/// Like [`of_words`], where `rest` is a single word.
 #[inline]
 #[must_use]
 pub(crate) fn of_words_and_word([a, b, c]: [u64; 3], half: u32, last: u64) -> u32 {
@@ -71,9 +71,9 @@ fn of_words_soft(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
     append(crc32c::crc32c(&bytes), rest)
 }
 
-/// CRC-32C of two runs, one after the other: `second` is the CRC of the later run, which is
-/// `second_len` bytes long and not read. Costs as much as reading about 32 bytes for each byte of
-/// `second_len` that is not 0: at most two for a run below 64 KiB.
+/// Returns the CRC-32C of the concatenation of two inputs, given their CRCs and the length of the
+/// second. Costs about as much as checksumming 32 bytes for each non-zero byte of `second_len`, of
+/// which there are at most two below 64 KiB.
 #[inline]
 #[must_use]
 pub fn combine(first: u32, second: u32, second_len: usize) -> u32 {
@@ -81,15 +81,14 @@ pub fn combine(first: u32, second: u32, second_len: usize) -> u32 {
     if std::arch::is_x86_feature_detected!("sse4.2")
         && std::arch::is_x86_feature_detected!("pclmulqdq")
     {
-        // SAFETY: the processor has both.
+        // SAFETY: the processor has SSE 4.2 and PCLMULQDQ.
         return unsafe { x86::shift(first, second_len) } ^ second;
     }
     shift(first, second_len) ^ second
 }
 
-/// CRC-32C of four runs, one after the other: one whose CRC is `crc`; `before`; one that is not
-/// read, of which `middle` is the CRC and the length; and `after`. The same as [`append`],
-/// [`combine`] and [`append`].
+/// Extends `crc` with `before`, then an input given only by its CRC and length (`middle`), then
+/// `after`. Equivalent to [`append`], [`combine`] and [`append`].
 #[inline]
 #[must_use]
 pub fn append_around(crc: u32, before: &[u8], middle: (u32, usize), after: &[u8]) -> u32 {
@@ -98,14 +97,14 @@ pub fn append_around(crc: u32, before: &[u8], middle: (u32, usize), after: &[u8]
         && std::arch::is_x86_feature_detected!("sse4.2")
         && std::arch::is_x86_feature_detected!("pclmulqdq")
     {
-        // SAFETY: the processor has both.
+        // SAFETY: the processor has SSE 4.2 and PCLMULQDQ.
         return unsafe { x86::append_around(crc, before, middle, after) };
     }
     append(combine(append(crc, before), middle.0, middle.1), after)
 }
 
-/// `crc` times x^(8 * len): what a CRC becomes when `len` zero bytes follow (but for the inversions
-/// at both ends, which cancel out in [`combine`]).
+/// Returns `crc` times x^(8 * len): the CRC after `len` more zero bytes, ignoring the initial and
+/// final inversions, which cancel out in [`combine`].
 fn shift(crc: u32, len: usize) -> u32 {
     let mut product = crc;
     let mut rest = len;
@@ -121,7 +120,7 @@ fn shift(crc: u32, len: usize) -> u32 {
     product
 }
 
-/// Bytes of the largest length that has powers in the table: lengths stay below 2^32.
+/// The number of base-256 digits of a length that the table covers: lengths are below 2^32.
 const DIGITS: usize = 4;
 
 /// `POWERS[k][d]` is x^(8 * d * 256^k).
@@ -131,7 +130,7 @@ static POWERS: [[u32; 256]; DIGITS] = powers(1 << 31);
 #[cfg(target_arch = "x86_64")]
 static POWERS_LESS_32: [[u32; 256]; DIGITS] = powers(x_to_minus_32());
 
-/// The table of powers, all multiplied by `factor`.
+/// Builds the table of powers, each multiplied by `factor`.
 const fn powers(factor: u32) -> [[u32; 256]; DIGITS] {
     let mut table = [[0; 256]; DIGITS];
     // x^8.
@@ -151,7 +150,7 @@ const fn powers(factor: u32) -> [[u32; 256]; DIGITS] {
     table
 }
 
-/// The product of two polynomials modulo the CRC's, all with reversed bits.
+/// Multiplies two bit-reversed polynomials modulo the CRC polynomial.
 const fn multiply(a: u32, b: u32) -> u32 {
     let mut product = 0;
     let mut shifted = b;
@@ -170,7 +169,7 @@ const fn multiply(a: u32, b: u32) -> u32 {
     product
 }
 
-/// x^-32: dividing by x is shifting the other way.
+/// Returns x^-32; dividing by x is a shift in the opposite direction.
 #[cfg(target_arch = "x86_64")]
 const fn x_to_minus_32() -> u32 {
     let mut power: u32 = 1 << 31;
@@ -194,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_check_value_of_the_polynomial_comes_out() {
+    fn crc32c_matches_the_standard_check_value() {
         assert_eq!(crc32c(b"123456789"), 0xe306_9283);
     }
 
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn of_words_agrees_with_the_bytes_and_with_its_safe_twin() {
+    fn of_words_agrees_with_the_bytes_and_with_the_portable_fallback() {
         let mut random = ChaCha8Rng::seed_from_u64(3);
         for len in 0..300 {
             let words = [0; 3].map(|_: u64| random.next_u64());
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn combine_agrees_with_reading_both_runs_and_with_its_safe_twin() {
+    fn combine_agrees_with_the_concatenation_and_with_the_portable_fallback() {
         let mut random = ChaCha8Rng::seed_from_u64(2);
         let mut bytes = vec![0; 1 << 17];
         random.fill_bytes(&mut bytes);
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn append_around_agrees_with_reading_all_runs() {
+    fn append_around_agrees_with_the_concatenation() {
         let mut random = ChaCha8Rng::seed_from_u64(4);
         let mut bytes = vec![0; 2_000];
         random.fill_bytes(&mut bytes);
@@ -293,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn combine_agrees_with_its_safe_twin_at_large_lengths() {
+    fn combine_agrees_with_the_portable_fallback_at_large_lengths() {
         for len in [
             0,
             1,

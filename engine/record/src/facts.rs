@@ -1,28 +1,28 @@
-//! What holds for a batch as a whole; stored in the protocol data of its first frame.
+//! Batch facts: the batch header fields, stored in the protocol data of a batch's first frame.
 //!
 //! ```text
 //! kind u8 | version u8 (1) | present u8 | first_offset u64 | base_delta u32 | last_delta u32
 //!   | record_count u32 | frames_len u32 | leader_epoch u32 | attributes u16 | max_timestamp i64
 //!   | producer_id i64, producer_epoch i16, base_sequence i32   (if bit 0 of present)
 //!   | delete_horizon i64                                       (if bit 1 of present)
-//!   | what the kind adds
+//!   | kind-specific data
 //! ```
 //!
-//! `first_offset` repeats the frame's own offset, which no CRC of a frame covers.
-//! Specified in `docs/format/record.md`; a change here changes that page and the version.
+//! `first_offset` repeats the frame's own offset, which the frame's CRCs do not cover.
+//! Specified in `docs/format/record.md`; a change here must update that page and the version.
 
 use bytes::{BufMut, BytesMut};
 use highwater_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::CorruptReason;
 
-/// The version of the facts that this build writes and reads.
+/// The version of the batch facts that this build writes and reads.
 pub(crate) const FACTS_VERSION: u8 = 1;
 
-/// Bytes of the facts that are always there.
+/// The size of the mandatory fields, in bytes.
 pub(crate) const FACTS_FIXED_BYTES: usize = 41;
 
-/// Bytes of the facts with a producer and a delete horizon.
+/// The size with both a producer and a delete horizon, in bytes.
 const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8;
 
 /// Bit of `present`: a producer follows.
@@ -30,59 +30,60 @@ const HAS_PRODUCER: u8 = 1 << 0;
 /// Bit of `present`: a delete horizon follows.
 const HAS_DELETE_HORIZON: u8 = 1 << 1;
 
-/// The facts of one stored batch. They survive compaction: the first survivor carries them.
+/// The header fields of one stored batch. They survive compaction: the first remaining frame
+/// carries them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchFacts {
-    /// What the frames are.
+    /// The kind of batch.
     pub kind: BatchKind,
     /// Offset of the first stored frame minus the batch's base offset; 0 unless compacted.
     pub base_delta: u32,
     /// The batch's last offset minus its base offset; may be past the last stored frame.
     pub last_delta: u32,
-    /// How many frames are stored, at least 1.
+    /// The number of stored frames, at least 1.
     pub record_count: u32,
-    /// Bytes of all frames of this batch, the first included; the next batch starts behind them.
+    /// The size in bytes of all frames of this batch, including the first; the next batch follows.
     pub frames_len: u32,
-    /// The epoch of the leader that appended it.
+    /// The epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
-    /// Kafka's attribute bits as the producer sent them (codec, timestamp type, transactional,
-    /// control, delete horizon). Stored uncompressed whatever the codec bits say.
+    /// Kafka's batch attributes as sent by the producer (codec, timestamp type, transactional,
+    /// control, delete horizon). Records are stored uncompressed regardless of the codec bits.
     pub attributes: u16,
-    /// Largest timestamp of the batch in ms, -1 when none; the append time if that bit is set.
+    /// The largest timestamp in ms, or -1 for none; the append time with `LogAppendTime`.
     pub max_timestamp: i64,
-    /// The idempotent producer, if it was one.
+    /// The producer id, epoch and sequence, if the producer is idempotent.
     pub producer: Option<Producer>,
-    /// When tombstones and markers of this batch may go, in ms (set by compaction).
+    /// When this batch's tombstones and markers may be removed, in ms (set by compaction).
     pub delete_horizon: Option<i64>,
 }
 
-/// What the frames of a batch are. Only `Records` is application data.
+/// The kind of a stored batch. Only `Records` holds application data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchKind {
-    /// Records of an application.
+    /// Application records.
     Records,
-    /// A control batch (transaction marker): protocols see it, applications do not.
+    /// A control batch (transaction marker): visible to protocols, but not to applications.
     Control,
-    /// One frame that keeps the facts of a batch all of whose records were compacted away.
+    /// A single frame that preserves the batch facts after compaction removed all records.
     Placeholder,
-    /// The first frame of a segment file. Its offset is the segment's start, and it takes no offset
-    /// of the log.
+    /// The first frame of a segment file. It carries the segment's start offset but does not occupy
+    /// an offset in the log.
     SegmentHeader,
 }
 
-/// An idempotent producer's place in its sequence, at the first record of a batch.
+/// The id, epoch and base sequence of the idempotent producer that wrote a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
     /// Sequence number of the batch's base offset; -1 for markers. Wraps at 2^31 - 1 to 0.
     pub base_sequence: i32,
 }
 
 impl BatchKind {
-    /// The kind as stored. Codes from 16 on mark the protocol data of later frames.
+    /// Returns the on-disk code. Codes from 16 up tag the protocol data of non-first frames.
     fn code(self) -> u8 {
         match self {
             Self::Records => 1,
@@ -105,7 +106,8 @@ impl BatchKind {
 }
 
 impl BatchFacts {
-    /// The sequence number of the batch's last offset, wrapping as Kafka does (kafka rule 75).
+    /// Returns the sequence number of the batch's last offset. As in Kafka, sequence numbers wrap
+    /// from `i32::MAX` to 0 (kafka rule 75).
     #[must_use]
     pub fn last_sequence(&self) -> Option<i32> {
         let producer = self.producer?;
@@ -116,7 +118,7 @@ impl BatchFacts {
         Some((sum % (i64::from(i32::MAX) + 1)) as i32)
     }
 
-    /// The facts as stored, of a batch whose first stored frame has `first_offset`.
+    /// Encodes the batch facts for a batch whose first stored frame has `first_offset`.
     pub(crate) fn encoded(&self, first_offset: Offset) -> BytesMut {
         let mut out = BytesMut::with_capacity(FACTS_BYTES_MAX);
         let mut present = 0;
@@ -147,7 +149,8 @@ impl BatchFacts {
         out
     }
 
-    /// Reads the facts at the front of `protocol_data`; returns what the kind adds, too.
+    /// Decodes the batch facts at the start of `protocol_data`; also returns the kind-specific
+    /// data.
     pub(crate) fn decode(
         protocol_data: &[u8],
         first_offset: Offset,
@@ -189,7 +192,7 @@ impl BatchFacts {
         Ok((facts, rest))
     }
 
-    /// Checks that the numbers agree with each other and with `first_offset`.
+    /// Checks that the fields are consistent with each other and with `first_offset`.
     fn check(&self, first_offset: Offset) -> Result<(), CorruptReason> {
         let last_offset = first_offset
             .0
@@ -208,18 +211,19 @@ impl BatchFacts {
         }
     }
 
-    /// Whether compaction removed offsets from the batch: each later frame then states its own.
+    /// Whether compaction removed offsets from the batch. If so, each non-first frame stores its
+    /// offset delta.
     #[must_use]
     pub fn has_gaps(&self) -> bool {
         u64::from(self.record_count) != u64::from(self.last_delta) + 1
     }
 }
 
-/// First byte of the protocol data of a later frame in a batch with gaps; `offset_delta u32`,
-/// the frame's offset minus the batch's base offset, follows.
+/// The tag that starts the protocol data of a non-first frame in a batch with gaps. It is followed
+/// by `offset_delta u32`, the frame's offset minus the batch's base offset.
 pub(crate) const OFFSET_DELTA: u8 = 16;
 
-/// The offset delta that the protocol data of a later frame states, if any.
+/// Returns the offset delta stored in the protocol data of a non-first frame, if any.
 pub(crate) fn offset_delta(protocol_data: &[u8]) -> Option<u32> {
     match protocol_data.split_first()? {
         (&OFFSET_DELTA, rest) => rest.first_chunk().map(|delta| u32::from_be_bytes(*delta)),
@@ -227,7 +231,7 @@ pub(crate) fn offset_delta(protocol_data: &[u8]) -> Option<u32> {
     }
 }
 
-/// Takes the first `N` bytes off `rest`.
+/// Removes and returns the first `N` bytes of `rest`.
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], CorruptReason> {
     let (field, after) = rest.split_first_chunk().ok_or(CorruptReason::Facts)?;
     *rest = after;

@@ -1,4 +1,4 @@
-//! On-disk form of one record; every integer is big-endian.
+//! The frame: the on-disk form of one record. All integers are big-endian.
 //!
 //! ```text
 //! offset u64 | total_len u32 | metadata_len u32      | metadata
@@ -8,35 +8,35 @@
 //!           | key_len u32 | key | headers (Kafka v2 encoding, present if flagged)
 //! ```
 //!
-//! `total_len` counts the three sections and none of the 24 fixed bytes. `data_crc` is the
-//! CRC-32C of data. `frame_crc` is the CRC-32C of everything from `total_len` to the end of
-//! protocol_data plus `data_len`, with its own four bytes as zero; it leaves out `offset`, so a
-//! frame can be given its offset late, and `data`, which has a CRC of its own.
-//! Specified in `docs/format/record.md`; a change here changes that page and the version.
+//! `total_len` counts the three sections and none of the 24 fixed bytes. `data_crc` is the CRC-32C
+//! of data. `frame_crc` is the CRC-32C of everything from `total_len` to the end of protocol_data
+//! plus `data_len`, with its own four bytes as zero. It excludes `offset`, so that offsets can be
+//! assigned late, and `data`, which has its own CRC.
+//! Specified in `docs/format/record.md`; a change here must update that page and the version.
 
 use highwater_types::{Offset, Position};
 
 use crate::{Corrupt, CorruptReason, crc};
 
-/// Bytes of a frame besides its three sections.
+/// The size of a frame excluding its three sections, in bytes.
 pub const FIXED_BYTES: usize = 24;
 
-/// Largest sum of the three sections of one frame: 1 GiB.
+/// The maximum total size of a frame's three sections: 1 GiB.
 pub const SECTIONS_BYTES_MAX: usize = 1 << 30;
 
 /// The version of the metadata that this build writes and reads.
 pub(crate) const METADATA_VERSION: u8 = 1;
 
-/// Bytes of the metadata besides key and headers.
+/// The size of the metadata excluding key and headers, in bytes.
 pub(crate) const METADATA_FIXED_BYTES: usize = 23;
 
 /// Positions of the fields in a frame, counted from its first byte.
 pub(crate) mod at {
-    /// `total_len`; the frame's CRC starts here.
+    /// `total_len`; the range covered by the frame CRC starts here.
     pub(crate) const TOTAL_LEN: usize = 8;
     /// `metadata_len`.
     pub(crate) const METADATA_LEN: usize = 12;
-    /// `metadata`, with its version.
+    /// `metadata`, which starts with its version.
     pub(crate) const METADATA: usize = 16;
     /// The flag bits.
     pub(crate) const FLAGS: usize = 17;
@@ -63,21 +63,21 @@ impl Flags {
     pub const NULL_VALUE: u16 = 1 << 1;
     /// A header block follows the key.
     pub const HEADERS: u16 = 1 << 2;
-    /// The first frame of a stored batch: protocol data starts with the batch's facts.
+    /// The first frame of a stored batch: its protocol data starts with the batch facts.
     pub const FIRST_OF_BATCH: u16 = 1 << 3;
     /// Part of a transaction.
     pub const TRANSACTIONAL: u16 = 1 << 4;
-    /// Not application data: the facts say what kind it is.
+    /// Not application data: [`crate::BatchFacts::kind`] gives the kind.
     pub const CONTROL: u16 = 1 << 5;
-    /// The timestamp is the time of the append, not the producer's.
+    /// The timestamp is the log append time, not the producer's create time.
     pub const APPEND_TIME: u16 = 1 << 6;
-    /// Written by an MQTT client; else by a Kafka client.
+    /// Set if the record came from an MQTT client, clear if from a Kafka client.
     pub const ORIGIN_MQTT: u16 = 1 << 7;
 
-    /// The bits that say something about one frame and not about its batch.
+    /// The mask of per-frame flags.
     pub(crate) const OF_FRAME: u16 =
         Self::NULL_KEY | Self::NULL_VALUE | Self::HEADERS | Self::FIRST_OF_BATCH;
-    /// The bits that all frames of a batch share.
+    /// The mask of flags that all frames of a batch share.
     pub(crate) const OF_BATCH: u16 =
         Self::TRANSACTIONAL | Self::CONTROL | Self::APPEND_TIME | Self::ORIGIN_MQTT;
 
@@ -88,15 +88,15 @@ impl Flags {
     }
 }
 
-/// How thoroughly a frame is checked.
+/// How thoroughly a frame is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// Its lengths, and the fields that must agree with them.
+    /// Validates the length fields, and the fields that must be consistent with them.
     Lengths,
-    /// Also the frame's own CRC. It covers everything but offset and data, so also the stored CRC
-    /// of the data.
+    /// Also verifies the frame CRC, which covers everything except offset and data, including the
+    /// stored data CRC.
     Head,
-    /// Also the data, by its CRC.
+    /// Also verifies the data CRC.
     All,
 }
 
@@ -105,9 +105,9 @@ pub enum Check {
 pub struct FrameView<'a> {
     /// The record's offset.
     pub offset: Offset,
-    /// Its flag bits.
+    /// The frame's flags.
     pub flags: Flags,
-    /// Milliseconds since 1970; -1 when the producer gave none.
+    /// Milliseconds since the Unix epoch, or -1 if the producer set none.
     pub timestamp: i64,
     /// CRC-32C of the data.
     pub data_crc: u32,
@@ -115,23 +115,23 @@ pub struct FrameView<'a> {
     pub key: Option<&'a [u8]>,
     /// The headers as Kafka v2 encodes them (count, then entries); empty when there are none.
     pub headers: &'a [u8],
-    /// Bytes that only one protocol understands. In a first frame they start with the batch's
-    /// facts.
+    /// Protocol-specific bytes. In the first frame of a batch they start with the batch facts.
     pub protocol_data: &'a [u8],
     /// The value; `None` is null, which differs from empty.
     pub value: Option<&'a [u8]>,
-    /// Bytes of the whole frame.
+    /// The size of the whole frame in bytes.
     pub frame_len: usize,
 }
 
 impl<'a> FrameView<'a> {
-    /// Decodes the frame at the front of `input`; `at` is where `input` starts in its segment.
-    /// Checks lengths always, CRCs as `check` says.
+    /// Decodes the frame at the start of `input`; `at` is the position of `input` in its segment.
+    /// Always validates lengths, and verifies CRCs according to `check`.
     ///
-    /// `Ok(None)` means that `input` ends inside the frame, or that zeros follow: the log's end.
+    /// Returns `Ok(None)` at the end of the log: `input` ends inside the frame, or starts with
+    /// zeros.
     ///
     /// # Errors
-    /// [`Corrupt`]: the segment must not be served from `at` on.
+    /// [`Corrupt`]: the segment must not be served from `at` onwards.
     #[inline(always)]
     pub fn decode(input: &'a [u8], at: Position, check: Check) -> Result<Option<Self>, Corrupt> {
         let Some(head) = Head::decode(input, at, check != Check::Lengths)? else {
@@ -161,7 +161,7 @@ impl<'a> FrameView<'a> {
     }
 }
 
-/// A frame without its data, which `input` need not hold.
+/// A decoded frame without its data, which need not be present in the input.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head<'a> {
     pub(crate) offset: Offset,
@@ -172,13 +172,13 @@ pub(crate) struct Head<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) headers: &'a [u8],
     pub(crate) protocol_data: &'a [u8],
-    /// Where the data starts in the frame.
+    /// The position of the data within the frame.
     pub(crate) data_at: usize,
     pub(crate) data_len: usize,
 }
 
 impl<'a> Head<'a> {
-    /// As [`FrameView::decode`], but without the data and its CRC.
+    /// Like [`FrameView::decode`], but neither reads the data nor verifies the data CRC.
     #[inline(always)]
     pub(crate) fn decode(
         input: &'a [u8],
@@ -261,12 +261,12 @@ impl<'a> Head<'a> {
     }
 }
 
-/// The CRC of a frame; `head` is the frame up to its data. What its CRC field holds does not
-/// matter.
+/// Computes the frame CRC; `head` is the frame up to its data. The current value of the CRC field
+/// is ignored.
 #[inline(always)]
 pub(crate) fn frame_crc(head: &[u8]) -> u32 {
     let word = |at: usize| i64_at(head, at) as u64;
-    // The last byte of the third word is the first of the CRC's own field.
+    // The last byte of the third word is the first byte of the CRC field, so mask it out.
     let words = [word(8), word(16), word(24) & !0xff];
     let key_len = u32_at(head, at::KEY_LEN);
     let rest = &head[at::KEY..];

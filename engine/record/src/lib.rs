@@ -1,9 +1,9 @@
-//! The neutral record: its bytes on disk, and batches of records that stay together.
+//! The protocol-neutral on-disk format of records and record batches.
 //!
-//! A log segment is a run of *frames*, one a record (`docs/format/record.md`). Frames that a
-//! client sent as one batch are stored one after the other and form a *stored batch*: the first
-//! frame is flagged and carries the batch's facts ([`BatchFacts`]) in its protocol data.
-//! Recovery, truncation, replication and reads work on whole stored batches.
+//! A log segment is a sequence of *frames*, one per record (`docs/format/record.md`). Records that
+//! a client sent as one batch are stored contiguously and form a *stored batch*. Its first frame is
+//! flagged and carries the batch header fields ([`BatchFacts`]) in its protocol data. Recovery,
+//! truncation, replication and reads all operate on whole stored batches.
 
 mod builder;
 mod compact;

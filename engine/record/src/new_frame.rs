@@ -1,4 +1,4 @@
-//! Writing one frame, in one pass over its parts.
+//! Single-pass encoder for one frame.
 
 use std::mem::MaybeUninit;
 
@@ -8,14 +8,14 @@ use highwater_types::Offset;
 use crate::frame::{METADATA_FIXED_BYTES, METADATA_VERSION, at};
 use crate::{FIXED_BYTES, Flags, SECTIONS_BYTES_MAX, crc};
 
-/// Bytes of a frame without key, headers, protocol data and value.
+/// The size in bytes of a frame without key, headers, protocol data or value.
 const BARE_BYTES: usize = FIXED_BYTES + METADATA_FIXED_BYTES;
 
-/// What goes into one frame.
+/// The fields of a frame to be encoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewFrame<'a> {
     pub(crate) offset: Offset,
-    /// The flag bits that do not follow from the other fields.
+    /// The flags that cannot be derived from the other fields.
     pub(crate) batch_flags: u16,
     pub(crate) timestamp: i64,
     pub(crate) data_crc: u32,
@@ -26,11 +26,11 @@ pub(crate) struct NewFrame<'a> {
 }
 
 impl NewFrame<'_> {
-    /// Appends the frame to `out`, with its CRC. Writes into memory that is not zeroed first, in
-    /// whole words; [`NewFrame::put_plainly`] is its safe twin.
+    /// Appends the frame, including its CRC, to `out`. Writes whole words into uninitialized
+    /// memory; [`NewFrame::put_plainly`] is the safe reference implementation.
     ///
     /// # Panics
-    /// When the sections are larger than [`SECTIONS_BYTES_MAX`].
+    /// If the sections are larger than [`SECTIONS_BYTES_MAX`].
     #[inline(always)]
     pub(crate) fn put(&self, out: &mut BytesMut) {
         let key = self.key.unwrap_or_default();
@@ -41,14 +41,13 @@ impl NewFrame<'_> {
         }
     }
 
-    /// Writes a frame without key, headers and protocol data, as most small records have it. Only
-    /// the value's length varies, so this needs no loop and no check per field.
+    /// Fast path for a frame without key, headers or protocol data, which is typical of small
+    /// records. Only the value length varies, so no loop or per-field check is needed.
     #[inline(always)]
     fn put_bare(&self, out: &mut BytesMut) {
         let value = self.value.unwrap_or_default();
         let words = self.words(METADATA_FIXED_BYTES, METADATA_FIXED_BYTES + value.len());
-        // Two fields in one word: the length of the protocol data, which is 0, and that of the
-        // value.
+        // Two fields in one word: the protocol data length, which is 0, and the value length.
         let lens = value.len() as u64;
         let frame_crc = crc::of_words_and_word(words, 0, lens);
         let frame_len = BARE_BYTES + value.len();
@@ -61,8 +60,8 @@ impl NewFrame<'_> {
         fixed[at::KEY..].write_copy_of_slice(&lens.to_be_bytes());
         data.write_copy_of_slice(value);
         let end = out.len() + frame_len;
-        // SAFETY: every byte up to `end` was written: the 39 by `put_words`, the eight behind them,
-        // and `data` by a copy of its length.
+        // SAFETY: every byte up to `end` is initialized: the first 39 by `put_words`, the next
+        // eight from `lens`, and `data` by a copy of the same length.
         unsafe { out.set_len(end) };
     }
 
@@ -83,7 +82,7 @@ impl NewFrame<'_> {
         let (rest, data) = room.split_at_mut(frame_len - at::KEY - value.len());
         let (protocol_data_len, value_len) = (self.protocol_data.len() as u32, value.len() as u32);
         let rest = if self.protocol_data.is_empty() {
-            // The two length fields are neighbours.
+            // The two length fields are adjacent.
             let lens = u64::from(value_len);
             fill(rest, [key, self.headers, &lens.to_be_bytes()])
         } else {
@@ -107,13 +106,13 @@ impl NewFrame<'_> {
         unsafe { out.set_len(end) };
     }
 
-    /// Bytes 8 to 32 of the frame as numbers, with 0 for the first byte of its CRC field. The CRC
-    /// is computed from these registers, not from memory.
+    /// Returns bytes 8 to 32 of the frame as integers, with the first byte of the CRC field zeroed.
+    /// The CRC is computed from these registers rather than from memory.
     #[inline(always)]
     fn words(&self, metadata_len: usize, total_len: usize) -> [u64; 3] {
         assert!(
             total_len <= SECTIONS_BYTES_MAX,
-            "admission let {total_len} bytes through"
+            "validation accepted an oversized record of {total_len} bytes"
         );
         let mut flags = self.batch_flags;
         flags |= u16::from(self.key.is_none()) * Flags::NULL_KEY;
@@ -147,7 +146,7 @@ impl NewFrame<'_> {
 
 #[cfg(test)]
 impl NewFrame<'_> {
-    /// What [`NewFrame::put`] must write, field by field.
+    /// Field-by-field reference implementation of [`NewFrame::put`].
     pub(crate) fn put_plainly(&self, out: &mut BytesMut) {
         use bytes::BufMut;
         let key = self.key.unwrap_or_default();
@@ -178,10 +177,10 @@ impl NewFrame<'_> {
     }
 }
 
-/// Writes `parts` one after the other; returns the bytes.
+/// Writes `parts` contiguously into `room` and returns the initialized bytes.
 ///
 /// # Panics
-/// When they do not fill `room` exactly.
+/// If the parts do not fill `room` exactly.
 #[inline]
 fn fill<'a, const N: usize>(room: &'a mut [MaybeUninit<u8>], parts: [&[u8]; N]) -> &'a [u8] {
     let mut at = 0;
@@ -191,7 +190,7 @@ fn fill<'a, const N: usize>(room: &'a mut [MaybeUninit<u8>], parts: [&[u8]; N]) 
             at += part.len();
         }
     }
-    assert_eq!(at, room.len(), "the parts fill the room");
-    // SAFETY: the parts were written back to back from the start, and `at` is the room's length.
+    assert_eq!(at, room.len(), "the parts must fill the buffer exactly");
+    // SAFETY: the parts were written contiguously from the start, and `at == room.len()`.
     unsafe { room.assume_init_ref() }
 }

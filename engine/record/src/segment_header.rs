@@ -1,8 +1,8 @@
-//! The first frame of every segment file: which partition the segment belongs to, and where it
-//! starts.
+//! The segment header: the first frame of every segment file, which identifies the partition and
+//! the start offset.
 //!
-//! It is a batch of kind `SegmentHeader` whose one frame takes no offset of the log; its own
-//! offset is the segment's start offset. After the facts its protocol data holds
+//! It is a batch of kind `SegmentHeader` with one frame, which carries the segment's start offset
+//! but does not occupy an offset in the log. After the batch facts, its protocol data holds
 //! `header_version u8 (1) | topic_id 16 bytes | partition u32 | segment_no u64 | created_ms i64`.
 //! Specified in `docs/format/record.md`.
 
@@ -16,29 +16,29 @@ use crate::{BatchFacts, BatchHead, BatchKind, Corrupt, CorruptReason, FIXED_BYTE
 /// The version of the header that this build writes and reads.
 const HEADER_VERSION: u8 = 1;
 
-/// Bytes that the header adds to the facts.
+/// The size of the header fields that follow the batch facts, in bytes.
 const EXTRA_BYTES: usize = 37;
 
-/// What the first frame of a segment file says.
+/// The decoded header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// The topic that the segment belongs to.
     pub topic_id: TopicId,
     /// The partition that the segment belongs to.
     pub partition: u32,
-    /// The segment's number.
+    /// The segment number.
     pub segment_no: SegmentNo,
-    /// The offset that the first record of the segment gets.
+    /// The offset assigned to the first record of the segment.
     pub start_offset: Offset,
     /// When the segment was created, in wall-clock ms.
     pub created_ms: i64,
 }
 
 impl SegmentHeader {
-    /// Bytes of the header in the file; the first batch follows.
+    /// The encoded size of the header in bytes; the first batch follows it.
     pub const LEN: usize = FIXED_BYTES + METADATA_FIXED_BYTES + FACTS_FIXED_BYTES + EXTRA_BYTES;
 
-    /// The header as it goes to disk.
+    /// Encodes the header in its on-disk form.
     #[must_use]
     pub fn encode(&self) -> BytesMut {
         let mut extra = BytesMut::with_capacity(EXTRA_BYTES);
@@ -65,13 +65,13 @@ impl SegmentHeader {
         staged.into_bytes()
     }
 
-    /// Reads the header at the front of a segment file and checks its CRC.
+    /// Decodes the header at the start of a segment file and verifies its CRC.
     ///
-    /// `Ok(None)`: `input` ends inside the header, or zeros follow: the file was created and its
-    /// header never reached the disk, so it holds nothing.
+    /// Returns `Ok(None)` if `input` ends inside the header or starts with zeros: the file was
+    /// created but its header never reached the disk, so it holds no records.
     ///
     /// # Errors
-    /// [`Corrupt`]: the file is no segment, or a version that this build does not know.
+    /// [`Corrupt`] if the file is not a segment, or has a version that this build does not support.
     pub fn decode(input: &[u8]) -> Result<Option<Self>, Corrupt> {
         let at = Position(0);
         let corrupt = |reason| Err(Corrupt { at, reason });
@@ -107,9 +107,9 @@ impl SegmentHeader {
         }))
     }
 
-    /// The header of a file that [`SegmentHeader::decode`] refuses for its version, if only the
-    /// version byte is damaged: the CRC covers that byte, and fits the version that this build
-    /// knows.
+    /// Recovers a header that [`SegmentHeader::decode`] rejects for its version, if only the
+    /// version byte is corrupt. The CRC covers that byte, so it matches once the supported version
+    /// is restored.
     #[must_use]
     pub fn salvage(input: &[u8]) -> Option<Self> {
         let mut header = *input.first_chunk::<{ Self::LEN }>()?;

@@ -1,5 +1,4 @@
-//! Reading stored batches: the head is enough to skip to the next batch, the frames hold the
-//! records.
+//! Decoding and verification of stored batches.
 
 use highwater_types::{Offset, Position};
 
@@ -7,24 +6,25 @@ use crate::facts::offset_delta;
 use crate::frame::Head;
 use crate::{BatchFacts, BatchKind, Check, Corrupt, CorruptReason, Flags, FrameView};
 
-/// What the first frame says of its batch: enough to skip to the next one without the records.
+/// The header of a stored batch, read from its first frame. Sufficient to skip to the next batch
+/// without reading the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchHead {
     /// Offset of the first stored frame.
     pub first_offset: Offset,
-    /// The batch's facts.
+    /// The batch header fields.
     pub facts: BatchFacts,
 }
 
 impl BatchHead {
-    /// Enough bytes for [`BatchHead::parse`], unless the first key or the first headers are large.
-    /// Then it answers `Ok(None)` and needs more.
+    /// A read size that suffices for [`BatchHead::parse`] unless the first record has a large key
+    /// or large headers. In that case `parse` returns `Ok(None)` and needs more input.
     pub const PROBE_BYTES: usize = 512;
 
-    /// Parses the head at the front of `input`, which need not hold the whole batch nor the
-    /// data of its first frame, and checks that frame's `frame_crc`.
+    /// Parses the batch header at the start of `input` and verifies the first frame's `frame_crc`.
+    /// `input` need not contain the whole batch, nor the data of the first frame.
     ///
-    /// `Ok(None)`: `input` ends inside the head, or zeros follow.
+    /// Returns `Ok(None)` if `input` ends inside the header or starts with zeros.
     ///
     /// # Errors
     /// [`Corrupt`]: no batch starts at `at`.
@@ -33,7 +33,7 @@ impl BatchHead {
         Ok(Self::parse_with_extra(input, at)?.map(|(head, _)| head))
     }
 
-    /// As [`BatchHead::parse`]; returns what the batch's kind adds to its facts, too.
+    /// Like [`BatchHead::parse`], but also returns the kind-specific data after the batch facts.
     pub(crate) fn parse_with_extra(
         input: &[u8],
         at: Position,
@@ -71,7 +71,7 @@ impl BatchHead {
         )))
     }
 
-    /// The offset that the producer's first record got.
+    /// Returns the offset originally assigned to the batch's first record.
     #[must_use]
     pub fn base_offset(&self) -> Offset {
         let base = self
@@ -81,13 +81,14 @@ impl BatchHead {
         Offset(base.expect("parse checked that the base offset is not negative"))
     }
 
-    /// The last offset that the batch takes, whether or not a frame for it is stored.
+    /// Returns the batch's last offset, whether or not a frame is still stored for it.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         self.base_offset().plus(u64::from(self.facts.last_delta))
     }
 
-    /// The offset after the batch. A segment's header takes no offset: its end is its start.
+    /// Returns the offset after the batch. A segment header occupies no offset, so its end equals
+    /// its start.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
         match self.facts.kind {
@@ -96,35 +97,35 @@ impl BatchHead {
         }
     }
 
-    /// Bytes of the whole stored batch.
+    /// Returns the size of the whole stored batch in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.facts.frames_len as usize
     }
 
-    /// Never: a batch has at least one frame.
+    /// Always false: a batch has at least one frame.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         false
     }
 }
 
-/// One whole stored batch, borrowing its bytes.
+/// One complete stored batch, borrowing its bytes.
 #[derive(Clone, Debug)]
 pub struct StoredBatch<'a> {
-    /// The head.
+    /// The batch header.
     pub head: BatchHead,
-    /// All frames, back to back.
+    /// The bytes of all frames.
     pub bytes: &'a [u8],
-    /// Where the batch starts in its segment.
+    /// The position of the batch in its segment.
     pub at: Position,
 }
 
 impl<'a> StoredBatch<'a> {
-    /// Takes the batch off the front of `input`; `at` is where `input` starts in its segment.
-    /// Checks the first frame's CRC; [`StoredBatch::verify`] checks the others.
+    /// Parses the batch at the start of `input`; `at` is the position of `input` in its segment.
+    /// Verifies only the first frame's CRC; [`StoredBatch::verify`] checks the rest.
     ///
-    /// `Ok(None)`: `input` ends inside the batch (a torn tail), or zeros follow.
+    /// Returns `Ok(None)` if `input` ends inside the batch (a torn tail) or starts with zeros.
     ///
     /// # Errors
     /// [`Corrupt`]: no batch starts at `at`.
@@ -138,16 +139,17 @@ impl<'a> StoredBatch<'a> {
         Ok(Some(Self { head, bytes, at }))
     }
 
-    /// Checks every frame: lengths, both CRCs, rising offsets, agreement with the facts.
+    /// Verifies every frame: lengths, both CRCs, increasing offsets, and consistency with the batch
+    /// facts.
     ///
     /// # Errors
-    /// [`Corrupt`] with the first bad frame's place.
+    /// [`Corrupt`] with the position of the first corrupt frame.
     pub fn verify(&self) -> Result<(), Corrupt> {
         self.verified_frames()
             .try_for_each(|frame| frame.map(|_| ()))
     }
 
-    /// The frames in order, lengths checked, CRCs not.
+    /// Iterates over the frames, validating lengths but not CRCs.
     #[must_use]
     pub fn frames(&self) -> Frames<'a> {
         Frames {
@@ -156,7 +158,8 @@ impl<'a> StoredBatch<'a> {
         }
     }
 
-    /// The frames in order, each checked as [`StoredBatch::verify`] does: these may be served.
+    /// Iterates over the frames, verifying each as [`StoredBatch::verify`] does. The yielded frames
+    /// are safe to serve.
     #[must_use]
     pub fn verified_frames(&self) -> VerifiedFrames<'a> {
         let facts = &self.head.facts;
@@ -178,7 +181,7 @@ impl<'a> StoredBatch<'a> {
 /// Iterates over the frames of a stored batch; ends after the first error.
 #[derive(Clone, Debug)]
 pub struct Frames<'a> {
-    /// Frames not yet seen.
+    /// The frames not yet yielded.
     pub(crate) rest: &'a [u8],
     /// Where `rest` starts in its segment.
     pub(crate) at: Position,
@@ -209,7 +212,7 @@ impl<'a> Iterator for Frames<'a> {
     }
 }
 
-/// Iterates over the frames of a stored batch, checking each; ends after the first error.
+/// Iterates over the frames of a stored batch, verifying each; ends after the first error.
 #[derive(Clone, Debug)]
 pub struct VerifiedFrames<'a> {
     rest: &'a [u8],
@@ -219,17 +222,17 @@ pub struct VerifiedFrames<'a> {
     /// The smallest offset that the next frame may have.
     from: Offset,
     has_gaps: bool,
-    /// The first frame's flag bits of those that all frames share.
+    /// The first frame's batch-level flags, which all frames must share.
     flags: u16,
     max_timestamp: i64,
-    /// How many frames must follow.
+    /// The number of frames still expected.
     left: u32,
     is_first: bool,
 }
 
 impl<'a> VerifiedFrames<'a> {
-    /// The next frame, checked as `check` says. A reader that skips the frame needs no CRC. One
-    /// that passes the data on together with its CRC need not check the data.
+    /// Returns the next frame, validated according to `check`. A reader that skips the frame needs
+    /// no CRC check, and one that forwards the data together with its CRC need not verify the data.
     #[inline(always)]
     pub fn step(&mut self, check: Check) -> Option<Result<FrameView<'a>, Corrupt>> {
         if self.rest.is_empty() {
@@ -256,7 +259,7 @@ impl<'a> VerifiedFrames<'a> {
 
     #[inline(always)]
     fn check(&mut self, check: Check) -> Result<FrameView<'a>, CorruptReason> {
-        // The batch is whole, so a frame that ends past it has a wrong length.
+        // The batch is complete, so a frame that extends past its end has a corrupt length.
         let frame = FrameView::decode(self.rest, self.at, check)
             .map_err(|corrupt| corrupt.reason)?
             .ok_or(CorruptReason::Lengths)?;
@@ -276,7 +279,7 @@ impl<'a> VerifiedFrames<'a> {
         if self.is_first {
             self.flags = flags;
         }
-        // The last frame ends the batch, and no other does.
+        // Exactly the last frame must end at the end of the batch.
         let is_last = self.rest.len() == frame.frame_len;
         if flags != self.flags
             || frame.timestamp > self.max_timestamp

@@ -1,4 +1,4 @@
-//! Tests of the bytes of records: golden bytes, cuts, flips, and random batches.
+//! Tests of the record format: golden bytes, truncations, bit flips and random batches.
 
 use bytes::BytesMut;
 use highwater_types::{
@@ -76,7 +76,7 @@ fn staged(records: &[Owned], flags: u16, producer: Option<Producer>) -> StagedBa
     builder.finish()
 }
 
-/// A random batch as it goes to disk.
+/// Returns a random batch and its on-disk form.
 fn any_batch(random: &mut ChaCha8Rng) -> (Vec<Owned>, BytesMut) {
     let count = 1 + random.next_u32() % 4;
     let records: Vec<_> = (0..count).map(|_| any_record(random)).collect();
@@ -89,7 +89,7 @@ fn any_batch(random: &mut ChaCha8Rng) -> (Vec<Owned>, BytesMut) {
 fn parsed(bytes: &[u8]) -> StoredBatch<'_> {
     let batch = StoredBatch::parse(bytes, AT)
         .expect("not corrupt")
-        .expect("whole");
+        .expect("complete");
     batch.verify().expect("verified");
     batch
 }
@@ -226,7 +226,7 @@ fn zeros_are_the_end_of_the_log_and_never_a_record() {
 }
 
 #[test]
-fn a_frame_is_written_as_its_safe_twin_writes_it() {
+fn a_frame_is_encoded_as_by_the_reference_implementation() {
     for seed in 0..2_000 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let record = any_record(&mut random);
@@ -249,7 +249,7 @@ fn a_frame_is_written_as_its_safe_twin_writes_it() {
 }
 
 #[test]
-fn random_batches_come_back_as_they_went_in() {
+fn random_batches_round_trip() {
     for seed in 0..500 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (records, bytes) = any_batch(&mut random);
@@ -278,7 +278,7 @@ fn every_strict_prefix_is_a_torn_tail() {
             let got = StoredBatch::parse(&bytes[..cut], AT);
             assert!(
                 matches!(got, Ok(None)),
-                "seed {seed}, cut at byte {cut}: {got:?}"
+                "seed {seed}, truncated at byte {cut}: {got:?}"
             );
         }
     }
@@ -287,7 +287,7 @@ fn every_strict_prefix_is_a_torn_tail() {
         assert_eq!(
             SegmentHeader::decode(&header[..cut]),
             Ok(None),
-            "cut at byte {cut}"
+            "truncated at byte {cut}"
         );
     }
 }
@@ -297,20 +297,20 @@ fn every_strict_prefix_of_a_frame_is_a_torn_tail() {
     let (_, bytes) = any_batch(&mut ChaCha8Rng::seed_from_u64(3));
     let frame = FrameView::decode(&bytes, AT, Check::All)
         .expect("not corrupt")
-        .expect("whole");
+        .expect("complete");
     for cut in 0..frame.frame_len {
         for check in [Check::Lengths, Check::Head, Check::All] {
             assert_eq!(
                 FrameView::decode(&bytes[..cut], AT, check),
                 Ok(None),
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
     }
 }
 
 #[test]
-fn every_flipped_bit_is_seen() {
+fn every_flipped_bit_is_detected() {
     for seed in 0..60 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (_, mut bytes) = any_batch(&mut random);
@@ -326,7 +326,8 @@ fn every_flipped_bit_is_seen() {
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
             let seen = match StoredBatch::parse(&bytes, AT) {
-                // A length that now points past the end; the log knows that more was written.
+                // `Ok(None)`: a length now points past the end; the log knows that more was
+                // written.
                 Ok(None) | Err(_) => true,
                 Ok(Some(batch)) => batch.verify().is_err(),
             };
@@ -338,7 +339,7 @@ fn every_flipped_bit_is_seen() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_segment_header_is_seen() {
+fn every_flipped_bit_of_a_segment_header_is_detected() {
     let mut bytes = golden_header().encode();
     for bit in 0..bytes.len() * 8 {
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -353,7 +354,7 @@ fn every_flipped_bit_of_a_segment_header_is_seen() {
 }
 
 #[test]
-fn a_frame_from_the_middle_starts_no_batch() {
+fn a_non_first_frame_is_rejected_as_a_batch_start() {
     let record = Owned {
         timestamp: 1,
         key: None,
@@ -364,7 +365,7 @@ fn a_frame_from_the_middle_starts_no_batch() {
     batch.assign(Offset(4), LeaderEpoch(0));
     let first = FrameView::decode(batch.bytes(), AT, Check::All)
         .expect("not corrupt")
-        .expect("whole");
+        .expect("complete");
     let got = BatchHead::parse(&batch.bytes()[first.frame_len..], Position(77));
     assert_eq!(
         got,
@@ -376,7 +377,7 @@ fn a_frame_from_the_middle_starts_no_batch() {
 }
 
 #[test]
-fn batches_swapped_in_their_frames_are_seen() {
+fn swapped_frames_in_a_batch_are_detected() {
     let record = Owned {
         timestamp: 1,
         key: None,
@@ -388,13 +389,13 @@ fn batches_swapped_in_their_frames_are_seen() {
     let mut bytes = batch.into_bytes();
     let first_len = FrameView::decode(&bytes, AT, Check::All)
         .expect("ok")
-        .expect("whole")
+        .expect("complete")
         .frame_len;
     let (middle, last) = bytes[first_len..].split_at_mut(FIXED_BYTES + 23);
     middle.swap_with_slice(last);
     let batch = StoredBatch::parse(&bytes, AT)
-        .expect("the head is whole")
-        .expect("whole");
+        .expect("the header is intact")
+        .expect("complete");
     assert_eq!(
         batch.verify().map_err(|corrupt| corrupt.reason),
         Err(CorruptReason::Offsets)
@@ -402,7 +403,7 @@ fn batches_swapped_in_their_frames_are_seen() {
 }
 
 #[test]
-fn assign_again_moves_the_batch() {
+fn a_second_assign_replaces_offsets_and_epoch() {
     let (_, bytes) = any_batch(&mut ChaCha8Rng::seed_from_u64(11));
     let records = records_of(&parsed(&bytes));
     let mut batch = staged(&records, 0, None);
@@ -496,7 +497,7 @@ fn facts_survive_compaction() {
             before.head.facts.max_timestamp
         );
         assert!(after.bytes.len() <= before.bytes.len() + 200 && !records.is_empty());
-        // Removes the rest, too: it stays a placeholder with the same facts.
+        // Removing the remaining records leaves a placeholder with the same batch facts.
         let gone = after.retain(None, |_| false).expect("verified");
         let gone = parsed(&gone);
         assert_eq!(gone.head.facts.kind, BatchKind::Placeholder);
@@ -509,7 +510,7 @@ fn facts_survive_compaction() {
 }
 
 #[test]
-fn sequences_wrap_after_the_largest() {
+fn sequence_numbers_wrap_after_i32_max() {
     let producer = Producer {
         id: ProducerId(1),
         epoch: ProducerEpoch(0),

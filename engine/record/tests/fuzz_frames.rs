@@ -1,6 +1,6 @@
-//! Damaged frames: no input makes the decoder panic, and what it accepts was not changed.
+//! Fuzzes the frame decoder: no input causes a panic, and any accepted batch is unmodified.
 //!
-//! The mutations come from fixed seeds, so that a failure repeats: each names its round.
+//! Mutations use fixed seeds, so failures are reproducible; each assertion prints its round.
 
 use bytes::BytesMut;
 use highwater_record::{
@@ -12,7 +12,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 const ROUNDS: u64 = 300_000;
 
-/// Where a frame's CRC stands, and how many bytes at the front it does not cover.
+/// The position of the frame CRC, and the number of leading bytes that it does not cover.
 const FRAME_CRC: std::ops::Range<usize> = 31..35;
 const OFFSET_BYTES: usize = 8;
 
@@ -40,8 +40,8 @@ fn batch(random: &mut ChaCha8Rng) -> BytesMut {
         return bytes;
     }
     let batch = StoredBatch::parse(&bytes, Position(0))
-        .expect("ours")
-        .expect("whole");
+        .expect("a valid batch")
+        .expect("complete");
     let mut bits = random.next_u32();
     batch
         .retain(Some(9), |_| {
@@ -51,7 +51,7 @@ fn batch(random: &mut ChaCha8Rng) -> BytesMut {
         .expect("verified")
 }
 
-/// Changes some bytes, often lengths, to values that hurt.
+/// Mutates a few bytes, often length fields, favouring boundary values.
 fn mutate(bytes: &mut BytesMut, random: &mut ChaCha8Rng) {
     for _ in 0..1 + random.next_u32() % 3 {
         let at = random.next_u32() as usize % bytes.len();
@@ -70,7 +70,7 @@ fn mutate(bytes: &mut BytesMut, random: &mut ChaCha8Rng) {
     }
 }
 
-/// Makes the first frame's CRC right again, so that the checks after it are reached.
+/// Recomputes the first frame's CRC, so that the checks after the CRC check are exercised.
 fn reseal(bytes: &mut BytesMut) {
     let Ok(Some(frame)) = FrameView::decode(bytes, Position(0), Check::Lengths) else {
         return;
@@ -82,7 +82,7 @@ fn reseal(bytes: &mut BytesMut) {
 }
 
 #[test]
-fn damaged_batches_are_refused_or_unchanged() {
+fn corrupt_batches_are_rejected_or_unchanged() {
     let mut accepted = 0;
     for round in 0..ROUNDS {
         let mut random = ChaCha8Rng::seed_from_u64(round);
@@ -114,9 +114,12 @@ fn damaged_batches_are_refused_or_unchanged() {
         );
         let rewritten = batch.retain(None, |_| true).expect("verified");
         let again = StoredBatch::parse(&rewritten, Position(0))
-            .expect("ours")
-            .expect("whole");
+            .expect("a valid batch")
+            .expect("complete");
         assert_eq!(again.verify(), Ok(()), "round {round}");
     }
-    assert!(accepted > ROUNDS / 100, "only {accepted} reached the end");
+    assert!(
+        accepted > ROUNDS / 100,
+        "only {accepted} batches were accepted"
+    );
 }

@@ -1,118 +1,117 @@
-//! The leader's view of a partition's replicas: how far each log reaches, which replicas are in
-//! sync, and how far the high watermark may go.
+//! The leader's state for one partition: follower offsets, ISR changes and the high watermark.
 //!
 //! ```text
-//!            told           wanted
-//!  follower ------> known --------> asked (in flight) --- metadata ---> in sync
-//!                                     |
-//!                                     +--- refused ---> as before, asked again later
+//!           fetch             propose
+//!  follower -----> caught up --------> AlterIsr in flight --- metadata update ---> in the ISR
+//!                                        |
+//!                                        +--- rejected ---> ISR unchanged, retried later
 //! ```
-//! While a change is in flight, the old and the new members both count (the maximal in-sync set,
-//! KIP-497). Whichever of the two sets the controller has made valid by now, nothing is committed
-//! without its members.
+//! While a change is in flight, both the old and the new members count (the maximal ISR, KIP-497).
+//! So whichever ISR the controller has committed, no record is committed without its members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_types::{BrokerId, Offset};
 
-/// The pause after a refused change of the in-sync set.
+/// The backoff after an AlterIsr request was rejected or got no response.
 const REFUSED_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a replica that is about to join may stay silent before acknowledgements stop waiting
-/// for it: it may be gone.
+/// A follower that is about to join the ISR stops holding back the high watermark if it has not
+/// fetched for this long.
 const AWAITED: Duration = Duration::from_millis(500);
 
-/// How far behind a replica that is about to join may be for acknowledgements to wait for it: the
-/// wait delays them by as much.
+/// A follower that is about to join the ISR holds back the high watermark only if it lags by at
+/// most this much, because acknowledgements are delayed by its lag.
 const LEVEL: Duration = Duration::from_secs(1);
 
-/// What metadata says of the replicas; `epoch` rises with each change.
+/// A partition's replicas, ISR and ELR as committed in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// The partition epoch.
+    /// The partition epoch, which increases with each change.
     pub epoch: u32,
-    /// Every replica, the leader among them.
+    /// All replicas, including the leader.
     pub replicas: Vec<BrokerId>,
-    /// How many of them were not added by a move under way: `min.insync.replicas` asks for no more.
+    /// The number of replicas, excluding those being added by a reassignment. Caps
+    /// `min.insync.replicas`.
     pub replica_count_before_move: usize,
-    /// Those that hold everything committed, the leader among them.
+    /// The ISR, including the leader.
     pub in_sync: Vec<BrokerId>,
-    /// Others that hold everything committed, too, and may lead next. Nothing is committed while
-    /// there are any.
+    /// The eligible leader replicas (ELR, KIP-966): outside the ISR, but holding all committed
+    /// records. The high watermark does not advance while there are any.
     pub eligible: Vec<BrokerId>,
 }
 
-/// How far a replica's log reaches.
+/// The offsets of one replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reached {
-    /// The log start, which deletions move.
+    /// The log start offset.
     pub start: Offset,
-    /// The log end.
+    /// The log end offset.
     pub end: Offset,
-    /// Everything below is on the platter.
+    /// Records below this offset are fsynced.
     pub synced: Offset,
 }
 
 impl Reached {
-    /// The end that counts towards an acknowledgement: of the synced part, or of the whole log.
+    /// The offset that counts towards the high watermark: `synced` if `by_sync`, otherwise `end`.
     #[must_use]
     pub fn counted(self, by_sync: bool) -> Offset {
         if by_sync { self.synced } else { self.end }
     }
 }
 
-/// What a follower reported last, and what follows from it.
+/// The leader's state for one follower. Kafka: `Replica`.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
-    /// The incarnation of the broker that reported it.
+    /// The follower's incarnation at its last fetch.
     incarnation: u64,
     reached: Reached,
-    /// When it was reported.
+    /// The time of the last fetch.
     told_at: Duration,
-    /// An earlier moment, and the leader's log end then. They stay until the follower has reached
-    /// that end.
+    /// An earlier time and the leader's log end offset at that time. Kept until the follower
+    /// reaches that offset.
     milestone: (Duration, Offset),
-    /// The newest moment for which this is known: the follower has everything that the leader had
-    /// then.
+    /// The latest time at which the leader had only records that the follower now has. Kafka:
+    /// `lastCaughtUpTimeMs`.
     caught_up_at: Duration,
-    /// Set while it is not in sync: an upper bound of what was committed when the follower first
-    /// had all of that. During a move it joins only once everything below is on its platter: the
-    /// replicas that the move removes may be the only ones with the old records.
+    /// Set while outside the ISR: an upper bound on the high watermark when the follower first
+    /// caught up to it. During a reassignment the follower joins only once it has fsynced up to
+    /// this offset, because the replicas being removed may hold the only durable copies of older
+    /// records.
     joins_at: Option<Offset>,
 }
 
 impl Follower {
-    /// Whether the follower lacks only what came within the last `lag_max`.
+    /// Whether the follower was caught up within the last `lag_max`.
     fn keeps_up(&self, lag_max: Duration, now: Duration) -> bool {
         self.caught_up_at > Duration::ZERO && now.saturating_sub(self.caught_up_at) <= lag_max
     }
 }
 
-/// One leadership of one partition.
+/// The leader's state for one partition in one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Leadership {
     me: BrokerId,
     incarnation: u64,
     shape: Shape,
-    /// The log end when the leadership began.
+    /// The log end offset at the start of this leader epoch.
     started_at: Offset,
     began: Duration,
     followers: BTreeMap<BrokerId, Follower>,
-    /// Whether only synced records count. Then a replica whose disk hangs lags, whatever its page
-    /// cache has.
+    /// Whether only fsynced records count. If so, a follower with a hung disk lags regardless of
+    /// what is in its page cache.
     by_sync: bool,
-    /// The in-sync set that the controller was asked for. A repeated request names the same
-    /// incarnations: a member that restarted since has not caught up in its new one. Source:
-    /// KIP-903.
+    /// The ISR in the pending AlterIsr request. A retry carries the same incarnations, because a
+    /// member that has restarted since has not caught up in its new one. Source: KIP-903.
     asked: Option<Vec<(BrokerId, u64)>>,
-    /// When to ask the controller again, after a refusal or a missing answer.
+    /// When to send the next AlterIsr request after a rejection or a missing response.
     ask_again_at: Option<Duration>,
 }
 
 impl Leadership {
-    /// Leads from `log_end` on. Members of the in-sync set have the lag limit as time for a first
-    /// report.
+    /// Starts a leader epoch at `log_end`. ISR members have `replica.lag.time.max.ms` to send their
+    /// first fetch.
     #[must_use]
     pub fn new(
         (me, incarnation): (BrokerId, u64),
@@ -141,24 +140,24 @@ impl Leadership {
         self.shape.replicas.len() == 1
     }
 
-    /// The log end when the leadership began.
+    /// The log end offset at the start of this leader epoch.
     #[must_use]
     pub fn started_at(&self) -> Offset {
         self.started_at
     }
 
-    /// The newest state from metadata.
+    /// The latest ISR state from the metadata.
     #[must_use]
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
-    /// Whether fewer replicas are in sync than the topic's `min_in_sync`. A topic with fewer
-    /// replicas than that needs all of them. Source: kafka rule 10.
+    /// Whether the ISR is smaller than `min_in_sync`, capped at the replication factor (kafka rule
+    /// 10).
     ///
-    /// Also true while there are eligible replicas. The controller may know another `min_in_sync`
-    /// than this broker, for a while or for good. While it counts on replicas outside the in-sync
-    /// set, nothing may be committed without them.
+    /// Also true while the ELR is not empty. The controller may see a different
+    /// `min.insync.replicas` than this broker, temporarily or permanently. While it relies on
+    /// replicas outside the ISR, no record may be committed without them.
     #[must_use]
     pub fn is_short(&self, min_in_sync: usize) -> bool {
         let Shape {
@@ -170,10 +169,10 @@ impl Leadership {
         !eligible.is_empty() || in_sync.len() < min_in_sync.min(*replica_count_before_move)
     }
 
-    /// Takes a follower's report of how far it reaches; `log_end` is the leader's end at this
-    /// moment.
+    /// Records the offsets from a follower's fetch and updates its caught-up time. `log_end` is the
+    /// leader's current log end offset.
     ///
-    /// Source: kafka rule 41.
+    /// Source: Kafka's `Replica.updateFetchState`; kafka rule 41.
     pub fn told(
         &mut self,
         broker: BrokerId,
@@ -190,8 +189,9 @@ impl Leadership {
         let has = reached.counted(self.by_sync);
         let (caught_up_at, milestone) = match before {
             _ if has >= log_end => (now, (now, log_end)),
-            // The follower keeps up, however much comes meanwhile. The leader's end at the previous
-            // report would be no good milestone: a sync takes longer than the time between reports.
+            // The follower is keeping up, however much was appended meanwhile. The leader's log end
+            // at the previous fetch would be a poor milestone, because a sync takes longer than the
+            // interval between fetches.
             Some(before) if has >= before.milestone.1 => {
                 let caught_up_at = before.milestone.0.max(before.caught_up_at);
                 (caught_up_at, (now, log_end))
@@ -211,12 +211,12 @@ impl Leadership {
         self.followers.insert(broker, follower);
     }
 
-    /// A broker was fenced or restarted: what it reported no longer counts.
+    /// Discards the follower state of `broker`, which was fenced or has restarted.
     pub fn forget(&mut self, broker: BrokerId) {
         self.followers.remove(&broker);
     }
 
-    /// How far an in-sync replica reaches, if it has reported since the leadership began.
+    /// The offsets of an ISR member, if it has fetched in this leader epoch.
     #[must_use]
     pub fn reached(&self, broker: BrokerId) -> Option<Reached> {
         let in_sync = self.shape.in_sync.contains(&broker);
@@ -224,12 +224,12 @@ impl Leadership {
         Some(follower.reached)
     }
 
-    /// Up to where everything is committed. `None` while too few replicas are in sync, or while one
-    /// that counts has not reported.
+    /// Computes the high watermark. Returns `None` while under min ISR, or while a member of the
+    /// maximal ISR has not fetched yet.
     ///
-    /// This is the smallest end among the members of the maximal in-sync set. A replica that keeps
-    /// up and is about to join counts, too: under load it would otherwise never reach the high
-    /// watermark. Source: kafka rule 9.
+    /// The result is the smallest end offset in the maximal ISR. A caught-up follower that is about
+    /// to join also counts; under load it would otherwise never reach the high watermark (kafka
+    /// rule 9).
     #[must_use]
     pub fn committed(
         &self,
@@ -258,19 +258,20 @@ impl Leadership {
         Some(committed)
     }
 
-    /// The in-sync set to ask the controller for now, each member with the incarnation in which it
-    /// caught up. `None` when nothing is to change or a request is under way. An unanswered request
-    /// is repeated unchanged.
+    /// Returns the ISR to propose to the controller, each member with the incarnation in which it
+    /// caught up. Returns `None` if no change is needed or a request is in flight. A request that
+    /// got no response is retried unchanged.
     ///
-    /// A member leaves when it has lacked something for longer than `lag_max`. A replica joins when
-    /// (kafka rules 42 and 43):
-    /// - it would not leave at once;
-    /// - it has everything committed, and its log reaches into this leadership;
-    /// - it has deleted what the leader has deleted;
-    /// - during a move: what was committed when it first had everything is on its platter;
-    /// - `may_join` does not know it to be leaving. The controller would refuse it then. But if the
-    ///   controller fails before it answers, the replica counts until there is another controller
-    ///   (KIP-841).
+    /// A member is removed when it has not been caught up for longer than `lag_max`. A follower is
+    /// added when all of these hold (kafka rules 42 and 43):
+    /// - it would not be removed again immediately;
+    /// - it has reached the high watermark and the start offset of this leader epoch;
+    /// - its log start offset is at least the leader's;
+    /// - during a reassignment, it has fsynced everything that was committed when it first caught
+    ///   up;
+    /// - `may_join` does not report it as shutting down. The controller would reject it, but if the
+    ///   controller fails before responding, the follower stays in the maximal ISR until a new
+    ///   controller is elected (KIP-841).
     pub fn wanted(
         &mut self,
         own: Reached,
@@ -285,12 +286,12 @@ impl Leadership {
         self.by_sync = by_sync;
         for (broker, follower) in &mut self.followers {
             let reached = follower.reached.counted(by_sync);
-            // While no records come a follower has nothing to report, and keeps up all the same.
+            // On an idle partition a follower sends no fetch positions, but is still caught up.
             if reached >= own.end {
                 (follower.caught_up_at, follower.milestone) = (now, (now, own.end));
             }
             let is_complete = reached >= high_watermark && reached >= self.started_at;
-            // A new leader may not know yet how much was committed.
+            // A new leader's high watermark may still be too low.
             let old = high_watermark.max(self.started_at);
             let joins_at = follower.joins_at.or(is_complete.then_some(old));
             follower.joins_at = joins_at.filter(|_| !self.shape.in_sync.contains(broker));
@@ -311,7 +312,8 @@ impl Leadership {
                 return true;
             }
             match self.followers.get(&broker) {
-                // `told` and the loop above make sure that a follower with everything keeps up.
+                // `Leadership::told` and the loop above ensure that a follower at the log end is
+                // caught up.
                 Some(follower) if !follower.keeps_up(lag_max, now) => false,
                 Some(_) if in_sync => true,
                 Some(follower) => {
@@ -342,22 +344,22 @@ impl Leadership {
         self.asked.clone()
     }
 
-    /// The controller refused the change: only the old members count again. After a pause the
-    /// leader decides anew what to ask for. Source: kafka rule 46.
+    /// Handles a rejected AlterIsr request: reverts to the committed ISR, and decides again after a
+    /// backoff (kafka rule 46).
     pub fn refused(&mut self, now: Duration) {
         self.asked = None;
         self.ask_again_at = Some(now + REFUSED_PAUSE);
     }
 
-    /// The controller may have made the change or not: both sets count, and the request is
-    /// repeated.
+    /// Handles an AlterIsr request that got no response. The change may have been committed, so the
+    /// maximal ISR stays in effect and the request is retried.
     pub fn unanswered(&mut self, now: Duration) {
         if self.asked.is_some() {
             self.ask_again_at = Some(now + REFUSED_PAUSE);
         }
     }
 
-    /// Takes a newer state from metadata; an older one changes nothing.
+    /// Applies an ISR state from the metadata, unless its partition epoch is not newer.
     pub fn reshaped(&mut self, shape: Shape) {
         if shape.epoch <= self.shape.epoch {
             return;
@@ -370,7 +372,7 @@ impl Leadership {
         self.check();
     }
 
-    /// The members of the in-sync set and of the one that was asked for.
+    /// The maximal ISR: the committed ISR plus the members of a pending change (KIP-497).
     pub fn maximal(&self) -> impl Iterator<Item = BrokerId> {
         let asked = self.asked.iter().flatten().map(|(broker, _)| broker);
         let added = asked.filter(|broker| !self.shape.in_sync.contains(broker));
@@ -381,8 +383,8 @@ impl Leadership {
         let incarnation = |broker: &BrokerId| match self.followers.get(broker) {
             _ if *broker == self.me => self.incarnation,
             Some(follower) => follower.incarnation,
-            // In sync, but silent since the leadership began: 0 stands for the incarnation that the
-            // controller knows.
+            // An ISR member that has not fetched in this epoch: 0 means the incarnation that the
+            // controller has registered.
             None => 0,
         };
         brokers
@@ -398,12 +400,12 @@ impl Leadership {
         } = &self.shape;
         assert!(
             in_sync.contains(&self.me),
-            "leader {} is not in sync: {in_sync:?}",
+            "leader {} is not in the ISR {in_sync:?}",
             self.me
         );
         assert!(
             in_sync.iter().all(|broker| replicas.contains(broker)),
-            "in sync {in_sync:?} are no replicas: {replicas:?}"
+            "ISR {in_sync:?} is not a subset of the replicas {replicas:?}"
         );
     }
 }

@@ -1,8 +1,8 @@
-//! How far the replicas of a partition reach, and what follows: pure decisions, no clock or files.
+//! Replication decisions as pure functions, without clock or I/O.
 //!
-//! [`Leadership`] is the leader's view: how far each log reaches, which replicas are in sync, how
-//! far the high watermark may go. [`cut_after`] is the follower's one decision: where its log ends
-//! when the leader says that the two differ.
+//! [`Leadership`] is the leader's state: follower offsets, ISR changes and the high watermark.
+//! [`cut_after`] computes where a follower truncates its log when it has diverged from the
+//! leader's.
 
 mod leader_state;
 mod truncation;

@@ -1,8 +1,8 @@
-//! Where a follower cuts its log when its leader says that the two logs differ.
+//! Computes the offset to which a follower truncates when its log has diverged from the leader's.
 
 use highwater_types::{LeaderEpoch, Offset};
 
-/// Where the records of an epoch end in a log.
+/// A leader epoch and its end offset in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The epoch.
@@ -11,23 +11,23 @@ pub struct EpochEnd {
     pub end: Offset,
 }
 
-/// The new end of a log whose end is `log_end`.
+/// Returns the offset to which a follower with log end offset `log_end` must truncate.
 ///
-/// `leader` is the largest epoch in the leader's log at or below this log's newest one, and where
-/// it ends there. `own` is the largest epoch in this log at or below that epoch, and where it ends
-/// here; `None` when this log has no epoch.
+/// `leader` is the leader's largest epoch at or below the follower's latest one, with its end
+/// offset on the leader. `own` is the follower's largest epoch at or below that, with its end
+/// offset on the follower; `None` if the follower's log has no epoch.
 ///
-/// The answer is at or below `log_end`. The follower then asks again with its newest remaining
-/// epoch. Each round leaves it with an older one, so the rounds end.
+/// The result is at most `log_end`. The follower then fetches again with its latest remaining
+/// epoch. Each round leaves it with an older epoch, so the process terminates.
 ///
 /// Source: KIP-101, KIP-279; kafka rule 36.
 #[must_use]
 pub fn cut_after(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> Offset {
     match own {
-        // Both logs have the epoch: they agree up to where it ends first.
+        // Both logs have the epoch, so they agree up to the smaller end offset.
         Some(own) if own.epoch == leader.epoch => own.end.min(leader.end).min(log_end),
-        // This log lacks the leader's epoch: everything behind its older one is not in the leader's
-        // log.
+        // The follower lacks the leader's epoch, so nothing after its own older epoch is in the
+        // leader's log.
         Some(own) => own.end.min(log_end),
         None => leader.end.min(log_end),
     }
@@ -46,8 +46,8 @@ mod tests {
             Offset(self.0.iter().map(|(_, count)| count).sum())
         }
 
-        /// Answers as a log does (kafka rule 31): an epoch older than all records is answered with
-        /// itself.
+        /// Like OffsetForLeaderEpoch (kafka rule 31): an epoch older than all records is returned
+        /// unchanged.
         fn end_for(&self, asked: LeaderEpoch) -> Option<EpochEnd> {
             let newest = self.0.last()?.0;
             let known: Vec<_> = self.0.iter().filter(|run| run.0 <= asked.0).collect();
@@ -86,8 +86,8 @@ mod tests {
         logs
     }
 
-    /// Whether both can be replicas of one partition. A replica with a record of some epoch has the
-    /// log that the leader of that epoch had before: so two such replicas are equal up to there.
+    /// Whether the two logs can be replicas of one partition: if they share an epoch, they must be
+    /// equal up to its start.
     fn related(left: &Model, right: &Model) -> bool {
         let before = |log: &Model, epoch| -> Vec<(u32, u64)> {
             let earlier = log.0.iter().take_while(|run| run.0 != epoch);
@@ -101,18 +101,18 @@ mod tests {
     }
 
     #[test]
-    fn rounds_of_cuts_end_with_a_prefix_of_the_leaders_log() {
+    fn repeated_truncation_ends_with_a_prefix_of_the_leaders_log() {
         for leader in logs() {
             for follower in logs().into_iter().filter(|log| related(&leader, log)) {
                 let mut log = follower.clone();
                 for round in 0.. {
-                    assert!(round <= 4, "{leader:?} and {follower:?} do not end");
+                    assert!(round <= 4, "{leader:?} and {follower:?} do not converge");
                     let Some((newest, _)) = log.0.last().copied() else {
                         break;
                     };
                     let asked = LeaderEpoch(newest);
-                    // A real leader's own epoch is newer than any in a follower's log: it answers
-                    // with the newest epoch of its records, which ends at its log end.
+                    // A real leader's current epoch is newer than any in a follower's log. It
+                    // responds with the latest epoch of its records, which ends at its log end.
                     let newest = leader.0.last().map_or(0, |run| run.0);
                     let told = leader.end_for(asked).unwrap_or(EpochEnd {
                         epoch: LeaderEpoch(newest),
@@ -122,7 +122,7 @@ mod tests {
                         break;
                     }
                     let to = cut_after(told, log.end_for(told.epoch), log.end());
-                    assert!(to < log.end(), "a round must cut");
+                    assert!(to < log.end(), "each round must truncate");
                     log.cut(to);
                 }
                 assert!(

@@ -1,4 +1,4 @@
-//! The one trait through which the engine reaches the world.
+//! The [`Runtime`] trait, through which the engine performs all I/O.
 
 use std::fmt;
 use std::future::Future;
@@ -6,72 +6,77 @@ use std::time::Duration;
 
 use crate::{Disk, Kv, KvError, Net};
 
-/// The world, as one type parameter. Cloning is cheap; clones share all state.
+/// Network, disk, clocks, randomness and tasks behind one type parameter. Cloning is cheap; clones
+/// share all state.
 ///
 /// A clone may be moved to another core; [`Runtime::spawn`] then spawns there.
 pub trait Runtime: Clone + Send + Sync + 'static {
-    /// How bytes travel between processes.
+    /// The network implementation.
     type Net: Net;
-    /// Where bytes stay: one data folder.
+    /// The file system implementation, rooted at one data directory.
     type Disk: Disk;
-    /// Ordered keys beside the log: rebuildable indexes only.
+    /// The index store: an ordered key-value store, only for indexes that can be rebuilt.
     type Kv: Kv;
 
-    /// The network.
+    /// Returns the network.
     fn net(&self) -> &Self::Net;
 
-    /// The data folder.
+    /// Returns the data directory.
     fn disk(&self) -> &Self::Disk;
 
-    /// Opens the key store in `folder` of the data folder, making it when missing.
+    /// Opens the index store in the given subdirectory of the data directory, creating it if
+    /// missing.
     ///
     /// # Errors
-    /// [`KvError::Corrupt`]: call [`Runtime::destroy_kv`] and open again; what was in it is
-    /// rebuilt from the log. [`KvError::Disk`]: the disk refuses; the operator must act.
+    /// - [`KvError::Corrupt`]: call [`Runtime::destroy_kv`] and open again; the contents are
+    ///   rebuilt from the log.
+    /// - [`KvError::Disk`]: an I/O error that the operator must resolve.
     fn open_kv(&self, folder: &str) -> Result<Self::Kv, KvError>;
 
-    /// Removes the key store in `folder`, if there is one. None may be open on it.
+    /// Deletes the index store in the given subdirectory, if it exists. The store must not be open.
     ///
     /// # Errors
-    /// [`KvError::Disk`] when the folder cannot be removed.
+    /// [`KvError::Disk`] if the directory cannot be removed.
     fn destroy_kv(&self, folder: &str) -> Result<(), KvError>;
 
-    /// Time since this process started; never steps back. For timeouts and leases.
+    /// Returns the monotonic time since process start. Use it for timeouts and leases.
     fn mono(&self) -> Duration;
 
-    /// Milliseconds since 1970, UTC; steps when somebody sets the clock. For timestamps only.
+    /// Returns wall-clock milliseconds since the Unix epoch. Jumps when the system clock is set, so
+    /// use it for timestamps only.
     fn wall_ms(&self) -> i64;
 
-    /// A random number from the stream `stream`. Each stream is independent of draws from others.
+    /// Returns a random number from the named stream. Streams are independent of each other.
     fn draw(&self, stream: &'static str) -> u64;
 
-    /// Ready after `duration` of [`Runtime::mono`] time. Never early.
+    /// Completes after `duration` of [`Runtime::mono`] time, never earlier.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
 
-    /// Runs `task` on this core until it ends or the process does.
+    /// Spawns `task` on the current core. It runs until it completes or the process exits.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static);
 
-    /// The number of this start of the broker; it differs from that of every other start on the
-    /// same data folder.
+    /// Returns the broker's incarnation id, which is unique among all startups on the same data
+    /// directory.
     fn incarnation(&self) -> u64;
 
-    /// Writes one line for the operator: what happened, why, and what to do. Worlds without an
-    /// operator drop it.
+    /// Logs one line for the operator: what happened, why, and what to do. The default
+    /// implementation discards it.
     fn log(&self, line: fmt::Arguments<'_>) {
         let _ = line;
     }
 
-    /// Whether to take the branch named `site`; always false in production, which compiles it out.
+    /// Whether to take the fault-injection branch named `site`. Always false in production, where
+    /// the branch is compiled out.
     ///
-    /// A `bug.*` site is wrong on purpose: a known defect that `highwater-sim mutants` switches on
-    /// to prove that the checkers see it (`docs/planted-bugs.md`). Any other site is rare but
-    /// legal behaviour.
+    /// A `bug.*` site is a planted bug: a deliberate defect that `highwater-sim mutants` enables to
+    /// prove that the checkers detect it (`docs/planted-bugs.md`). Any other site is rare but legal
+    /// behaviour.
     #[inline(always)]
     fn buggify(&self, _site: &'static str) -> bool {
         false
     }
 
-    /// Tells the simulator that something rare happened. Costs nothing in production.
+    /// Records a coverage event for the simulator. A no-op in production.
     #[inline(always)]
     fn mark(&self, _event: &'static str) {}
 }

@@ -1,22 +1,23 @@
-//! The data folder: a page cache that every call reads and writes, and a platter below it.
+//! File system abstraction for the data directory, and its crash semantics.
 //!
-//! Reading, appending, truncating, creating, renaming and removing are steps on the page cache:
-//! they do not wait, and the next call sees them. When the process dies, the page cache stays as it
-//! is. When the machine loses power, only the platter stays: everything that was synced, and any
-//! part of the rest. Two kinds of sync make bytes durable: [`File::sync`] for a file's content and
-//! length, [`Disk::sync_dir`] for the names in a folder (a file created, renamed or removed).
+//! Reads, appends, truncations, creations, renames and removals operate on the page cache: they do
+//! not block, and later calls see their effects. The page cache survives a process crash. A power
+//! loss keeps everything that was synced, plus an arbitrary part of the rest. Two kinds of fsync
+//! provide durability: [`File::sync`] for a file's content and length, and [`Disk::sync_dir`] for
+//! directory entries (a file created, renamed or removed).
 //!
-//! The page cache may lack bytes that nobody has read for long. [`File::prefetch`] waits for the
-//! device, so that no other call has to.
+//! Data that has not been read recently may be evicted from the page cache. [`File::prefetch`]
+//! waits for the device, so that other calls do not block on it.
 //!
-//! Paths are relative to the data folder, parts joined by `/`; `""` is the data folder itself.
+//! Paths are relative to the data directory and separated by `/`; `""` is the data directory
+//! itself.
 
 use std::fmt;
 use std::future::Future;
 
 use bytes::Bytes;
 
-/// One data folder. Clones share it.
+/// A handle to one data directory. Clones refer to the same directory.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file.
     type File: File;
@@ -24,204 +25,208 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Opens the file at `path` for reading and appending.
     ///
     /// # Errors
-    /// `NotFound` when there is none. Others: see [`DiskErrorKind`].
+    /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
     fn open(&self, path: &str) -> Result<Self::File, DiskError>;
 
-    /// Makes an empty file at `path` and opens it. Durable after [`Disk::sync_dir`] of its folder.
+    /// Creates and opens an empty file at `path`. The file is durable after [`Disk::sync_dir`] on
+    /// its parent directory.
     ///
     /// # Errors
-    /// `Exists` when the name is taken. Others: see [`DiskErrorKind`].
+    /// `Exists` if the path already exists; otherwise see [`DiskErrorKind`].
     fn create(&self, path: &str) -> Result<Self::File, DiskError>;
 
-    /// Makes the folder `path`, whose parent must exist; succeeds when it is there already.
+    /// Creates the directory `path`, whose parent must exist. Succeeds if it already exists.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].
     fn create_dir(&self, path: &str) -> Result<(), DiskError>;
 
-    /// The entries of the folder `path`, sorted by name.
+    /// Lists the entries of the directory `path`, sorted by name.
     ///
     /// # Errors
-    /// `NotFound` when there is no such folder. Others: see [`DiskErrorKind`].
+    /// `NotFound` if the directory does not exist; otherwise see [`DiskErrorKind`].
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError>;
 
-    /// The whole content of the file at `path`. For files of at most a few MiB.
+    /// Reads the whole file at `path`. Intended for files of at most a few MiB.
     ///
     /// # Errors
-    /// `NotFound` when there is none. Others: see [`DiskErrorKind`].
+    /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
     fn read(&self, path: &str) -> Result<Bytes, DiskError>;
 
-    /// Removes the file at `path`. Handles and views of it stay usable.
+    /// Removes the file at `path`. Open handles and views remain usable.
     ///
     /// # Errors
-    /// `NotFound` when there is none. Others: see [`DiskErrorKind`].
+    /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
     fn remove(&self, path: &str) -> Result<(), DiskError>;
 
-    /// Removes the folder `path` with everything in it. A crash may leave part of it.
+    /// Removes the directory `path` recursively. A crash may leave it partly removed.
     ///
     /// # Errors
-    /// `NotFound` when there is none. Others: see [`DiskErrorKind`].
+    /// `NotFound` if the directory does not exist; otherwise see [`DiskErrorKind`].
     fn remove_dir(&self, path: &str) -> Result<(), DiskError>;
 
-    /// Renames a file or folder, replacing a file at `to`. After a power loss either name holds,
-    /// until the folders of both are synced.
+    /// Renames a file or directory, replacing any file at `to`. Until both parent directories are
+    /// synced, either name may survive a power loss.
     ///
     /// # Errors
-    /// `NotFound` when `from` does not exist. Others: see [`DiskErrorKind`].
+    /// `NotFound` if `from` does not exist; otherwise see [`DiskErrorKind`].
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
-    /// Makes the names in folder `path` durable.
+    /// Fsyncs the directory `path`, making its entries durable.
     ///
     /// # Errors
-    /// See [`DiskErrorKind`]; after a failure which names survive is unknown.
+    /// See [`DiskErrorKind`]. After a failure it is unknown which entries are durable.
     fn sync_dir(&self, path: &str) -> impl Future<Output = Result<(), DiskError>> + 'static;
 
-    /// Replaces the file at `path` by `content`, durably: after a crash at any moment either the
-    /// old or the new content is there, whole. Write beside it, sync, rename, sync the folder.
+    /// Atomically and durably replaces the file at `path` with `content`: after a crash, the file
+    /// has either the complete old or the complete new content. Writes a temporary file, fsyncs it,
+    /// renames it and fsyncs the directory.
     ///
     /// # Errors
-    /// See [`DiskErrorKind`]; the old or the new content is there.
+    /// See [`DiskErrorKind`]. The file has either the old or the new content.
     fn publish(
         &self,
         path: &str,
         content: Bytes,
     ) -> impl Future<Output = Result<(), DiskError>> + 'static;
 
-    /// Bytes that may still be written to this disk, also to new files: a disk that can make none
-    /// is full.
+    /// Returns the free space in bytes. A disk on which no new file can be created counts as full.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].
     fn free_bytes(&self) -> Result<u64, DiskError>;
 
-    /// The number of this start of the machine. Processes that get the same number see the same
-    /// page cache, with everything that any of them wrote. `None`: it is unknown.
+    /// Returns the machine's boot id, or `None` if it is unknown. Processes with the same boot id
+    /// share one page cache, so they see each other's unsynced writes.
     fn boot(&self) -> Option<u64>;
 }
 
-/// An open file that grows at its end. Clones share it.
+/// An open, append-only file. Clones refer to the same file.
 ///
-/// One writer at a time appends or truncates; readers may read beside it.
+/// Only one writer at a time may append or truncate; readers may run concurrently with it.
 pub trait File: Clone + Send + Sync + 'static {
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     fn len(&self) -> u64;
 
-    /// Whether the file holds no byte.
+    /// Whether the file is empty.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Appends the parts, one after the other; answers the position of the first byte.
+    /// Appends `parts` in order and returns the position of the first byte.
     ///
     /// # Errors
-    /// `Full` leaves the file as it was: the caller may go on. After any other error the file's
-    /// tail is unknown: the caller must stop using the file and recover it from disk.
+    /// `Full` leaves the file unchanged, and the caller may keep using it. After any other error
+    /// the file's tail is undefined: the caller must stop using the file and recover it from disk.
     fn append(&self, parts: &[&[u8]]) -> Result<u64, DiskError>;
 
-    /// Writes `bytes` again at `position`, where the file holds the same bytes already. After the
-    /// next sync they are on the platter, even if an earlier sync, of this process or one before
-    /// it, lost them.
+    /// Overwrites the range at `position` with the identical `bytes`, marking it dirty again. The
+    /// next fsync then makes it durable, even if an earlier failed fsync, in this or a previous
+    /// process, lost it.
     ///
-    /// The range must be below [`File::len`] and hold exactly these bytes. So views of it stay
-    /// valid, and a crash at any moment leaves either them or what was on the platter before.
+    /// The range must be below [`File::len`] and contain exactly these bytes. Views of it therefore
+    /// stay valid, and a crash leaves either these bytes or the previous on-disk content.
     ///
     /// # Errors
-    /// `Full` changes nothing; only file systems that copy on write answer it. Others: see
+    /// `Full`, which only copy-on-write file systems return, changes nothing; otherwise see
     /// [`DiskErrorKind`].
     fn rewrite(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
-    /// Fills `into` from `position`; answers how many bytes there were, fewer only at the end.
+    /// Reads into `into` from `position` and returns the number of bytes read, which is short only
+    /// at the end of the file.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].
     fn read_at(&self, position: u64, into: &mut [u8]) -> Result<usize, DiskError>;
 
-    /// The bytes in `[position, position + len)`, without copying where the disk can.
+    /// Returns the bytes in `[position, position + len)`, zero-copy where the implementation
+    /// allows.
     ///
-    /// The range must be below [`File::len`] and must not be truncated while the view lives:
-    /// production maps the file, and reading a truncated part would kill the process. Removing the
-    /// file is safe.
+    /// The range must be below [`File::len`] and must not be truncated while the view is alive:
+    /// production memory-maps the file, and reading a truncated range would kill the process.
+    /// Removing the file is safe.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].
     fn view(&self, position: u64, len: usize) -> Result<Bytes, DiskError>;
 
-    /// Brings the bytes in `[position, position + len)` into the page cache, so that a read or view
-    /// of them does not wait for the device. `None`: they are there already. The call itself takes
-    /// about a microsecond and never waits. It also starts to read the bytes behind the range,
-    /// which are likely to be needed next; nobody waits for those.
+    /// Loads `[position, position + len)` into the page cache, so that a later read or view does
+    /// not block on the device. Returns `None` if the range is already cached. The call itself
+    /// takes about a microsecond and never blocks. It also starts readahead after the range, which
+    /// the future does not wait for.
     ///
-    /// The range must be below [`File::len`]. Bytes may leave the page cache again at any time.
+    /// The range must be below [`File::len`]. Pages may be evicted again at any time.
     ///
     /// # Errors
-    /// See [`DiskErrorKind`]: the device cannot give the bytes, and a view of them may end the
-    /// process.
+    /// See [`DiskErrorKind`]. The device cannot read the range, and accessing a view of it may kill
+    /// the process.
     fn prefetch(
         &self,
         position: u64,
         len: usize,
     ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<Self>>;
 
-    /// Cuts the file to `len` bytes. No view may overlap the cut range.
+    /// Truncates the file to `len` bytes. No view may overlap the truncated range.
     ///
     /// # Errors
-    /// See [`DiskErrorKind`]; the length is then unknown.
+    /// See [`DiskErrorKind`]. The file's length is then unknown.
     fn truncate(&self, len: u64) -> Result<(), DiskError>;
 
-    /// Makes durable every byte and the length that the file had when this was called. Appends
-    /// may go on meanwhile.
+    /// Fsyncs the content and length that the file had at the time of the call. Appends may
+    /// continue concurrently.
     ///
     /// # Errors
-    /// After a failure the page cache and the platter may differ for ever, and a later sync that
-    /// succeeds proves nothing: the caller must stop using the file and recover it from disk.
+    /// After a failure the page cache and the device may differ permanently, and a later successful
+    /// fsync proves nothing: the caller must stop using the file and recover it from disk.
     fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static;
 
-    /// Tells the disk that nothing will be appended any more; reserved space is given back.
+    /// Declares that nothing more will be appended, and releases preallocated space.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].
     fn seal(&self) -> Result<(), DiskError>;
 }
 
-/// One name in a folder.
+/// One entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    /// The name, without its folder.
+    /// The entry's name, without its parent directory.
     pub name: String,
-    /// Whether it is a folder.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// A file's length in bytes; 0 for a folder.
+    /// The file's length in bytes; 0 for a directory.
     pub len: u64,
 }
 
-/// A disk that did not do what was asked.
+/// A failed disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskError {
-    /// The call that failed, such as `append`.
+    /// The operation that failed, such as `append`.
     pub op: &'static str,
-    /// The file or folder, relative to the data folder.
+    /// The file or directory, relative to the data directory.
     pub path: String,
-    /// Why.
+    /// The cause.
     pub kind: DiskErrorKind,
 }
 
-/// Why a disk refused.
+/// The cause of a [`DiskError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskErrorKind {
-    /// No such file or folder.
+    /// No such file or directory.
     NotFound,
-    /// The name is taken.
+    /// The path already exists.
     Exists,
-    /// No space left. Nothing was changed; try again when space was freed.
+    /// No space left. Nothing was changed; retry after space has been freed.
     Full,
-    /// The process may open no more files. The disk is well; the operator must raise the limit.
+    /// The process reached its open file limit. The disk is healthy; the operator must raise the
+    /// limit.
     FileLimit,
-    /// The file may grow no further: this process has a limit for the size of files, or the file
-    /// system has. The disk is well; the operator must raise the limit.
+    /// The file reached the size limit of the process or of the file system. The disk is healthy;
+    /// the operator must raise the limit.
     SizeLimit,
-    /// The file system or the file may not be written. The operator must act.
+    /// The file or the file system is not writable. The operator must resolve this.
     ReadOnly,
-    /// The device failed, or refused for a reason that has no name here; the text says which.
+    /// A device failure or any other I/O error, described by the string.
     Failed(String),
 }
 
@@ -235,16 +240,16 @@ impl fmt::Display for DiskError {
 impl fmt::Display for DiskErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotFound => f.write_str("it does not exist"),
-            Self::Exists => f.write_str("it exists already"),
+            Self::NotFound => f.write_str("no such file or directory"),
+            Self::Exists => f.write_str("it already exists"),
             Self::Full => f.write_str("no space is left on the disk"),
             Self::FileLimit => f.write_str(
-                "this process may open no more files; raise its limit (`ulimit -n`, LimitNOFILE)",
+                "too many open files; raise the process's limit (`ulimit -n`, LimitNOFILE)",
             ),
-            Self::SizeLimit => f.write_str(
-                "the file may grow no further; raise this process's limit (`ulimit -f`, LimitFSIZE)",
-            ),
-            Self::ReadOnly => f.write_str("it may not be written"),
+            Self::SizeLimit => {
+                f.write_str("file too large; raise the process's limit (`ulimit -f`, LimitFSIZE)")
+            }
+            Self::ReadOnly => f.write_str("it is not writable"),
             Self::Failed(why) => f.write_str(why),
         }
     }

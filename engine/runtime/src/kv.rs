@@ -1,7 +1,7 @@
-//! Ordered keys beside the log, for indexes that can be rebuilt from it.
+//! The index store: an ordered key-value store for indexes that can be rebuilt from the log.
 //!
-//! Nothing in it is the only copy. Without [`Kv::sync`] a crash of any kind keeps the first part of
-//! the writes, perhaps none; a batch is kept whole or not at all.
+//! The store never holds the only copy of any data. Without [`Kv::sync`], any crash keeps a prefix
+//! of the writes, possibly empty. Each batch is atomic.
 
 use std::future::Future;
 
@@ -9,75 +9,75 @@ use bytes::Bytes;
 
 use crate::DiskError;
 
-/// An open key store. Clones share it.
+/// An open index store. Clones refer to the same store.
 pub trait Kv: Clone + Send + Sync + 'static {
-    /// Applies all operations in order, as one batch.
+    /// Applies the operations in order, as one atomic batch.
     ///
     /// # Errors
-    /// [`KvError::Disk`]: the store takes no writes any more; go on without it.
+    /// [`KvError::Disk`]: the store accepts no more writes; continue without it.
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError>;
 
-    /// The value at `key`.
+    /// Returns the value of `key`.
     ///
     /// # Errors
     /// [`KvError`]: treat the index as missing and scan the log.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, KvError>;
 
-    /// The entry with the largest key `<= key` and `>= low`.
+    /// Returns the entry with the largest key in `[low, key]`.
     ///
     /// # Errors
     /// [`KvError`]: treat the index as missing and scan the log.
     fn floor(&self, low: &[u8], key: &[u8]) -> Result<Option<(Bytes, Bytes)>, KvError>;
 
-    /// At most `limit` entries with keys in `[from, to)`, in order.
+    /// Returns at most `limit` entries with keys in `[from, to)`, in key order.
     ///
     /// # Errors
     /// [`KvError`]: treat the index as missing and scan the log.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Bytes, Bytes)>, KvError>;
 
-    /// Makes every write so far survive any crash.
+    /// Makes all previous writes durable.
     ///
     /// # Errors
-    /// [`KvError::Disk`]: only the first part of the writes survives.
+    /// [`KvError::Disk`]: only a prefix of the writes is durable.
     fn sync(&self) -> impl Future<Output = Result<(), KvError>> + 'static;
 }
 
-/// One change of a batch.
+/// One operation in a write batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KvOp {
     /// Sets `key` to `value`.
     Put {
         /// The key.
         key: Bytes,
-        /// Its new value.
+        /// The new value.
         value: Bytes,
     },
-    /// Removes `key`, if it is there.
+    /// Removes `key` if it exists.
     Delete {
         /// The key.
         key: Bytes,
     },
     /// Removes every key in `[from, to)`.
     DeleteRange {
-        /// The first key to go.
+        /// The start of the range (inclusive).
         from: Bytes,
-        /// The first key to stay.
+        /// The end of the range (exclusive).
         to: Bytes,
     },
 }
 
-/// A key store that did not do what was asked.
+/// A failed index store operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KvError {
-    /// Its files are damaged: destroy it and rebuild from the log.
-    #[error("the key store in {folder:?} is damaged: {why}")]
+    /// The store's files are corrupt: destroy it and rebuild it from the log.
+    #[error("the index store in {folder:?} is corrupt: {why}")]
     Corrupt {
-        /// The store's folder, relative to the data folder.
+        /// The store's directory, relative to the data directory.
         folder: String,
-        /// What the store says of it.
+        /// The store's error message.
         why: String,
     },
-    /// The disk below it refuses.
+    /// An I/O error on the underlying disk.
     #[error(transparent)]
     Disk(DiskError),
 }

@@ -1,12 +1,12 @@
-//! The world as the engine sees it: clock, randomness, tasks, network, disk and ordered keys.
+//! The engine's runtime abstraction: clocks, randomness, tasks, network, disk and index store.
 //!
-//! One bundle, [`Runtime`], is passed as one type parameter through the whole engine. It has three
+//! One trait, [`Runtime`], is passed as a type parameter through the whole engine. It has three
 //! implementations: `real-runtime` (tokio, files, RocksDB), `sim` (madsim and modelled devices),
-//! and a small one for unit tests in `sim/disk`. A contract suite in `tests/` checks the first
-//! and the last; the last two share the modelled disk.
+//! and a small one for unit tests in `sim/disk`. A contract suite in `tests/` checks the first and
+//! the last; the last two share the modelled disk.
 //!
-//! Threads: a broker runs on several cores, each with its own single-threaded executor. Tasks
-//! are not `Send` and stay on the core that spawned them; everything they share is `Send + Sync`.
+//! Threading: a broker runs on several cores, each with its own single-threaded executor. Tasks are
+//! not `Send` and stay on the core that spawned them; all state they share is `Send + Sync`.
 
 mod bundle;
 mod disk;

@@ -1,4 +1,4 @@
-//! Streams of bytes between processes, as TCP gives them.
+//! Network abstraction: byte streams between processes, with TCP semantics.
 
 use std::fmt;
 use std::future::Future;
@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-/// The network. Clones share it.
+/// A handle to the network. Clones refer to the same network.
 pub trait Net: Clone + Send + Sync + 'static {
-    /// A bound port.
+    /// A listening socket.
     type Listener: Listener<Reader = Self::Reader, Writer = Self::Writer>;
     /// The receiving half of a connection.
     type Reader: Reader;
@@ -19,10 +19,10 @@ pub trait Net: Clone + Send + Sync + 'static {
     /// Binds `addr` (`host:port`; port 0 picks a free one).
     ///
     /// # Errors
-    /// [`NetError::InUse`] when another process has the port. Others: see [`NetError`].
+    /// [`NetError::InUse`] if another process has bound the port; otherwise see [`NetError`].
     fn listen(&self, addr: &str) -> impl Future<Output = Result<Self::Listener, NetError>>;
 
-    /// Connects to `addr` (`host:port`), waiting at most `limit`.
+    /// Connects to `addr` (`host:port`) with a timeout of `limit`.
     ///
     /// # Errors
     /// See [`NetError`].
@@ -33,20 +33,21 @@ pub trait Net: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(Self::Reader, Self::Writer), NetError>>;
 }
 
-/// A bound port.
+/// A listening socket.
 pub trait Listener: 'static {
     /// The receiving half of a connection.
     type Reader: Reader;
     /// The sending half of a connection.
     type Writer: Writer;
 
-    /// The bound address, with the port that was picked.
+    /// Returns the bound address, including the assigned port.
     fn local_addr(&self) -> SocketAddr;
 
-    /// The next connection, with the peer's address.
+    /// Accepts the next connection and returns its two halves and the peer's address.
     ///
     /// # Errors
-    /// [`NetError::Exhausted`]: wait a little and accept again. Others: the port is gone.
+    /// [`NetError::Exhausted`]: back off briefly and retry. After any other error the listener is
+    /// unusable.
     fn accept(
         &mut self,
     ) -> impl Future<Output = Result<(Self::Reader, Self::Writer, SocketAddr), NetError>>;
@@ -54,50 +55,51 @@ pub trait Listener: 'static {
 
 /// The receiving half of a connection. Dropping both halves closes it.
 pub trait Reader: 'static {
-    /// Ready when [`Reader::read`] would not wait. Holds no buffer: an idle connection costs none.
+    /// Completes when [`Reader::read`] would not block. Needs no buffer, so an idle connection
+    /// holds none.
     ///
     /// # Errors
-    /// [`NetError::Closed`] when the connection broke.
+    /// [`NetError::Closed`] if the connection was lost.
     fn readable(&mut self) -> impl Future<Output = Result<(), NetError>>;
 
-    /// Appends what has arrived to `into`, at most its spare capacity, which must not be 0;
-    /// waits for a first byte. 0 means that the peer will send no more.
+    /// Waits for data and appends it to `into`, up to its spare capacity, which must not be 0.
+    /// Returns the number of bytes read; 0 means end of stream.
     ///
     /// # Errors
-    /// [`NetError::Closed`] when the connection broke.
+    /// [`NetError::Closed`] if the connection was lost.
     fn read(&mut self, into: &mut BytesMut) -> impl Future<Output = Result<usize, NetError>>;
 }
 
 /// The sending half of a connection. Dropping both halves closes it.
 pub trait Writer: 'static {
-    /// Sends the parts, one after the other, and takes them out of `parts`. Waits while the peer
-    /// does not read. Includes the flush.
+    /// Writes and flushes all `parts` in order, draining the vector. Waits while the peer is not
+    /// reading.
     ///
     /// # Errors
-    /// [`NetError::Closed`] when the connection broke; how much arrived is unknown.
+    /// [`NetError::Closed`] if the connection was lost; it is unknown how much the peer received.
     fn write_all(&mut self, parts: &mut Vec<Bytes>) -> impl Future<Output = Result<(), NetError>>;
 
-    /// Says that no more will be sent; the peer's reads then answer 0.
+    /// Shuts down the sending direction; the peer's reads then return 0.
     ///
     /// # Errors
-    /// [`NetError::Closed`] when the connection broke before.
+    /// [`NetError::Closed`] if the connection was already lost.
     fn shutdown(&mut self) -> impl Future<Output = Result<(), NetError>>;
 }
 
-/// A network that did not do what was asked.
+/// A failed network operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetError {
-    /// Another process listens there.
+    /// Another process is listening on the address.
     InUse,
-    /// Nobody listens there.
+    /// Connection refused: no process is listening on the address.
     Refused,
-    /// No answer within the limit.
+    /// The operation timed out.
     TimedOut,
-    /// The connection broke.
+    /// The connection was lost.
     Closed,
-    /// This process or machine has no descriptor or memory left for a connection.
+    /// The process or machine has no file descriptor or memory left for a connection.
     Exhausted,
-    /// Another reason; the text says which.
+    /// Any other error, described by the string.
     Failed(String),
 }
 
@@ -105,10 +107,10 @@ impl fmt::Display for NetError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InUse => f.write_str("the address is in use by another process"),
-            Self::Refused => f.write_str("nobody listens there"),
-            Self::TimedOut => f.write_str("no answer in time"),
-            Self::Closed => f.write_str("the connection broke"),
-            Self::Exhausted => f.write_str("no descriptor or memory is left for a connection"),
+            Self::Refused => f.write_str("connection refused"),
+            Self::TimedOut => f.write_str("timed out"),
+            Self::Closed => f.write_str("connection lost"),
+            Self::Exhausted => f.write_str("out of file descriptors or memory for a connection"),
             Self::Failed(why) => f.write_str(why),
         }
     }

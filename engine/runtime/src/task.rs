@@ -1,4 +1,4 @@
-//! Small pieces for async code that every executor runs: a limit on waiting, and one-shot answers.
+//! Executor-independent async utilities: select, timeout, yield and oneshot channels.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -9,18 +9,18 @@ use crate::Runtime;
 
 pub use futures_channel::oneshot;
 
-/// What ended first.
+/// The output of whichever of two futures completed first.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Either<A, B> {
-    /// The first future.
+    /// The first future completed.
     First(A),
-    /// The second future.
+    /// The second future completed.
     Second(B),
 }
 
-/// Waits for either future; when both are ready the first wins, always.
+/// Waits for the first of two futures to complete. If both are ready, `a` always wins.
 ///
-/// The other future is dropped: never pass a step on a file that must be finished.
+/// The other future is dropped, so never pass a file operation that must run to completion.
 pub async fn first<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Output> {
     let (mut a, mut b) = (pin!(a), pin!(b));
     std::future::poll_fn(move |cx: &mut Context<'_>| {
@@ -32,7 +32,7 @@ pub async fn first<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Out
     .await
 }
 
-/// Waits for `future` at most `limit`; `None` when the time passed first.
+/// Waits for `future` for at most `limit`; returns `None` on timeout.
 pub async fn within<R: Runtime, F: Future>(
     runtime: &R,
     limit: Duration,
@@ -44,7 +44,7 @@ pub async fn within<R: Runtime, F: Future>(
     }
 }
 
-/// Lets the other tasks of this core run once.
+/// Yields once to the other tasks on this core.
 pub async fn let_others_run() {
     let mut waited = false;
     std::future::poll_fn(move |cx: &mut Context<'_>| {

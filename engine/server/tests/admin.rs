@@ -1,4 +1,4 @@
-//! What admin clients see: topics made and deleted, partitions added, settings told and changed.
+//! Admin APIs: creating and deleting topics, adding partitions, describing and altering configs.
 //!
 //! The expected codes were compared with Apache Kafka 4.3.1.
 
@@ -147,7 +147,7 @@ fn created_topics_serve_at_once_in_every_version_and_survive_a_power_loss() {
 }
 
 #[test]
-fn an_answer_about_a_new_topic_tells_its_partitions_id_and_settings() {
+fn create_topics_returns_the_partition_count_topic_id_and_configs() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("num.partitions", "3")]).await;
@@ -166,7 +166,7 @@ fn an_answer_about_a_new_topic_tells_its_partitions_id_and_settings() {
             (0, 3, 1)
         );
         assert!(!made.topic_id.is_nil());
-        let configs = made.configs.as_ref().expect("told");
+        let configs = made.configs.as_ref().expect("configs in the response");
         let retention = configs
             .iter()
             .find(|one| one.name.as_str() == "retention.ms");
@@ -181,7 +181,7 @@ fn an_answer_about_a_new_topic_tells_its_partitions_id_and_settings() {
 }
 
 #[test]
-fn wrong_topics_get_kafkas_codes() {
+fn invalid_topics_get_kafkas_error_codes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -226,12 +226,12 @@ fn wrong_topics_get_kafkas_codes() {
         let answers = create(&mut client, 5, twice).await;
         assert_eq!(answers, [("t".to_owned(), 42), ("u".to_owned(), 0)]);
         let known = metadata(&mut client, 5, None).await;
-        assert_eq!(known.topics.len(), 2, "refused topics are not made");
+        assert_eq!(known.topics.len(), 2, "rejected topics are not created");
     });
 }
 
 #[test]
-fn validate_only_makes_nothing() {
+fn validate_only_creates_nothing() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -251,7 +251,7 @@ fn validate_only_makes_nothing() {
 }
 
 #[test]
-fn metadata_makes_topics_only_when_both_sides_allow_it() {
+fn metadata_auto_creates_topics_only_if_client_and_broker_allow_it() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -259,11 +259,11 @@ fn metadata_makes_topics_only_when_both_sides_allow_it() {
         let names = ["new", "a/b", "new"];
         let asked = metadata(&mut client, 8, Some(&names)).await;
         let codes: Vec<i16> = asked.topics.iter().map(|topic| topic.error_code).collect();
-        assert_eq!(codes, [3, 17], "a name that stands twice is answered once");
+        assert_eq!(codes, [3, 17], "a duplicate name gets one entry");
         let made = metadata(&mut client, 1, Some(&names)).await;
         assert_eq!(
             made.topics[0].error_code, 0,
-            "it is made and serves at once"
+            "the topic is created and available at once"
         );
         assert_eq!(client.produce("new", &batch_of(&["a"])).await.error_code, 0);
         assert!(metadata(&mut client, 1, Some(&[])).await.topics.is_empty());
@@ -314,7 +314,7 @@ fn topics_are_found_by_id_and_unknown_ids_get_100() {
 }
 
 #[test]
-fn a_deleted_topic_is_gone_and_made_again_is_empty_with_another_id() {
+fn a_deleted_and_recreated_topic_is_empty_and_has_a_new_id() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -372,7 +372,7 @@ fn a_deleted_topic_is_gone_and_made_again_is_empty_with_another_id() {
 }
 
 #[test]
-fn deletion_can_be_switched_off_and_the_topic_of_offsets_stays() {
+fn topic_deletion_can_be_disabled_and_the_offsets_topic_cannot_be_deleted() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("delete.topic.enable", "false")]).await;
@@ -467,7 +467,7 @@ fn change(kind: i8, of: &str, ops: &[(&str, i8, Option<&str>)]) -> AlterConfigsR
         .with_configs(configs.collect())
 }
 
-/// Value and source of one setting.
+/// Returns the value and source of one config, from DescribeConfigs.
 async fn told(client: &mut Client, kind: i8, of: &str, key: &str) -> (Option<String>, i8) {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
@@ -493,7 +493,7 @@ async fn told(client: &mut Client, kind: i8, of: &str, key: &str) -> (Option<Str
 }
 
 #[test]
-fn settings_change_at_every_level_and_are_told_with_their_source() {
+fn configs_change_at_every_level_and_are_described_with_their_source() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("log.retention.hours", "1")]).await;
@@ -542,7 +542,7 @@ fn settings_change_at_every_level_and_are_told_with_their_source() {
 }
 
 #[test]
-fn wrong_changes_get_kafkas_codes_and_change_nothing() {
+fn invalid_config_changes_get_kafkas_error_codes_and_change_nothing() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -595,7 +595,7 @@ fn wrong_changes_get_kafkas_codes_and_change_nothing() {
 }
 
 #[test]
-fn the_older_request_replaces_all_settings_of_a_topic() {
+fn legacy_alter_configs_replaces_all_configs_of_a_topic() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -624,7 +624,7 @@ fn the_older_request_replaces_all_settings_of_a_topic() {
 }
 
 #[test]
-fn a_changed_setting_acts_on_a_live_partition() {
+fn a_config_change_applies_to_a_live_partition() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -644,7 +644,7 @@ fn a_changed_setting_acts_on_a_live_partition() {
 }
 
 #[test]
-fn pages_of_partitions_go_on_where_the_last_one_ended() {
+fn describe_topic_partitions_resumes_at_the_cursor() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -701,7 +701,7 @@ fn pages_of_partitions_go_on_where_the_last_one_ended() {
 }
 
 #[test]
-fn the_cluster_is_one_broker_and_its_data_folder() {
+fn a_single_node_cluster_describes_its_broker_and_log_directory() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -749,7 +749,7 @@ fn the_cluster_is_one_broker_and_its_data_folder() {
 }
 
 #[test]
-fn a_full_disk_refuses_new_topics_and_takes_them_later() {
+fn topic_creation_fails_on_a_full_disk_and_succeeds_later() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -768,7 +768,7 @@ fn a_full_disk_refuses_new_topics_and_takes_them_later() {
 }
 
 #[test]
-fn a_partition_that_found_no_space_is_made_when_there_is_some() {
+fn a_partition_that_hit_a_full_disk_is_created_once_space_is_free() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -776,7 +776,7 @@ fn a_partition_that_found_no_space_is_made_when_there_is_some() {
         let disk = highwater_runtime::Runtime::disk(&world);
         let mut missing = Vec::new();
         for free in (50..1500).step_by(50) {
-            // Enough for the change of metadata, sometimes not for the partition's file.
+            // Enough space for the metadata record, but not always for the partition's segment.
             let made = format!("u{free}");
             disk.set_free(free);
             let code = create(&mut client, 5, vec![topic(&made, 1)]).await[0].1;
@@ -787,7 +787,7 @@ fn a_partition_that_found_no_space_is_made_when_there_is_some() {
         }
         assert!(
             !missing.is_empty(),
-            "no size left room for only one of them"
+            "no run had space for the metadata record but not for the segment"
         );
         highwater_runtime::Runtime::sleep(&world, std::time::Duration::from_secs(6)).await;
         for name in &missing {

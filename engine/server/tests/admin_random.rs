@@ -1,6 +1,6 @@
-//! Topics made, grown and deleted by many clients at once while the machine loses power.
+//! Concurrent clients create, expand and delete topics while the machine loses power.
 //!
-//! What was acknowledged holds after every restart, and every topic that Metadata lists serves.
+//! Acknowledged changes survive every restart, and every topic that Metadata lists accepts writes.
 
 #[allow(dead_code, reason = "each test file uses its part")]
 mod support;
@@ -20,21 +20,21 @@ use support::{Client, batch_of, name, start};
 const TOPICS: u64 = 4;
 const CLIENTS: usize = 5;
 
-/// What is known of one topic name: the state after the last answer, and whether a request is or
-/// may have been under way since.
+/// The model of one topic name: its state after the last response, and whether a request is or may
+/// have been in flight since.
 #[derive(Clone, Debug, Default)]
 struct Known {
-    /// Partitions; `None` when the topic does not exist.
+    /// The partition count; `None` if the topic does not exist.
     partitions: Option<i32>,
     /// More than one outcome is possible.
     open: bool,
-    /// Requests that were sent and not answered.
+    /// The number of requests that have no response yet.
     in_flight: u32,
 }
 
 type Model = Rc<RefCell<BTreeMap<u64, Known>>>;
 
-/// Sends one random admin request and notes what its answer says.
+/// Sends one random admin request and records its outcome in `model`.
 async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
     let (nth, kind) = (world.draw("test") % TOPICS, world.draw("test") % 3);
     let topic = format!("t{nth}");
@@ -75,15 +75,15 @@ async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
         }
     };
     let mut model = model.borrow_mut();
-    let known = model.get_mut(&nth).expect("it was noted");
+    let known = model.get_mut(&nth).expect("the entry was inserted above");
     known.in_flight -= 1;
     if let Some(partitions) = after {
         known.partitions = partitions;
     }
 }
 
-/// Compares the broker's topics with `model`, writes to every topic, and sets `model` to what the
-/// broker has.
+/// Compares the broker's topics with `model`, produces to every topic, and resets `model` to the
+/// broker's state.
 async fn check(seed: u64, client: &mut Client, model: &Model) {
     let request = MetadataRequest::default().with_topics(None);
     client.send(ApiKey::Metadata, 9, &request).await;
@@ -94,7 +94,7 @@ async fn check(seed: u64, client: &mut Client, model: &Model) {
         let produced = client.produce(&name, &batch_of(&["a"])).await;
         assert_eq!(
             produced.error_code, 0,
-            "seed {seed}: {name} is told of and does not serve"
+            "seed {seed}: {name} is listed but rejects writes"
         );
         seen.insert(name, topic.partitions.len() as i32);
     }
@@ -112,7 +112,7 @@ async fn check(seed: u64, client: &mut Client, model: &Model) {
 }
 
 #[test]
-fn acknowledged_changes_of_topics_hold_after_power_losses() {
+fn acknowledged_topic_changes_survive_power_losses() {
     for seed in 0..60 {
         let mut world = TestRuntime::with_sync_time(seed, Duration::from_millis(2));
         let model: Model = Rc::default();
@@ -147,7 +147,7 @@ fn acknowledged_changes_of_topics_hold_after_power_losses() {
 }
 
 #[test]
-fn a_data_folder_that_lost_its_metadata_is_refused_and_left_alone() {
+fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
     use highwater_broker::{BrokerConfig, StartError};
     use highwater_runtime::Disk;
 
@@ -166,7 +166,7 @@ fn a_data_folder_that_lost_its_metadata_is_refused_and_left_alone() {
         tail_bytes: 0,
     };
     let refused = world.block_on(highwater_server::Server::start(world.clone(), config));
-    let error = refused.err().expect("the partitions are nameless");
+    let error = refused.err().expect("the metadata is missing");
     assert!(
         matches!(&error, StartError::MetadataMissing { folder } if folder == "t-0"),
         "{error}"

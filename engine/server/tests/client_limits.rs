@@ -1,4 +1,4 @@
-//! Clients that take more than their share of the broker's work, memory or time.
+//! Clients that use more than their share of the broker's CPU, memory or time.
 
 #[allow(dead_code, reason = "each test file uses its part")]
 mod support;
@@ -17,7 +17,7 @@ use support::{Client, TestBroker, batch_of, start, start_with};
 
 const INVALID_REQUEST: i16 = 42;
 
-/// How many partitions of `t` have records.
+/// Returns the number of partitions of `t` that have records.
 fn written(broker: &TestBroker) -> usize {
     let catalog = broker.catalog();
     let partitions = &catalog.named("t").expect("it is served").partitions;
@@ -32,7 +32,7 @@ fn written(broker: &TestBroker) -> usize {
 }
 
 #[test]
-fn a_request_with_two_batches_for_one_partition_is_refused_whole() {
+fn a_request_with_two_batches_for_one_partition_is_rejected_entirely() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, &[("num.partitions", "3")]).await;
@@ -52,13 +52,13 @@ fn a_request_with_two_batches_for_one_partition_is_refused_whole() {
             }
         }
         client.send_batches("t", &[&[0, 0]], &batch, 0).await;
-        assert_eq!(client.frame().await, None, "there is no other sign");
+        assert_eq!(client.frame().await, None, "acks=0 closes the connection");
         assert_eq!(written(&broker), 0);
     });
 }
 
 #[test]
-fn others_run_between_batches_that_unpack_to_much() {
+fn other_tasks_run_between_batches_that_decompress_to_a_large_size() {
     let world = TestRuntime::new(2);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, &[("num.partitions", "4")]).await;
@@ -89,14 +89,14 @@ fn others_run_between_batches_that_unpack_to_much() {
 }
 
 #[test]
-fn unfinished_requests_fill_no_memory_and_hold_nobody_up_for_long() {
+fn incomplete_requests_use_bounded_memory_and_delay_others_only_briefly() {
     let world = TestRuntime::new(3);
     world.block_on(async {
         let settings = [("message.max.bytes", "33554432")];
         let (_broker, _, address) = start_with(&world, &settings).await;
         let mut honest = Client::connect(&world, &address).await;
         honest.make("t").await;
-        // Each sends 60 of 100 MiB and then nothing.
+        // Each client sends 60 MiB of a 100 MiB request and then stalls.
         let mut part = BytesMut::zeroed(60 << 20);
         (&mut part[..4]).put_u32(100 << 20);
         let part = part.freeze();
@@ -126,7 +126,7 @@ fn unfinished_requests_fill_no_memory_and_hold_nobody_up_for_long() {
 }
 
 #[test]
-fn a_client_that_sends_a_byte_now_and_then_is_cut_off() {
+fn a_client_that_trickles_bytes_is_disconnected() {
     let world = TestRuntime::new(4);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;

@@ -1,4 +1,4 @@
-//! Three brokers in memory: a record that was acknowledged by all replicas survives its leader.
+//! Tests of in-memory clusters, mostly of three brokers: replication, failover and membership.
 
 #[path = "cluster/corrupt_tail.rs"]
 mod corrupt_tail;
@@ -87,7 +87,7 @@ fn config(node: u32, nodes: u32) -> BrokerConfig {
     }
 }
 
-/// Begins to start a broker; the receiver gets it when it serves.
+/// Starts a broker in the background. The receiver yields the broker once it is serving.
 fn begin(runtime: &TestRuntime, node: u32, nodes: u32) -> oneshot::Receiver<TestBroker> {
     begin_as(runtime, config(node, nodes))
 }
@@ -108,10 +108,11 @@ fn begin_as(runtime: &TestRuntime, config: BrokerConfig) -> oneshot::Receiver<Te
     started
 }
 
-/// Three brokers that are not fenced, and a topic of one partition on all of them.
+/// Starts three brokers, waits until all are unfenced, and creates the topic `t` with one partition
+/// and three replicas.
 async fn three_with_topic(world: &TestRuntime) -> Vec<Node> {
     let nodes = start_all(world, 3).await;
-    until(world, "three brokers are let in", || {
+    until(world, "three brokers are unfenced", || {
         let state = nodes[0].broker.metadata().state();
         state.brokers().filter(|broker| !broker.fenced).count() == 3
     })
@@ -122,7 +123,7 @@ async fn three_with_topic(world: &TestRuntime) -> Vec<Node> {
 
 async fn start_all(world: &TestRuntime, nodes: u32) -> Vec<Node> {
     let runtimes: Vec<TestRuntime> = (1..=nodes)
-        .map(|node| world.machine(u8::try_from(node).expect("few")))
+        .map(|node| world.machine(u8::try_from(node).expect("a small id")))
         .collect();
     let starting: Vec<_> = runtimes
         .iter()
@@ -137,7 +138,7 @@ async fn start_all(world: &TestRuntime, nodes: u32) -> Vec<Node> {
     all
 }
 
-/// Waits until `is_so`, which must come true.
+/// Waits until `is_so` returns true. Panics after [`LIMIT`].
 async fn until(world: &TestRuntime, what: &str, mut is_so: impl FnMut() -> bool) {
     let limit = world.mono() + LIMIT;
     while !is_so() {
@@ -146,7 +147,8 @@ async fn until(world: &TestRuntime, what: &str, mut is_so: impl FnMut() -> bool)
     }
 }
 
-/// Makes a topic of one partition and three replicas through `node`, whoever is the controller.
+/// Creates a topic with one partition and three replicas through `node`, which need not be the
+/// controller.
 async fn make(world: &TestRuntime, node: u32, topic: &str) {
     let mut client = Client::connect(world, &format!("10.0.0.{node}:9092")).await;
     let topic = CreatableTopic::default()
@@ -157,8 +159,8 @@ async fn make(world: &TestRuntime, node: u32, topic: &str) {
     create(&mut client, topic).await;
 }
 
-/// Makes a topic of one partition on `replicas`. Without `min_in_sync` the brokers' own settings
-/// count.
+/// Creates a topic with one partition on `replicas`. If `min_in_sync` is `None`, the brokers' own
+/// `min.insync.replicas` applies.
 async fn make_on(
     world: &TestRuntime,
     replicas: &[i32],
@@ -207,12 +209,12 @@ fn log_end(node: &Node, topic: &str) -> u64 {
 }
 
 async fn client_of_leader(world: &TestRuntime, nodes: &[Node], topic: &str) -> Client {
-    let leader = partition(&nodes[0], topic).leader.expect("somebody leads");
+    let leader = partition(&nodes[0], topic).leader.expect("a leader");
     Client::connect(world, &format!("10.0.0.{leader}:9092")).await
 }
 
 #[test]
-fn a_record_acknowledged_by_all_survives_its_leader_and_the_leader_comes_back() {
+fn an_acks_all_record_survives_a_leader_crash_and_the_old_leader_rejoins() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -221,7 +223,7 @@ fn a_record_acknowledged_by_all_survives_its_leader_and_the_leader_comes_back() 
         let mut client = client_of_leader(&world, &nodes, "t").await;
         let answer = client.produce("t", &batch_of(&["a", "b"])).await;
         assert_eq!((answer.error_code, answer.base_offset), (0, 0));
-        let leader = before.leader.expect("somebody leads");
+        let leader = before.leader.expect("a leader");
         let dead = nodes.remove(leader.0 as usize - 1);
         drop(dead.broker);
         let runtime = dead.runtime.power_loss(Tear::default());
@@ -238,7 +240,7 @@ fn a_record_acknowledged_by_all_survives_its_leader_and_the_leader_comes_back() 
         assert_eq!(read, expected.map(|(at, value)| (at, value.to_owned())));
         let broker = begin(&runtime, leader.0, 3).await.expect("it starts");
         let back = Node { runtime, broker };
-        until(&world, "the old leader has everything", || {
+        until(&world, "the old leader has caught up", || {
             partition(&back, "t").in_sync.len() == 3 && log_end(&back, "t") == 3
         })
         .await;
@@ -246,7 +248,7 @@ fn a_record_acknowledged_by_all_survives_its_leader_and_the_leader_comes_back() 
 }
 
 #[test]
-fn a_lone_broker_with_peers_waits_for_none() {
+fn a_single_node_cluster_starts_without_waiting_for_peers() {
     let world = TestRuntime::new(2);
     world.block_on(async {
         let nodes = start_all(&world, 1).await;
@@ -256,18 +258,18 @@ fn a_lone_broker_with_peers_waits_for_none() {
 }
 
 #[test]
-fn with_too_few_replicas_in_sync_nothing_is_acknowledged_for_all() {
+fn acks_all_succeeds_while_the_isr_is_at_min_isr() {
     let world = TestRuntime::new(3);
     world.block_on(async {
         let mut nodes = start_all(&world, 3).await;
-        until(&world, "three brokers are let in", || {
+        until(&world, "three brokers are unfenced", || {
             let state = nodes[0].broker.metadata().state();
             state.brokers().filter(|broker| !broker.fenced).count() == 3
         })
         .await;
         make(&world, 1, "t").await;
-        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
-        // Two of three are still a majority: the third one's death is noticed and committed.
+        let leader = partition(&nodes[0], "t").leader.expect("a leader");
+        // Two of three voters are still a majority, so the ISR shrink can be committed.
         let at = nodes
             .iter()
             .position(|node| node.broker.metadata().broker() != leader)
@@ -275,7 +277,7 @@ fn with_too_few_replicas_in_sync_nothing_is_acknowledged_for_all() {
         let dead = nodes.remove(at);
         drop(dead.broker);
         let _machine = dead.runtime.kill();
-        until(&world, "two are in sync", || {
+        until(&world, "the ISR has two replicas", || {
             partition(&nodes[0], "t").in_sync.len() == 2
         })
         .await;
@@ -285,7 +287,7 @@ fn with_too_few_replicas_in_sync_nothing_is_acknowledged_for_all() {
     });
 }
 
-/// Makes `node` the controller.
+/// Transfers the quorum leadership until `node` is the controller.
 async fn give_control(world: &TestRuntime, nodes: &[Node], node: u32) {
     let heir = BrokerId(node);
     until(world, "another controller", || {
@@ -304,7 +306,7 @@ async fn give_control(world: &TestRuntime, nodes: &[Node], node: u32) {
 }
 
 #[test]
-fn a_leader_commits_nothing_alone_when_the_controller_counts_on_another_replica() {
+fn a_leader_rejects_acks_all_below_the_controllers_min_isr() {
     let world = TestRuntime::new(8);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -313,7 +315,7 @@ fn a_leader_commits_nothing_alone_when_the_controller_counts_on_another_replica(
         let second = nodes.remove(1);
         drop(second.broker);
         let _machine = second.runtime.kill();
-        until(&world, "one is in sync", || {
+        until(&world, "the ISR has one replica", || {
             partition(&nodes[0], "u").in_sync == [BrokerId(1)]
         })
         .await;
@@ -322,7 +324,7 @@ fn a_leader_commits_nothing_alone_when_the_controller_counts_on_another_replica(
             (state.leader, state.eligible),
             (Some(BrokerId(1)), vec![BrokerId(2)])
         );
-        // One in-sync replica is enough by the leader's settings, and not by the controller's.
+        // An ISR of one meets the leader's `min.insync.replicas`, but not the controller's.
         let mut client = Client::connect(&world, "10.0.0.1:9092").await;
         let answer = client.produce("u", &batch_of(&["a"])).await;
         assert_eq!(answer.error_code, 19, "NOT_ENOUGH_REPLICAS");
@@ -330,11 +332,11 @@ fn a_leader_commits_nothing_alone_when_the_controller_counts_on_another_replica(
 }
 
 #[test]
-fn a_clean_stop_gives_leaderships_away_first() {
+fn a_controlled_shutdown_hands_over_leadership_first() {
     let world = TestRuntime::new(4);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
-        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        let leader = partition(&nodes[0], "t").leader.expect("a leader");
         let leaves = nodes.remove(leader.0 as usize - 1);
         leaves.broker.stop().await.expect("it stops cleanly");
         let now = partition(&nodes[0], "t");
@@ -345,23 +347,23 @@ fn a_clean_stop_gives_leaderships_away_first() {
 }
 
 #[test]
-fn a_write_to_another_broker_is_passed_on_to_the_leader() {
+fn a_produce_request_to_a_follower_is_forwarded_to_the_leader() {
     let world = TestRuntime::new(5);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        let leader = partition(&nodes[0], "t").leader.expect("a leader");
         for (at, node) in (0..).zip(1..=3) {
             let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
             let answer = client.produce("t", &batch_of(&["a"])).await;
             assert_eq!((answer.error_code, answer.base_offset), (0, at), "{leader}");
         }
-        // A producer that wants no answer may be gone before the leader has the batch.
+        // With acks=0, the producer may disconnect before the leader has the batch.
         for node in 1..=3 {
             let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
             client.send_batch("t", &batch_of(&["b"]), 0).await;
             client.send_batch("t", &batch_of(&["c"]), 0).await;
         }
-        until(&world, "all is written", || {
+        until(&world, "all batches are appended", || {
             log_end(&nodes[leader.0 as usize - 1], "t") == 9
         })
         .await;
@@ -379,7 +381,7 @@ fn wipe(runtime: &TestRuntime) {
 }
 
 #[test]
-fn an_empty_disk_wipes_no_other_replica_when_its_broker_was_alone_in_sync() {
+fn the_last_isr_member_returning_with_an_empty_disk_truncates_no_other_replica() {
     let world = TestRuntime::new(13);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -389,7 +391,7 @@ fn an_empty_disk_wipes_no_other_replica_when_its_broker_was_alone_in_sync() {
         let second = nodes.remove(1);
         drop(second.broker);
         let second = second.runtime.kill();
-        until(&world, "one is in sync", || {
+        until(&world, "the ISR has one replica", || {
             partition(&nodes[0], "u").in_sync == [BrokerId(1)]
         })
         .await;
@@ -403,7 +405,7 @@ fn an_empty_disk_wipes_no_other_replica_when_its_broker_was_alone_in_sync() {
             let broker = started.await.expect("it starts");
             nodes.push(Node { runtime, broker });
         }
-        until(&world, "both have what is left", || {
+        until(&world, "both replicas have the surviving record", || {
             nodes[1..].iter().all(|node| log_end(node, "u") == 1)
         })
         .await;
@@ -412,7 +414,7 @@ fn an_empty_disk_wipes_no_other_replica_when_its_broker_was_alone_in_sync() {
 }
 
 #[test]
-fn no_second_cluster_begins_while_a_node_is_away_that_may_have_the_first() {
+fn no_second_cluster_is_bootstrapped_while_a_node_that_may_hold_the_first_is_down() {
     let world = TestRuntime::new(9);
     world.block_on(async {
         let mut machines = Vec::new();
@@ -431,7 +433,7 @@ fn no_second_cluster_begins_while_a_node_is_away_that_may_have_the_first() {
 }
 
 #[test]
-fn a_cluster_that_was_begun_anew_in_the_place_of_a_member_stays_apart() {
+fn a_new_cluster_at_the_address_of_a_former_member_stays_separate() {
     let world = TestRuntime::new(12);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -443,7 +445,9 @@ fn a_cluster_that_was_begun_anew_in_the_place_of_a_member_stays_apart() {
         for member in [2, 3] {
             world.net().cut(member, 1);
         }
-        let broker = begin(&runtime, 1, 1).await.expect("nobody misses it");
+        let broker = begin(&runtime, 1, 1)
+            .await
+            .expect("it starts while isolated");
         for member in [2, 3] {
             world.net().mend(member, 1);
         }
@@ -454,12 +458,12 @@ fn a_cluster_that_was_begun_anew_in_the_place_of_a_member_stays_apart() {
         let began = term();
         world.sleep(LIMIT).await;
         assert_eq!((id(&nodes[0]), id(&other)), (first, second));
-        assert_eq!(term(), began, "the others' leader disturbs it");
+        assert_eq!(term(), began, "the old cluster changed the new one's term");
     });
 }
 
 #[test]
-fn a_node_that_a_cluster_misses_begins_no_other_one() {
+fn a_wiped_member_of_a_running_cluster_does_not_bootstrap_another() {
     let world = TestRuntime::new(13);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -468,17 +472,17 @@ fn a_node_that_a_cluster_misses_begins_no_other_one() {
         let runtime = lost.runtime.kill();
         wipe(&runtime);
         let started = highwater_server::Server::start(runtime.clone(), config(1, 1)).await;
-        let refused = started.map(drop).expect_err("it is told of nobody");
+        let refused = started.map(drop).expect_err("no peers are configured");
         assert!(matches!(refused, StartError::Missed), "{refused}");
         let node = highwater_server::Server::start(runtime.kill(), config(1, 3)).await;
-        node.expect("it was told of them, and joins");
+        node.expect("it joins once its peers are configured");
     });
 }
 
-/// Nodes 1 and 2 know only each other, as when the cluster began. Nodes 3, 4 and 5 joined later and
-/// have all that is left.
+/// Nodes 1 and 2 list only each other, as they did at bootstrap. Nodes 3, 4 and 5 joined later and
+/// hold all surviving data.
 #[test]
-fn nodes_that_lost_their_disks_begin_no_second_cluster_in_whatever_order_they_start() {
+fn wiped_nodes_bootstrap_no_second_cluster_in_any_startup_order() {
     for (seed, pauses) in [(14, [0, 0]), (15, [0, 3]), (16, [3, 0])] {
         let world = TestRuntime::new(seed);
         world.block_on(async {
@@ -505,8 +509,8 @@ fn nodes_that_lost_their_disks_begin_no_second_cluster_in_whatever_order_they_st
                     started
                 });
             for started in starts.collect::<Vec<_>>() {
-                let refused = within(&world, LIMIT, started).await.expect("it gives up");
-                let refused = refused.expect("it answers").expect_err("a second cluster");
+                let refused = within(&world, LIMIT, started).await.expect("startup ends");
+                let refused = refused.expect("a result").expect_err("a second cluster");
                 assert!(matches!(refused, StartError::Missed), "{refused}");
             }
         });
@@ -514,7 +518,7 @@ fn nodes_that_lost_their_disks_begin_no_second_cluster_in_whatever_order_they_st
 }
 
 #[test]
-fn a_node_that_moved_finds_the_controller_which_looks_for_it_in_the_old_place() {
+fn a_node_with_a_new_address_registers_while_the_controller_has_the_old_one() {
     let world = TestRuntime::new(10);
     world.block_on(async {
         let mut nodes = start_all(&world, 3).await;
@@ -532,7 +536,7 @@ fn a_node_that_moved_finds_the_controller_which_looks_for_it_in_the_old_place() 
 }
 
 #[test]
-fn a_node_joins_under_a_leader_that_its_list_does_not_name() {
+fn a_node_joins_when_the_quorum_leader_is_not_in_its_node_list() {
     let world = TestRuntime::new(11);
     world.block_on(async {
         let mut nodes = start_all(&world, 3).await;
@@ -545,12 +549,14 @@ fn a_node_joins_under_a_leader_that_its_list_does_not_name() {
         cluster.nodes.remove(3);
         let started = begin_as(&world.machine(5), config);
         let broker = within(&world, LIMIT, started).await;
-        broker.expect("it is taken in").expect("it starts");
+        broker
+            .expect("it is added to the quorum")
+            .expect("it starts");
     });
 }
 
 #[test]
-fn a_broker_that_ran_alone_in_between_is_no_old_copy() {
+fn a_single_node_run_in_between_is_not_mistaken_for_a_restored_backup() {
     let world = TestRuntime::new(17);
     world.block_on(async {
         let mut runtime = world.machine(1);
@@ -560,14 +566,14 @@ fn a_broker_that_ran_alone_in_between_is_no_old_copy() {
             let broker = begin_as(&runtime, config).await.expect("it starts");
             broker.stop().await.expect("it stops cleanly");
             drop(broker);
-            assert_eq!(runtime.marked("broker.old-copy"), 0);
+            assert_eq!(runtime.marked("broker.stale-copy"), 0);
             runtime = runtime.kill();
         }
     });
 }
 
 #[test]
-fn a_broker_that_lost_its_disk_is_taken_in_anew_and_refilled() {
+fn a_broker_that_lost_its_disk_rejoins_the_quorum_and_catches_up() {
     let world = TestRuntime::new(6);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -580,20 +586,21 @@ fn a_broker_that_lost_its_disk_is_taken_in_anew_and_refilled() {
         wipe(&runtime);
         let broker = begin(&runtime, 3, 3).await.expect("it starts");
         let back = Node { runtime, broker };
-        until(&world, "the new disk has everything", || {
+        until(&world, "the wiped broker has caught up", || {
             partition(&back, "t").in_sync.len() == 3 && log_end(&back, "t") == 2
         })
         .await;
     });
 }
 
-/// Asks for partition 0 of topic "t" as a consumer in `rack` that has read up to `from` in epoch 0.
+/// Fetches partition 0 of topic `t` as a consumer in `rack` that has read up to `from` in leader
+/// epoch 0.
 async fn fetch_near(client: &mut Client, rack: &str, from: i64) -> PartitionData {
     let mut answer = fetch_in(client, (0, -1), rack, from).await;
     answer.responses.remove(0).partitions.remove(0)
 }
 
-/// As [`fetch_near`], at `session` with its epoch.
+/// Like [`fetch_near`], in the fetch session `session` (id and epoch).
 async fn fetch_in(
     client: &mut Client,
     session: (i32, i32),
@@ -622,7 +629,7 @@ async fn fetch_in(
 }
 
 #[test]
-fn a_consumer_is_referred_to_the_replica_in_its_rack_in_every_answer_of_a_session() {
+fn every_response_of_a_fetch_session_names_the_preferred_read_replica() {
     let world = TestRuntime::new(8);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -633,8 +640,9 @@ fn a_consumer_is_referred_to_the_replica_in_its_rack_in_every_answer_of_a_sessio
         let follower = follower.expect("there are three");
         leader.produce("t", &batch_of(&["a", "b"])).await;
         let id = fetch_in(&mut leader, (0, 0), "", 0).await.session_id;
-        assert!(id > 0, "a session was made");
-        // There is no other news for the client: no new watermark, and no records from this broker.
+        assert!(id > 0, "a fetch session was created");
+        // Nothing else changes for the client: the high watermark is the same, and this broker
+        // returns no records.
         for (epoch, from) in [(1, 1), (2, 2)] {
             let rack = format!("rack{follower}");
             let answer = fetch_in(&mut leader, (id, epoch), &rack, from).await;
@@ -667,7 +675,8 @@ fn a_consumer_reads_from_the_replica_in_its_own_rack() {
             (read.error_code, values(&read)),
             (0, vec![(0, "a".to_owned())])
         );
-        // One that waits there is woken when the follower hears that more is committed.
+        // A delayed fetch on the follower completes when the follower learns the new high
+        // watermark.
         let later = world.clone();
         world.spawn("write", async move {
             later.sleep(Duration::from_millis(500)).await;

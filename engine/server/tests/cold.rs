@@ -1,5 +1,5 @@
-//! Reads of records that the page cache lacks: other clients are served meanwhile, and the reader
-//! gets an error if the device cannot read.
+//! Reads that miss the page cache: other clients are served meanwhile, and the reader gets an error
+//! if the device fails the read.
 
 mod support;
 
@@ -11,8 +11,8 @@ use support::{Client, batch_of, start, values};
 
 const DEVICE: Duration = Duration::from_millis(100);
 
-/// A world whose device takes [`DEVICE`] for every step. After `cold` the page cache lacks what is
-/// read.
+/// Returns a runtime whose device takes [`DEVICE`] for each operation. After `cold`, reads miss the
+/// page cache.
 fn world(seed: u64) -> TestRuntime {
     let world = TestRuntime::with_sync_time(seed, DEVICE);
     cold(&world, 0);
@@ -26,7 +26,7 @@ fn cold(world: &TestRuntime, permille: u32) {
 }
 
 #[test]
-fn a_read_that_waits_for_the_device_keeps_nobody_else_waiting() {
+fn a_page_cache_miss_does_not_block_other_clients() {
     let world = world(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -48,17 +48,17 @@ fn a_read_that_waits_for_the_device_keeps_nobody_else_waiting() {
         let data = reader.fetched().await;
         assert_eq!(values(&data), [(0, "a".into()), (1, "b".into())]);
         let own = world.mono() - before;
-        assert!(own >= DEVICE, "the reader had its answer after {own:?}");
+        assert!(own >= DEVICE, "the reader got its response after {own:?}");
         assert_eq!(
             world.disk().counts().fetches - fetches,
             1,
-            "nobody waits twice"
+            "the fetch reads from the device only once"
         );
     });
 }
 
 #[test]
-fn what_the_device_cannot_read_is_an_error_of_that_read_only() {
+fn a_device_read_error_fails_only_that_fetch() {
     let world = world(2);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -75,7 +75,7 @@ fn what_the_device_cannot_read_is_an_error_of_that_read_only() {
 }
 
 #[test]
-fn records_are_the_same_wherever_the_page_cache_has_holes() {
+fn fetches_return_the_same_records_whichever_pages_are_cached() {
     for seed in 0..20 {
         let world = world(seed);
         world.block_on(async {

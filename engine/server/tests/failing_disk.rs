@@ -1,4 +1,4 @@
-//! What clients see while the disk is full or fails, and once it works again.
+//! Client-visible behaviour while the disk is full or failing, and after it recovers.
 
 #[allow(dead_code, reason = "each test file uses its part")]
 mod support;
@@ -44,7 +44,7 @@ async fn delete(client: &mut Client, topic: &str) -> i16 {
     answer.responses[0].error_code
 }
 
-/// Deletes records and answers the error code and the log start.
+/// Sends DeleteRecords. Returns the error code and the log start offset.
 async fn trim(client: &mut Client, topic: &str, to: i64) -> (i16, i64) {
     let partition = DeleteRecordsPartition::default()
         .with_partition_index(0)
@@ -85,9 +85,10 @@ async fn commit(client: &mut Client, offset: i64) -> i16 {
     answer.topics[0].partitions[0].error_code
 }
 
-/// For many amounts of free space: whatever was made on the full disk serves once there is room.
+/// For many amounts of free space: a topic that was created on a full disk works once space is
+/// free.
 #[test]
-fn what_a_full_disk_left_half_made_serves_once_there_is_space() {
+fn a_topic_partly_created_on_a_full_disk_works_once_space_is_free() {
     let mut half_made = 0;
     for free in (0..1_500).step_by(25) {
         let world = TestRuntime::new(free);
@@ -107,15 +108,15 @@ fn what_a_full_disk_left_half_made_serves_once_there_is_space() {
                 assert_eq!(produced.error_code, NONE, "{free} bytes free");
             }
             assert_eq!(commit(&mut client, 2).await, NONE, "{free} bytes free");
-            u64::from(exists && committed != NONE) + world.marked("partition.was-missing")
+            u64::from(exists && committed != NONE) + world.marked("partition.reopened")
         });
     }
-    assert!(half_made > 10, "{half_made} times something was half made");
+    assert!(half_made > 10, "only {half_made} partial creations");
 }
 
-/// However many syncs fail: a client that was told that a topic is unknown never sees it again.
+/// However many fsyncs fail, a topic that was reported as unknown never reappears.
 #[test]
-fn a_topic_that_was_told_unknown_does_not_come_back() {
+fn a_topic_reported_as_unknown_does_not_reappear() {
     for failures in 1..=8 {
         let world = TestRuntime::new(u64::from(failures));
         let told = world.block_on(async {
@@ -143,9 +144,9 @@ fn a_topic_that_was_told_unknown_does_not_come_back() {
     }
 }
 
-/// A change that is committed after its client got an error takes effect all the same.
+/// A change that is committed after its client got an error still takes effect.
 #[test]
-fn a_topic_whose_creation_is_decided_late_serves() {
+fn a_topic_whose_creation_commits_late_accepts_writes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -159,8 +160,8 @@ fn a_topic_whose_creation_is_decided_late_serves() {
     });
 }
 
-/// On a disk without room for the new log start a deletion of records is not acknowledged, however
-/// often it is asked for; once it is, a power loss brings no deleted record back.
+/// DeleteRecords is not acknowledged while the disk has no space for the new log start offset,
+/// however often it is retried. Once it is acknowledged, a power loss restores no deleted record.
 #[test]
 fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
     let world = TestRuntime::new(1);
@@ -193,10 +194,10 @@ fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
     });
 }
 
-/// A sync failed, and the next start finds a full disk. What it serves survives a power loss,
-/// because it is written again and synced first.
+/// An fsync fails, and the next startup finds a full disk. The records that the broker then serves
+/// survive a power loss, because recovery rewrites and fsyncs them first.
 #[test]
-fn what_a_start_on_a_full_disk_serves_stays() {
+fn records_served_after_a_startup_on_a_full_disk_are_durable() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -230,10 +231,10 @@ fn what_a_start_on_a_full_disk_serves_stays() {
     assert_eq!(again, read);
 }
 
-/// A bit flips on the platter: readers of that record get an error that clients report, and all
-/// other records are served.
+/// A bit flips on disk: fetches of that record get an error that clients report, and all other
+/// records are served.
 #[test]
-fn damaged_records_are_told_as_such_and_the_others_are_served() {
+fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
     const CORRUPT_MESSAGE: i16 = 2;
     let world = TestRuntime::new(1);
     world.block_on(async {
@@ -270,9 +271,9 @@ fn damaged_records_are_told_as_such_and_the_others_are_served() {
     });
 }
 
-/// Somebody removed a partition's folder: no offset is given out twice, and the start reports it.
+/// A partition's directory was removed: no offset is assigned twice, and startup reports the loss.
 #[test]
-fn a_lost_folder_goes_on_behind_what_was_acknowledged() {
+fn a_partition_that_lost_its_directory_resumes_after_the_acknowledged_offsets() {
     for stops in [true, false] {
         let world = TestRuntime::new(1);
         world.block_on(async {

@@ -1,4 +1,4 @@
-//! What consumers in groups see of one broker, and what is left of them after a crash.
+//! Consumer groups on a single-node broker, and the group state that survives a crash.
 
 #[expect(dead_code, reason = "other tests use the rest of it")]
 mod support;
@@ -121,7 +121,7 @@ async fn commit(
     answer.topics[0].partitions[0].error_code
 }
 
-/// The committed offset of partition 0, with the error code of the group and of the partition.
+/// Returns the error code (of the group or the partition) and the committed offset of partition 0.
 async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64) {
     let request = if version >= 8 {
         let topic = OffsetFetchRequestTopics::default()
@@ -149,7 +149,7 @@ async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64)
             .map_or(-2, |topic| topic.partitions[0].committed_offset);
         return (group.error_code, offset);
     }
-    // While the groups are loaded the answer names no topic.
+    // While the coordinator is loading, the response lists no topics.
     let partition = answer.topics.first().map(|topic| &topic.partitions[0]);
     partition.map_or((answer.error_code, -2), |partition| {
         let code = answer.error_code.max(partition.error_code);
@@ -157,7 +157,7 @@ async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64)
     })
 }
 
-/// The committed offset, once the groups are loaded.
+/// Waits until the coordinator has loaded its groups, and returns the committed offset.
 async fn committed_when_loaded(world: &TestRuntime, client: &mut Client, topic: &str) -> i64 {
     for _ in 0..100 {
         match committed(client, 5, topic).await {
@@ -190,7 +190,7 @@ async fn find(client: &mut Client, version: i16) -> (i16, i32) {
 const NO_DELAY: &[(&str, &str)] = &[("group.initial.rebalance.delay.ms", "0")];
 
 #[test]
-fn one_member_lives_its_life_in_every_version() {
+fn a_member_joins_syncs_commits_and_leaves_in_every_version() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
@@ -296,7 +296,7 @@ fn members_and_offsets_survive_a_power_loss() {
 }
 
 #[test]
-fn the_log_of_offsets_stays_bounded_and_nothing_is_lost_by_it() {
+fn the_offsets_log_stays_bounded_without_losing_offsets() {
     let world = TestRuntime::new(4);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, NO_DELAY).await;
@@ -317,10 +317,11 @@ fn the_log_of_offsets_stays_bounded_and_nothing_is_lost_by_it() {
             client.send(ApiKey::OffsetCommit, 2, &request).await;
             let _: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 2).await;
         }
-        // Whole segments go when retention is looked at next, and their files a minute later.
+        // The next retention check removes whole segments, and their files are deleted a minute
+        // later.
         world.sleep(Duration::from_secs(600)).await;
         let catalog = broker.catalog();
-        let topic = catalog.named("__consumer_offsets").expect("it was made");
+        let topic = catalog.named("__consumer_offsets").expect("it was created");
         let logs = topic.here();
         let sizes = logs.map(|partition| partition.with_log(|log| log.size()));
         let total: u64 = sizes.sum();
@@ -358,7 +359,7 @@ fn a_large_state_is_written_again_only_when_the_log_has_grown_by_twice_its_size(
 }
 
 #[test]
-fn a_coordinator_that_ends_before_any_request_keeps_a_large_state() {
+fn a_coordinator_that_stops_before_any_request_keeps_a_large_state() {
     const LARGE: &[(&str, &str)] = &[("offset.metadata.max.bytes", "50000")];
     let mut world = TestRuntime::with_sync_time(7, SYNC);
     for run in 0..3 {
@@ -373,7 +374,7 @@ fn a_coordinator_that_ends_before_any_request_keeps_a_large_state() {
                 let offsets = committed_many(&mut client, "t", 400).await;
                 assert!(offsets.iter().all(|offset| *offset == 7), "{offsets:?}");
             } else {
-                // The groups are loaded meanwhile. The record has the stop wait for the disk.
+                // The groups load meanwhile. The record makes the shutdown wait for the disk.
                 world.sleep(Duration::from_secs(5)).await;
                 client.send_batch("t", &support::batch_of(&["a"]), 1).await;
                 world.sleep(Duration::from_micros(100)).await;
@@ -387,7 +388,7 @@ fn a_coordinator_that_ends_before_any_request_keeps_a_large_state() {
 }
 
 #[test]
-fn a_failed_sync_refuses_the_commit_and_the_groups_come_back() {
+fn a_failed_fsync_rejects_the_commit_and_the_groups_are_reloaded() {
     let world = TestRuntime::with_sync_time(5, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
@@ -468,7 +469,7 @@ fn groups_are_listed_described_and_deleted() {
 }
 
 #[test]
-fn offsets_of_unknown_topics_are_refused_before_the_group_is_asked() {
+fn offsets_of_unknown_topics_are_rejected_before_the_group_is_checked() {
     let world = TestRuntime::new(7);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
@@ -479,7 +480,7 @@ fn offsets_of_unknown_topics_are_refused_before_the_group_is_asked() {
 }
 
 #[test]
-fn producer_ids_are_never_given_twice_also_after_a_power_loss() {
+fn producer_ids_are_never_reused_even_after_a_power_loss() {
     let mut world = TestRuntime::with_sync_time(8, SYNC);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..3 {
@@ -520,10 +521,10 @@ fn producer_ids_are_never_given_twice_also_after_a_power_loss() {
     }
 }
 
-/// A commit of so many offsets that it takes several batches, on a disk with room for some of
-/// them: all of it is there after a restart, or nothing.
+/// An offset commit spans several batches, and the disk has space for only some of them. After a
+/// restart, either all of its offsets are present or none.
 #[test]
-fn a_large_commit_on_a_full_disk_is_there_as_a_whole_or_not_at_all() {
+fn a_large_commit_on_a_full_disk_is_atomic() {
     const PARTITIONS: i32 = 50;
     const LARGE: &[(&str, &str)] = &[
         ("group.initial.rebalance.delay.ms", "0"),
@@ -540,7 +541,7 @@ fn a_large_commit_on_a_full_disk_is_there_as_a_whole_or_not_at_all() {
             world.disk().set_free(step * 160_000 + 5_000);
             commit_many(&mut client, "t", PARTITIONS, 8).await
         });
-        taken_back += world.marked("partition.append-taken-back");
+        taken_back += world.marked("partition.append-rolled-back");
         let world = world.kill();
         world.disk().set_free(u64::MAX / 2);
         world.block_on(async {
@@ -558,7 +559,7 @@ fn a_large_commit_on_a_full_disk_is_there_as_a_whole_or_not_at_all() {
             }
         });
     }
-    assert!(whole > 1 && none > 1, "{whole} whole, {none} not there");
+    assert!(whole > 1 && none > 1, "{whole} applied, {none} rejected");
     assert!(taken_back > 1, "{taken_back} were written in part");
 }
 
@@ -575,7 +576,7 @@ async fn make(client: &mut Client, topic: &str, partitions: i32) {
     assert_eq!(answer.topics[0].error_code, 0);
 }
 
-/// Commits `offset` in every partition with much metadata; answers the largest error code.
+/// Commits `offset` with large metadata for every partition. Returns the highest error code.
 async fn commit_many(client: &mut Client, topic: &str, partitions: i32, offset: i64) -> i16 {
     let metadata = "m".repeat(30_000);
     let partitions = (0..partitions).map(|partition| {

@@ -1,5 +1,5 @@
-//! Random well-formed requests of every API: none of them ends the broker, keeps others from being
-//! served, or leaves something behind that a start cannot read.
+//! Random well-formed requests of every API: none may crash the broker, block other clients, or
+//! write data that the next startup cannot read.
 
 #[allow(dead_code, reason = "each test file uses its part")]
 mod support;
@@ -22,18 +22,18 @@ use highwater_sim_disk::{Tear, TestRuntime};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use support::{Client, batch_of, start_with};
 
-/// How many worlds there are, and how many requests before and after the restart of each broker.
+/// The number of seeds. Each sends `REQUESTS` requests before a restart and again after it.
 const SEEDS: u64 = 10;
 const REQUESTS: usize = 1_000;
 
-/// A client that hears nothing for so long goes away.
+/// A client reconnects after waiting this long for a response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// One in so many requests comes from a real group member, so that random ones find a group to
-/// change.
+/// One in this many requests comes from a real group member, so that the random requests have a
+/// group to act on.
 const MEANT: usize = 20;
 
-/// What names and settings are made of.
+/// The strings used as names and config values.
 const WORDS: [&str; 12] = [
     "",
     "t",
@@ -49,13 +49,13 @@ const WORDS: [&str; 12] = [
     "__consumer_offsets",
 ];
 
-/// What the requests of one world are made of.
+/// The request generator for one run of the broker.
 struct Talk {
     world: TestRuntime,
     words: Vec<String>,
     contents: Vec<Bytes>,
     ids: Vec<[u8; 16]>,
-    /// Assignments that were given out.
+    /// The number of successful SyncGroup requests.
     synced: usize,
 }
 
@@ -93,7 +93,7 @@ impl Talk {
         frame(key, version, &body)
     }
 
-    /// A static member joins the group `g` and, when it leads, assigns.
+    /// Joins group `g` as a static member and, as the leader, sends the assignment.
     async fn mean_it(&mut self, client: &mut Client) -> Option<()> {
         let (group, instance) = (GroupId(text("g")), Some(text("i")));
         let protocol = JoinGroupRequestProtocol::default()
@@ -158,7 +158,7 @@ impl Talk {
     }
 }
 
-/// A whole request. Its client id is as long as a string may be, and is not UTF-8.
+/// Builds a request frame whose client id has the maximum length and is not UTF-8.
 fn frame(key: ApiKey, version: i16, body: &[u8]) -> Bytes {
     let mut frame = BytesMut::from(&[0; 4][..]);
     put_header(key, version, Some(&[0xff; i16::MAX as usize]), &mut frame);
@@ -184,7 +184,7 @@ impl Drop for Told {
 }
 
 #[test]
-fn no_request_ends_the_broker_or_spoils_its_next_start() {
+fn no_request_crashes_the_broker_or_breaks_its_next_startup() {
     let mut synced = 0;
     for seed in 0..SEEDS {
         let _told = Told(seed);
@@ -208,5 +208,5 @@ fn no_request_ends_the_broker_or_spoils_its_next_start() {
             });
         }
     }
-    assert!(synced > 100, "{synced} assignments were given out");
+    assert!(synced > 100, "only {synced} SyncGroup requests succeeded");
 }

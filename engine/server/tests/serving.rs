@@ -1,4 +1,4 @@
-//! What a client sees of one broker, and what is left after its machine lost power.
+//! Produce and Fetch on a single-node broker, and the data that survives a power loss.
 
 mod support;
 
@@ -15,7 +15,7 @@ use support::{Client, batch_of, start, start_with, values};
 const SYNC: Duration = Duration::from_millis(5);
 
 #[test]
-fn what_is_acknowledged_is_read_back_in_order() {
+fn acknowledged_records_are_read_back_in_order() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     world.block_on(async {
         let (_broker, report, address) = start(&world).await;
@@ -32,7 +32,7 @@ fn what_is_acknowledged_is_read_back_in_order() {
 }
 
 #[test]
-fn what_is_acknowledged_survives_a_power_loss() {
+fn acknowledged_records_survive_a_power_loss() {
     let world = TestRuntime::with_sync_time(2, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -83,7 +83,7 @@ fn batches_in_flight_on_one_connection_share_a_sync() {
 }
 
 #[test]
-fn a_parked_fetch_wakes_when_a_batch_is_durable() {
+fn a_delayed_fetch_completes_when_a_batch_is_durable() {
     let world = TestRuntime::with_sync_time(4, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -105,7 +105,7 @@ fn a_parked_fetch_wakes_when_a_batch_is_durable() {
 }
 
 #[test]
-fn a_fetch_with_nothing_to_read_answers_when_its_wait_is_over() {
+fn an_empty_fetch_completes_after_max_wait() {
     let world = TestRuntime::new(5);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -117,13 +117,13 @@ fn a_fetch_with_nothing_to_read_answers_when_its_wait_is_over() {
         let took = world.mono() - before;
         assert!(
             took >= Duration::from_millis(500),
-            "it answered after {took:?}"
+            "the fetch completed after {took:?}"
         );
     });
 }
 
 #[test]
-fn a_failed_sync_refuses_the_batch_and_the_partition_comes_back() {
+fn a_failed_fsync_rejects_the_batch_and_the_partition_recovers() {
     let world = TestRuntime::with_sync_time(6, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -147,7 +147,7 @@ fn a_failed_sync_refuses_the_batch_and_the_partition_comes_back() {
 }
 
 #[test]
-fn producers_go_on_after_a_power_loss_that_took_all_they_wrote() {
+fn producers_continue_after_a_power_loss_that_lost_all_their_records() {
     let in_memory = [("durability", "replicated")];
     let world = TestRuntime::new(12);
     let batch = |id, sequence| batch_of(&["a"]).with_producer(id, 0, sequence);
@@ -177,7 +177,8 @@ fn producers_go_on_after_a_power_loss_that_took_all_they_wrote() {
     });
 }
 
-/// The clients of a topic that an older copy of the metadata lacks have it made anew at once.
+/// The metadata is restored from an older copy that lacks a topic, and clients recreate that topic
+/// at once.
 #[test]
 fn records_of_a_topic_that_restored_metadata_lacks_are_kept() {
     let mut world = TestRuntime::new(13);
@@ -212,7 +213,7 @@ fn records_of_a_topic_that_restored_metadata_lacks_are_kept() {
     let folders = world.disk().list("").expect("a disk");
     let kept = folders.iter().find(|entry| entry.name.starts_with('+'));
     let kept = kept.expect("the first topic's records are there");
-    let files = world.disk().list(&kept.name).expect("a folder");
+    let files = world.disk().list(&kept.name).expect("a directory");
     assert!(files.iter().any(|file| file.name.ends_with(".msg")));
 }
 
@@ -224,7 +225,7 @@ fn a_clean_stop_leaves_nothing_to_scan() {
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
-        broker.stop().await.expect("the disk is well");
+        broker.stop().await.expect("a healthy disk");
     });
     let world = world.kill();
     world.block_on(async {
@@ -252,7 +253,7 @@ fn a_metadata_request_that_claims_a_huge_array_closes_its_connection() {
 }
 
 #[test]
-fn a_parked_fetch_of_a_client_that_is_gone_holds_no_connection() {
+fn a_delayed_fetch_of_a_disconnected_client_releases_its_connection() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = support::start_with(&world, &[("max.connections", "1")]).await;
@@ -269,7 +270,7 @@ fn a_parked_fetch_of_a_client_that_is_gone_holds_no_connection() {
 }
 
 #[test]
-fn clients_that_speak_no_kafka_do_not_fill_the_log() {
+fn non_kafka_clients_do_not_flood_the_log() {
     let world = TestRuntime::new(10);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -293,7 +294,7 @@ fn clients_that_speak_no_kafka_do_not_fill_the_log() {
         stranger().await;
         let told = rejected();
         assert!(
-            told.len() == 1 && told[0].ends_with("; so were 99 others since the last such line"),
+            told.len() == 1 && told[0].ends_with(" (99 similar messages suppressed)"),
             "{told:?}"
         );
     });

@@ -1,22 +1,22 @@
-//! Identities: topics, partitions, segments, brokers, producers and their epochs.
+//! Identifiers of topics, partitions, segments, brokers and producers, and their epochs.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// The number of a leadership, handed out by the metadata quorum only; it never goes back.
+/// A partition's leader epoch. Only the metadata quorum assigns it, and it never decreases.
 ///
-/// Kafka writes it as a signed 32-bit number; "no epoch" (-1) is `Option::None` here.
+/// Kafka encodes it as a signed 32-bit integer; "no epoch" (-1) is `Option::None` here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaderEpoch(pub u32);
 
 impl LeaderEpoch {
-    /// The epoch as Kafka writes it.
+    /// Returns the epoch in Kafka's wire representation.
     #[must_use]
     pub fn wire(self) -> i32 {
         i32::try_from(self.0).expect("an epoch stays below 2^31")
     }
 
-    /// Reads an epoch from a Kafka client; `None` for -1 and every other negative number.
+    /// Converts an epoch from the wire; returns `None` for -1 and any other negative value.
     #[must_use]
     pub fn from_wire(wire: i32) -> Option<Self> {
         u32::try_from(wire).ok().map(Self)
@@ -29,7 +29,7 @@ impl fmt::Display for LeaderEpoch {
     }
 }
 
-/// A broker's number in its cluster, from 1 on.
+/// A broker's id within its cluster, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerId(pub u32);
 
@@ -39,7 +39,7 @@ impl fmt::Display for BrokerId {
     }
 }
 
-/// A segment's number in its partition, from 0 on; never reused.
+/// A segment's sequence number within its partition, starting at 0; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SegmentNo(pub u64);
 
@@ -49,31 +49,31 @@ impl fmt::Display for SegmentNo {
     }
 }
 
-/// An idempotent producer's number; never negative, never reused.
+/// An idempotent producer's id; never negative, never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(pub i64);
 
-/// An idempotent producer's epoch. Kafka accepts -1 beside a producer id (kafka item 16).
+/// An idempotent producer's epoch. Kafka accepts -1 together with a producer id (kafka item 16).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerEpoch(pub i16);
 
-/// A topic's identity: new each time a topic is created, also under an old name.
+/// A topic's unique id. A topic that is recreated under the same name gets a new id.
 ///
-/// All zero means "no id" on the wire and is never given to a topic. Source: KIP-516.
+/// All zeros means "no id" on the wire and is never assigned to a topic. Source: KIP-516.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub [u8; 16]);
 
 impl TopicId {
-    /// Kafka's "no id".
+    /// The all-zero id, meaning "no id". Kafka: `Uuid.ZERO_UUID`.
     pub const NONE: Self = Self([0; 16]);
 
-    /// The id as the `uuid` type that message structs carry.
+    /// Converts the id to the `Uuid` type used in message structs.
     #[must_use]
     pub fn uuid(self) -> uuid::Uuid {
         uuid::Uuid::from_bytes(self.0)
     }
 
-    /// The id as Kafka's tools show it: 22 characters of base64 for URLs.
+    /// Formats the id as Kafka's tools do: 22 characters of URL-safe base64.
     ///
     /// Source: Kafka, `Uuid.toString`; RFC 4648, section 5, without padding.
     #[must_use]
@@ -91,7 +91,7 @@ impl TopicId {
             .collect()
     }
 
-    /// The id in a message struct.
+    /// Converts from the `Uuid` type used in message structs.
     #[must_use]
     pub fn from_uuid(id: uuid::Uuid) -> Self {
         Self(*id.as_bytes())
@@ -99,7 +99,7 @@ impl TopicId {
 }
 
 impl fmt::Display for TopicId {
-    /// 32 hexadecimal digits.
+    /// Formats the id as 32 hexadecimal digits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
@@ -111,17 +111,17 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// One partition of one topic, by name. Cheap to clone.
+/// A topic name and a partition index. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The topic's name: at most 249 of `[a-zA-Z0-9._-]`.
+    /// The topic name: at most 249 characters from `[a-zA-Z0-9._-]`.
     pub topic: Arc<str>,
-    /// The partition's number, from 0 on.
+    /// The partition index, starting at 0.
     pub partition: u32,
 }
 
 impl fmt::Display for TopicPartition {
-    /// The name of the partition's folder, such as `orders-3`.
+    /// Formats as the partition's directory name, such as `orders-3`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
     }
@@ -131,9 +131,9 @@ impl fmt::Display for TopicPartition {
 mod tests {
     use super::*;
 
-    /// The expected texts are those of Kafka's `Uuid.toString`.
+    /// The expected strings are the output of Kafka's `Uuid.toString`.
     #[test]
-    fn a_topic_id_is_shown_as_kafka_shows_it() {
+    fn a_topic_id_is_formatted_as_in_kafka() {
         assert_eq!(TopicId::NONE.kafka_text(), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(TopicId([0xFF; 16]).kafka_text(), "_____________________w");
         let mut one = [0; 16];

@@ -1,4 +1,4 @@
-//! The engine's vocabulary: every number that could be mixed up is a type of its own.
+//! The engine's basic types: newtypes for all numbers that could be confused with each other.
 
 mod ids;
 mod offset;

@@ -1,8 +1,8 @@
-//! Places in a log: an offset counts records, a position counts bytes.
+//! Locations in a log: an [`Offset`] counts records, a [`Position`] counts bytes.
 
 use std::fmt;
 
-/// The number of a record in its partition; the first record ever written is 0.
+/// The offset of a record in its partition; the first record ever written has offset 0.
 ///
 /// An `end` is exclusive: the offset that the next record will get.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -11,13 +11,13 @@ pub struct Offset(pub u64);
 impl Offset {
     /// The offset of the first record ever written to a partition.
     pub const ZERO: Self = Self(0);
-    /// Larger than any offset that a record can have: Kafka's offsets are signed.
+    /// An upper bound on all record offsets: `i64::MAX`, because Kafka's offsets are signed.
     pub const MAX: Self = Self(i64::MAX as u64);
 
-    /// The offset `count` records further on.
+    /// Returns this offset advanced by `count` records.
     ///
     /// # Panics
-    /// When the sum leaves the range of offsets: a log of 2^63 records is a bug.
+    /// If the sum exceeds [`Offset::MAX`]: a log of 2^63 records is a bug.
     #[must_use]
     pub fn plus(self, count: u64) -> Self {
         let sum = self
@@ -31,19 +31,19 @@ impl Offset {
         Self(sum)
     }
 
-    /// How many records lie in `[earlier, self)`; 0 when `earlier` is not earlier.
+    /// Returns the number of offsets in `[earlier, self)`, or 0 if `earlier >= self`.
     #[must_use]
     pub fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// The offset as Kafka writes it: a signed 64-bit number.
+    /// Returns the offset in Kafka's wire representation, a signed 64-bit integer.
     #[must_use]
     pub fn wire(self) -> i64 {
         i64::try_from(self.0).expect("an offset is at most Offset::MAX")
     }
 
-    /// Reads an offset from a Kafka client; `None` when it is negative.
+    /// Converts an offset from the wire; returns `None` if it is negative.
     #[must_use]
     pub fn from_wire(wire: i64) -> Option<Self> {
         u64::try_from(wire).ok().map(Self)

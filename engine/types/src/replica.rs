@@ -1,48 +1,51 @@
-//! How far replicas have come, as they report it to their leaders, and where leaders have rolled.
+//! Follower fetch positions, and the segment boundaries that leaders send to followers.
 
 use crate::{LeaderEpoch, Offset, SegmentNo, TopicId};
 
-/// What a replica reports to its leader.
+/// The per-partition state that a follower reports to its leader in a follower fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaPosition {
-    /// The topic.
+    /// The topic id.
     pub topic: TopicId,
-    /// The partition.
+    /// The partition index.
     pub partition: u32,
-    /// The epoch of the leader that it follows.
+    /// The epoch of the leader that the follower is fetching from.
     pub leader_epoch: LeaderEpoch,
-    /// Its log end; it asks for the records from there on.
+    /// The follower's log end offset, which is also the fetch offset.
     pub end: Offset,
-    /// Everything below is on its platter.
+    /// All records below this offset are durable on the follower.
     pub synced: Offset,
-    /// The newest epoch in its log; `None` for an empty log that never had one.
+    /// The latest leader epoch in the follower's log; `None` for an empty log that never had one.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Where its active segment starts: shows whether the leader has rolled since.
+    /// The start offset of the follower's active segment; shows whether the leader has rolled
+    /// since.
     pub segment_start: Offset,
-    /// The smallest number that its next segment may get.
+    /// The smallest segment number that the follower's next segment may have.
     pub next_segment: SegmentNo,
-    /// The high watermark that it knows.
+    /// The follower's high watermark.
     pub high_watermark: Offset,
-    /// Its log start.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
 impl ReplicaPosition {
-    /// Whether the disk lost the front of the replica's log, so that it asks where the leader's log
-    /// starts. It then reports a high watermark below its log start, which no whole log has.
+    /// Whether the follower lost the head of its log and is requesting the leader's log start
+    /// offset. It signals this with a high watermark below its log start offset, which an intact
+    /// log never has.
     #[must_use]
     pub fn asks_start(&self) -> bool {
         self.high_watermark < self.log_start
     }
 }
 
-/// A segment of a leader's log. Followers roll where the leader did, with equal segment headers.
+/// Identifies a segment of the leader's log. Followers roll at the same offsets as the leader and
+/// write identical segment headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentPlace {
-    /// Its number.
+    /// The segment number.
     pub no: SegmentNo,
-    /// The offset that it starts at.
+    /// The segment's start offset.
     pub start: Offset,
-    /// When the leader made it, in wall-clock ms.
+    /// When the leader created the segment, in wall-clock ms.
     pub created_ms: i64,
 }

@@ -1,32 +1,33 @@
-//! What the cluster has on record of a sealed segment.
+//! The cluster metadata that describes a sealed segment.
 
 use crate::{Offset, SegmentNo};
 
-/// A sealed segment as its partition's leader has it. Replicas are byte-identical, so each can be
-/// compared with it.
+/// The range, size and checksum of a sealed segment on the partition leader. Replicas are
+/// byte-identical, so each can be verified against it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedSegment {
-    /// Its number.
+    /// The segment number.
     pub no: SegmentNo,
-    /// The first offset that may lie in it.
+    /// The segment's start offset (inclusive).
     pub start: Offset,
-    /// The start of the next segment; past `start`.
+    /// The start offset of the next segment; greater than `start`.
     pub end: Offset,
-    /// Bytes of its content, header included. Positions in a segment have 32 bits.
+    /// The size in bytes, including the header. Positions in a segment fit in 32 bits.
     pub bytes: u32,
-    /// CRC-32C of these bytes.
+    /// The CRC-32C of the whole segment.
     pub crc: u32,
 }
 
 impl SealedSegment {
-    /// Whether a segment with this number, start and end must have the same bytes as this one. A
-    /// replica that cut its log may have the same records in a segment with another header.
+    /// Whether a segment with this number, start and end must be byte-identical to this one. A
+    /// replica that truncated its log may hold the same records in a segment with a different
+    /// header.
     #[must_use]
     pub fn is(&self, no: SegmentNo, start: Offset, end: Offset) -> bool {
         (self.no, self.start, self.end) == (no, start, end)
     }
 
-    /// Whether both hold a common offset.
+    /// Whether the offset ranges of the two segments overlap.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         self.start < other.end && other.start < self.end

@@ -1,47 +1,49 @@
-//! Turns errors of the file system into the engine's errors and into messages for the operator.
+//! Converts file system errors into engine errors and operator-facing messages.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use highwater_runtime::{DiskError, DiskErrorKind};
 
-/// A data folder that could not be opened; the message says what to do.
+/// An error opening a data directory. The message explains how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process uses the folder.
-    #[error("data folder {} is locked by pid {pid}. Another broker uses it. Stop that broker, or choose another folder with --data-dir.", folder.display())]
+    /// Another process uses the directory.
+    #[error("data directory {} is locked by another broker (pid {pid}). Stop that broker, or \
+        choose another directory with --data-dir.", folder.display())]
     Locked {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// The process that holds the lock, `?` when it did not write its number.
+        /// The pid of the lock holder, or `?` if it is unknown.
         pid: String,
     },
-    /// The folder or its files may not be written by this user.
-    #[error("data folder {} cannot be written: {why}. Give this user the right to write it, or choose another folder with --data-dir.", folder.display())]
+    /// This user has no write access to the directory or its files.
+    #[error("data directory {} is not writable: {why}. Grant this user write access, or choose \
+        another directory with --data-dir.", folder.display())]
     NoRight {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
-    /// It is no folder.
-    #[error("{} is a file, not a folder. Choose a folder for the data with --data-dir.", path.display())]
+    /// The path is not a directory.
+    #[error("{} is a file, not a directory. Choose a directory for the data with --data-dir.", path.display())]
     File {
         /// The path.
         path: PathBuf,
     },
     /// This process has too many files open.
-    #[error("data folder {} cannot be opened: {}.", folder.display(), DiskErrorKind::FileLimit)]
+    #[error("data directory {} cannot be opened: {}.", folder.display(), DiskErrorKind::FileLimit)]
     FileLimit {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
     },
-    /// Another reason.
-    #[error("data folder {} cannot be opened: {why}. Check the path and the disk, or choose another folder with --data-dir.", folder.display())]
+    /// Any other error.
+    #[error("data directory {} cannot be opened: {why}. Check the path and the disk, or choose another directory with --data-dir.", folder.display())]
     Failed {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What the system said.
+        /// The OS error message.
         why: String,
     },
 }
@@ -60,22 +62,23 @@ impl OpenError {
     }
 }
 
-/// The system's text without its number: `Permission denied`, not `... (os error 13)`.
+/// The OS error message without its number: `Permission denied`, not `... (os error 13)`.
 fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
-/// The engine's error for `error`, with which `op` on `path` failed.
+/// Converts the `error` of operation `op` on `path` into a [`DiskError`].
 pub(crate) fn disk_error(op: &'static str, path: &str, error: &io::Error) -> DiskError {
     let kind = match error.raw_os_error() {
         Some(libc::ENOSPC | libc::EDQUOT) => DiskErrorKind::Full,
         Some(libc::EMFILE | libc::ENFILE) => DiskErrorKind::FileLimit,
         Some(libc::EFBIG) => DiskErrorKind::SizeLimit,
-        // EBADF: the file was opened for reading only, because it may not be written.
+        // EBADF: the file is not writable and was therefore opened read-only.
         Some(libc::EACCES | libc::EPERM | libc::EROFS | libc::EBADF) => DiskErrorKind::ReadOnly,
         _ => match error.kind() {
-            // A folder where a file is wanted, or the reverse: what was asked for does not exist.
+            // A directory where a file is expected, or the reverse: the requested entry does not
+            // exist.
             ErrorKind::NotFound | ErrorKind::IsADirectory | ErrorKind::NotADirectory => {
                 DiskErrorKind::NotFound
             }
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_the_process_are_no_damage() {
+    fn process_limits_are_not_reported_as_disk_failures() {
         for (code, kind) in [
             (libc::EMFILE, DiskErrorKind::FileLimit),
             (libc::ENFILE, DiskErrorKind::FileLimit),

@@ -1,8 +1,8 @@
-//! An open file that grows at its end.
+//! An open, append-only file.
 //!
-//! Its length is published after the bytes are in the page cache, so a reader that sees the
-//! length sees the bytes. Space is reserved ahead of a file that grows fast; the reservation
-//! never shows in its length.
+//! The length is published after the bytes are in the page cache, so a reader that sees the length
+//! also sees the bytes. Space is preallocated for fast-growing files; preallocation never changes
+//! the visible length.
 
 use std::fs;
 use std::future::Future;
@@ -22,25 +22,25 @@ use super::files::{Inode, OpenFiles, Removed};
 use super::map::Map;
 use super::{RealDisk, lost_job};
 
-/// A file earns reserved space when this much was appended to it since it was opened.
+/// Preallocation starts once this many bytes have been appended since the file was opened.
 const RESERVE_AFTER_BYTES: u64 = 1024 * 1024;
-/// One reservation is the bytes appended so far divided by this, within the bounds below. So many
-/// files of middling size do not take a multiple of their bytes.
+/// Each preallocation is the bytes appended so far divided by this, within the bounds below. This
+/// keeps many medium-sized files from occupying a multiple of their size.
 const RESERVE_SHARE: u64 = 8;
 const RESERVE_STEP_BYTES_MIN: u64 = 1024 * 1024;
 const RESERVE_STEP_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Nothing is reserved when the disk has less free space than this: others need it more.
+/// No space is preallocated when the disk has less free space than this.
 const RESERVE_FREE_BYTES_MIN: u64 = 2 * 1024 * 1024 * 1024;
-/// Nothing is reserved when more files than this are open: it would cost more than it gains.
+/// No space is preallocated when more files than this are open: it would cost more than it gains.
 const RESERVE_FILES_MAX: usize = 2_000;
-/// Bytes behind a prefetched range that are brought into memory as well.
+/// Bytes to read ahead after a prefetched range.
 const AHEAD_BYTES: u64 = 1024 * 1024;
-/// Bytes of one request to read ahead: no more than any kernel's default window.
+/// Size of one readahead call; no larger than any kernel's default window.
 const READ_AHEAD_STEP_BYTES: usize = 128 * 1024;
-/// Parts of one vectored write. Source: `IOV_MAX`.
+/// Maximum buffers in one vectored write. Source: `IOV_MAX`.
 const PARTS_MAX: usize = 1024;
 
-/// An open file. Clones share it, and so do two opens of one file.
+/// An open file. Clones share state, and so do separate opens of the same file.
 #[derive(Clone)]
 pub struct RealFile {
     inner: Arc<FileInner>,
@@ -54,7 +54,7 @@ pub(super) struct FileInner {
     /// The visible length; stored with release after the bytes are in the page cache.
     len: AtomicU64,
     sealed: AtomicBool,
-    /// A write failed half-way: what is behind `len` is unknown and must stay for recovery.
+    /// Set after a partial write: the bytes after `len` are unknown and must be kept for recovery.
     failed: AtomicBool,
     read_only: bool,
     writer: Mutex<WriterState>,
@@ -78,8 +78,8 @@ impl FileInner {
         read_only: bool,
         files: &Arc<OpenFiles>,
     ) -> Self {
-        // A killed process did not give its reserved space back. A smaller surplus may come from
-        // the file system itself.
+        // A killed process does not release its preallocated space. A smaller surplus may be file
+        // system overhead.
         let is_reserved = !read_only && allocated > len + RESERVE_STEP_BYTES_MIN / 2;
         let writer = WriterState {
             appended: 0,
@@ -100,7 +100,7 @@ impl FileInner {
         }
     }
 
-    /// The file has lost its name. `removed` is kept until the file is closed.
+    /// Records that the file was unlinked. `removed` is kept until the file is closed.
     pub(super) fn is_removed(&self, removed: Removed) {
         let mut slot = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
         *slot = Some(removed);
@@ -110,17 +110,17 @@ impl FileInner {
         disk_error(op, &self.path, error)
     }
 
-    /// Whether a write failed half-way.
+    /// Whether a write failed partway.
     pub(super) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Writers hold this for a system call or two, never longer.
+    /// Locks the writer state. The lock is held for at most a system call or two.
     fn writer(&self) -> MutexGuard<'_, WriterState> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses to change a file of a folder that is open for reading only.
+    /// Fails with `ReadOnly` if the data directory was opened read-only.
     fn may_change(&self, op: &'static str) -> Result<(), DiskError> {
         if self.read_only {
             let path = self.path.clone();
@@ -133,7 +133,7 @@ impl FileInner {
         Ok(())
     }
 
-    /// A map that shows `[position, position + len)`, which must lie below the file's length.
+    /// Returns a map that covers `[position, position + len)`. The range must be within the file.
     fn map(&self, position: u64, len: usize) -> Result<Map, DiskError> {
         let committed = self.len.load(Ordering::Acquire);
         let end = position
@@ -155,9 +155,9 @@ impl FileInner {
         }
     }
 
-    /// Asks the device for `range` without waiting for it. Only a hint: nothing fails.
+    /// Starts asynchronous readahead of `range`. Best effort: errors are ignored.
     fn read_ahead(&self, range: Range<u64>) {
-        // The kernel shortens a request to what the device takes at once, so ask in small steps.
+        // The kernel caps each request at the device's limit, so issue small requests.
         for at in range.clone().step_by(READ_AHEAD_STEP_BYTES) {
             let len = (range.end - at).min(READ_AHEAD_STEP_BYTES as u64) as usize;
             let Ok(at) = i64::try_from(at) else { return };
@@ -166,7 +166,7 @@ impl FileInner {
         }
     }
 
-    /// Reserves space behind `end` for a file that grows fast. Only a hint: nothing fails.
+    /// Preallocates space after `end` for a fast-growing file. Best effort: errors are ignored.
     fn reserve(&self, writer: &mut WriterState, end: u64, root: &std::path::Path) {
         if writer.appended < RESERVE_AFTER_BYTES || end < writer.reserved_to {
             return;
@@ -174,8 +174,8 @@ impl FileInner {
         let free = super::files::free_bytes(root).unwrap_or(0);
         let step = writer.appended / RESERVE_SHARE;
         let step = step.clamp(RESERVE_STEP_BYTES_MIN, RESERVE_STEP_BYTES_MAX);
-        // Set before the checks below: after a refusal, too, the next try waits for a step's worth
-        // of appends.
+        // Set before the checks below, so that a skipped preallocation is also retried only after
+        // another `step` bytes.
         writer.reserved_to = end + step;
         if free < RESERVE_FREE_BYTES_MIN || self.files.count() > RESERVE_FILES_MAX {
             return;
@@ -198,11 +198,11 @@ impl Drop for FileInner {
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
         if writer.reserved_to > len && !self.failed.load(Ordering::Acquire) {
-            // Gives reserved space back. A removed file gives it back by itself.
+            // Release preallocated space. For an unlinked file the kernel does that anyway.
             if let Err(error) = self.file.set_len(len) {
                 debug_assert!(
                     false,
-                    "cannot give the reserved space of {path:?} back: {error}"
+                    "cannot release the preallocated space of {path:?}: {error}"
                 );
             }
         }
@@ -230,11 +230,11 @@ impl File for RealFile {
             Ok(added) => added,
             Err(error) => {
                 let error = inner.error("append", &error);
-                // A full disk may have taken a part. Once that is cut off, the file is as it was.
+                // A full disk may leave a partial write. Truncating it restores the file.
                 let cut = || inner.file.set_len(start).is_ok();
                 if error.kind == DiskErrorKind::Full && !cut() {
                     inner.failed.store(true, Ordering::Release);
-                    let kind = DiskErrorKind::Failed("full, and cannot be cut back".to_owned());
+                    let kind = DiskErrorKind::Failed("disk full; truncation failed".to_owned());
                     return Err(DiskError { kind, ..error });
                 }
                 if error.kind != DiskErrorKind::Full {
@@ -287,8 +287,8 @@ impl File for RealFile {
             return Ok(Bytes::new());
         }
         let map = self.inner.map(position, len)?;
-        // Reading a mapped byte that the device cannot give would end the process. `populate`
-        // answers an error instead.
+        // Touching a mapped page that the device cannot read raises SIGBUS. `populate` returns an
+        // error instead.
         if !map.is_resident(position, len) {
             let populated = map.populate(position, len);
             populated.map_err(|error| self.inner.error("view", &error))?;
@@ -304,21 +304,21 @@ impl File for RealFile {
         if len == 0 {
             return None;
         }
-        // If the file cannot be mapped, a view of it fails, too, and says why.
+        // If the file cannot be mapped, the later `view` also fails and reports the error.
         let map = self.inner.map(position, len).ok()?;
         let end = position + len as u64;
         // The file may have outgrown the map.
         let ahead = end..self.len().min(map.capacity()).min(end + AHEAD_BYTES);
         let inner = Arc::clone(&self.inner);
         if map.is_resident(position, len) {
-            // A reader that goes on in order finds the next bytes on their way.
+            // Start readahead for a sequential reader.
             if !ahead.is_empty() && !map.is_resident(ahead.end - 1, 1) {
                 drop(self.disk.inner.readers.run(move || inner.read_ahead(ahead)));
             }
             return None;
         }
         let done = self.disk.inner.readers.run(move || {
-            // Ask the device for the whole range before waiting for any of it.
+            // Issue reads for the whole range before waiting for any of it.
             inner.read_ahead(position..ahead.end);
             map.populate(position, len)
                 .map_err(|error| inner.error("prefetch", &error))
@@ -338,7 +338,7 @@ impl File for RealFile {
             len <= before,
             "truncate to {len} would lengthen a file of {before} bytes"
         );
-        // The length goes first: from now on no new view reaches into the part that is cut.
+        // Update the length first, so that no new view reaches into the truncated range.
         inner.len.store(len, Ordering::Release);
         inner
             .file
@@ -352,8 +352,8 @@ impl File for RealFile {
         let (inner, disk) = (Arc::clone(&self.inner), self.disk.clone());
         let done = self.disk.syncs_of(&inner.path).run(move || {
             inner.file.sync_data().map_err(|error| {
-                // This file says that the page cache can be trusted. It is removed here, because
-                // the process may be killed before the waiting task learns of the failure.
+                // This marker file states that the page cache can be trusted. Remove it here,
+                // because the process may be killed before the waiting task sees the failure.
                 let _ = fs::remove_file(disk.absolute(PAGE_CACHE_TRUST_FILE));
                 inner.error("sync", &error)
             })
@@ -381,7 +381,7 @@ impl File for RealFile {
     }
 }
 
-/// Writes all of `parts` from `start` on; answers how many bytes that were.
+/// Writes all of `parts` at position `start` and returns the number of bytes written.
 fn write_all_at(file: &fs::File, parts: &[&[u8]], start: u64) -> io::Result<u64> {
     if let [one] = parts {
         file.write_all_at(one, start)?;
@@ -422,33 +422,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_opened_again_after_a_torn_append_shows_the_torn_bytes() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk = RealDisk::open(folder.path()).expect("nobody else has it");
-        let file = disk.create("log").expect("an empty folder");
-        file.append(&[b"whole"]).expect("space");
-        // What a device leaves when it takes a part of a write and then fails.
+    fn reopening_after_a_torn_append_exposes_the_torn_bytes() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(folder.path()).expect("the directory is not locked");
+        let file = disk.create("log").expect("an empty directory");
+        file.append(&[b"whole"]).expect("the disk has space");
+        // Simulate a device that fails after a partial write.
         let torn = file.inner.file.write_all_at(b"to", 5);
-        torn.expect("space");
+        torn.expect("the disk has space");
         file.inner.failed.store(true, Ordering::Release);
 
-        let again = disk.open("log").expect("it is there");
+        let again = disk.open("log").expect("the file exists");
         assert_eq!((file.len(), again.len()), (5, 7));
         drop(file);
         assert_eq!(disk.open("log").map(|file| file.len()), Ok(7));
     }
 
     #[test]
-    fn bytes_that_the_device_does_not_give_are_an_error_and_not_the_end() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk = RealDisk::open(folder.path()).expect("nobody else has it");
-        let file = disk.create("log").expect("an empty folder");
-        file.append(&[&[1; 100_000]]).expect("space");
-        // In a map, a page past the file's end fails as one on a bad sector does.
+    fn an_unreadable_page_is_an_error_not_a_sigbus() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(folder.path()).expect("the directory is not locked");
+        let file = disk.create("log").expect("an empty directory");
+        file.append(&[&[1; 100_000]]).expect("the disk has space");
+        // A mapped page past the end of the file fails like a page on a bad sector.
         file.inner.file.set_len(10).expect("it is open");
         assert_eq!(file.view(0, 10).map(|view| view.len()), Ok(10));
         let lost = file.view(90_000, 10);
-        let lost = lost.expect_err("touching it would end this process");
+        let lost = lost.expect_err("touching the page would raise SIGBUS");
         assert!(matches!(lost.kind, DiskErrorKind::Failed(_)), "{lost}");
     }
 }

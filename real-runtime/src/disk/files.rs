@@ -1,4 +1,4 @@
-//! The open files of a data folder, so that two opens of one file share its length.
+//! A registry of a data directory's open files, so that two opens of one file share its length.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -12,18 +12,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::file::FileInner;
 use crate::blocking::Blocking;
 
-/// Device and inode number of a file: its identity under any name, as long as it is open.
+/// A file's device and inode number, which identify it under any name while it is open.
 pub(super) type Inode = (u64, u64);
 
-/// Every open file of a data folder.
+/// Every open file of a data directory.
 #[derive(Default)]
 pub(super) struct OpenFiles {
     files: Mutex<BTreeMap<Inode, Weak<FileInner>>>,
 }
 
 impl OpenFiles {
-    /// The open file `inode`. `open` makes it if it is not open yet, or if a write to it failed
-    /// half-way: then the caller must see the torn bytes.
+    /// Returns the open file `inode`. Calls `open` if the file is not open yet, or if a write to it
+    /// failed partway: the caller must then see the torn bytes.
     pub(super) fn get_or_insert(
         &self,
         inode: Inode,
@@ -44,7 +44,7 @@ impl OpenFiles {
         file
     }
 
-    /// Forgets `file`, unless a later one has its inode number.
+    /// Unregisters `file`, unless a newer entry has replaced it under the same inode number.
     pub(super) fn forget(&self, inode: Inode, file: *const FileInner) {
         let mut files = self.lock();
         if files
@@ -70,8 +70,8 @@ impl OpenFiles {
     }
 }
 
-/// A removed file that may still be open. Its last close frees its blocks, which takes long for a
-/// large file, so a thread of its own does that.
+/// An unlinked file that may still be open. The last close frees its blocks, which is slow for a
+/// large file, so it runs on a dedicated thread.
 pub(super) struct Removed {
     file: Option<fs::File>,
     closer: Blocking,
@@ -93,11 +93,11 @@ impl Drop for Removed {
     }
 }
 
-/// Bytes that this user may still write to the disk that holds `path`.
+/// The bytes available to this user on the file system that contains `path`.
 pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut facts = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `path` ends in a zero byte, and `facts` has room for what the call fills in.
+    // SAFETY: `path` is NUL-terminated, and `facts` is large enough for the result.
     if unsafe { libc::statvfs(path.as_ptr(), facts.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -106,8 +106,8 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(room(&facts))
 }
 
-/// The free bytes, but at most [`INODE_BYTES`] for each free inode: a log that cannot roll takes no
-/// records. A file system that counts no inodes has no limit for them.
+/// The free bytes, capped at [`INODE_BYTES`] per free inode, because a log that cannot roll a
+/// segment accepts no records. No cap applies if the file system does not count inodes.
 fn room(facts: &libc::statvfs) -> u64 {
     let bytes = facts.f_bavail * facts.f_frsize;
     match facts.f_files {
@@ -116,7 +116,8 @@ fn room(facts: &libc::statvfs) -> u64 {
     }
 }
 
-/// So the broker's watermarks, which are some dozens of MiB, leave as many inodes.
+/// The bytes that one free inode counts for. The broker's free-space watermarks are a few dozen
+/// MiB, so they also reserve a few dozen inodes.
 const INODE_BYTES: u64 = 1 << 20;
 
 #[cfg(test)]
@@ -126,7 +127,7 @@ mod tests {
     #[test]
     fn a_disk_without_inodes_is_full() {
         let with = |inodes, free| {
-            // SAFETY: the struct has only numbers, and zero is one.
+            // SAFETY: the struct contains only integers, for which zero is valid.
             let mut facts: libc::statvfs = unsafe { std::mem::zeroed() };
             (facts.f_bavail, facts.f_frsize) = (1 << 20, 4096);
             (facts.f_files, facts.f_favail) = (inodes, free);

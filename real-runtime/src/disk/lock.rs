@@ -1,4 +1,4 @@
-//! The lock of a data folder: one broker at a time.
+//! The lock that restricts a data directory to one broker at a time.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
@@ -9,29 +9,29 @@ use std::process;
 use super::META_FILE;
 use super::error::OpenError;
 
-/// The name of the lock file in the data folder. The engine does not see it when it lists the
-/// folder.
+/// The name of the lock file. It is hidden from the engine's directory listings.
 pub(super) const NAME: &str = "LOCK";
 
-/// The lock is held as long as this value lives, and the kernel releases it however the process
-/// dies. The lock file stays in every data folder, and wherever a process was killed.
+/// An exclusive lock on a data directory, held until drop. The kernel releases it however the
+/// process dies. The lock file is left in place in an initialised data directory, and after a kill.
 pub(super) struct FolderLock {
     folder: PathBuf,
     file: File,
-    /// The folder itself, locked as well: a person may remove a lock file whose process number
-    /// looks stale, such as that of a process in another container.
+    /// The directory itself is locked too: an operator may remove a lock file whose pid looks
+    /// stale, such as the pid of a process in another container.
     _inode: Option<File>,
-    /// Whether the file and the folder were made here. They are removed again if the folder does
-    /// not become a data folder.
+    /// Whether this process created the lock file and the directory. If so, they are removed on
+    /// drop unless the directory was initialised as a data directory.
     made_file: bool,
     made_folder: bool,
 }
 
 impl FolderLock {
-    /// Locks `folder`, making it when missing, and writes this process's number into the lock file.
+    /// Locks `folder`, creating it if it is missing, and writes this process's pid to the lock
+    /// file.
     ///
     /// # Errors
-    /// [`OpenError::Locked`] with the number of the process that has it.
+    /// [`OpenError::Locked`] with the pid of the lock holder.
     pub(super) fn take(folder: &Path) -> Result<Self, OpenError> {
         let failed = |error: io::Error| OpenError::new(folder, &error);
         let made_folder = !folder.exists();
@@ -45,14 +45,14 @@ impl FolderLock {
                 let folder = folder.to_owned();
                 return Err(OpenError::Locked { folder, pid });
             }
-            // Some network file systems lock files only.
+            // Some network file systems can lock only regular files.
             Err(TryLockError::Error(_)) => None,
         };
         let (mut file, made_file) = loop {
             let (file, is_new) = open(&path).map_err(failed)?;
             match file.try_lock() {
-                // The previous holder may have removed the file since it was opened here: the next
-                // process would then lock another file.
+                // The previous holder may have removed the file since it was opened here, in which
+                // case the next process would lock a different file.
                 Ok(()) if is_at(&file, &path) => break (file, is_new),
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
@@ -64,7 +64,7 @@ impl FolderLock {
                 Err(TryLockError::Error(error)) => return Err(failed(error)),
             }
         };
-        // The number is for messages only: a start on a full disk must work without it.
+        // The pid is only for messages: startup on a full disk must succeed without it.
         let _ = file
             .set_len(0)
             .and_then(|()| file.rewind())
@@ -80,15 +80,15 @@ impl FolderLock {
 }
 
 impl Drop for FolderLock {
-    /// Leaves the folder as it was if it did not become a data folder. The lock file is removed
-    /// while it is still locked.
+    /// Restores the directory's original state if it was never initialised as a data directory. The
+    /// lock file is removed while it is still locked.
     fn drop(&mut self) {
         let path = self.folder.join(NAME);
         let is_ours = self.made_file && is_at(&self.file, &path);
         if !is_ours || self.folder.join(META_FILE).exists() {
             return;
         }
-        // What cannot be removed does no harm; a folder with anything in it stays.
+        // Failures are harmless. A non-empty directory is not removed.
         let _ = fs::remove_file(path);
         if self.made_folder {
             let _ = fs::remove_dir(&self.folder);
@@ -96,7 +96,7 @@ impl Drop for FolderLock {
     }
 }
 
-/// The lock file, and whether it was made here.
+/// Opens the lock file and returns whether it was created.
 fn open(path: &Path) -> io::Result<(File, bool)> {
     let mut options = OpenOptions::new();
     options.read(true).write(true);
@@ -109,7 +109,7 @@ fn open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Whether `path` is the name of `file`.
+/// Whether `path` still refers to `file`.
 fn is_at(file: &File, path: &Path) -> bool {
     let inode = |facts: fs::Metadata| (facts.dev(), facts.ino());
     match (file.metadata(), fs::metadata(path)) {
@@ -118,8 +118,7 @@ fn is_at(file: &File, path: &Path) -> bool {
     }
 }
 
-/// The number of the process that has `file` locked. Only for a message: a file that cannot be read
-/// says `?`.
+/// The pid stored in the lock file, for messages only; `?` if it cannot be read.
 fn holder(file: File) -> String {
     let mut pid = String::new();
     let _ = file.take(32).read_to_string(&mut pid);
@@ -134,40 +133,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_becomes_no_data_folder_is_left_as_it_was() {
-        let world = tempfile::tempdir().expect("a temporary folder");
+    fn an_uninitialised_directory_is_restored_on_drop() {
+        let world = tempfile::tempdir().expect("a temporary directory");
         let new = world.path().join("new");
-        drop(FolderLock::take(&new).expect("it is free"));
+        drop(FolderLock::take(&new).expect("the directory is not locked"));
         assert!(!new.exists());
-        drop(FolderLock::take(world.path()).expect("it is free"));
+        drop(FolderLock::take(world.path()).expect("the directory is not locked"));
         assert!(!world.path().join(NAME).exists());
-        fs::write(world.path().join(NAME), "theirs").expect("it can be written");
-        drop(FolderLock::take(world.path()).expect("it is free"));
-        assert!(world.path().join(NAME).exists(), "somebody else made it");
+        fs::write(world.path().join(NAME), "theirs").expect("the file is writable");
+        drop(FolderLock::take(world.path()).expect("the directory is not locked"));
+        assert!(
+            world.path().join(NAME).exists(),
+            "another process created the lock file"
+        );
     }
 
     #[test]
     fn a_data_folder_keeps_its_lock_file() {
-        let world = tempfile::tempdir().expect("a temporary folder");
-        let lock = FolderLock::take(world.path()).expect("it is free");
-        fs::write(world.path().join(META_FILE), "").expect("it can be written");
+        let world = tempfile::tempdir().expect("a temporary directory");
+        let lock = FolderLock::take(world.path()).expect("the directory is not locked");
+        fs::write(world.path().join(META_FILE), "").expect("the file is writable");
         drop(lock);
         assert!(world.path().join(NAME).exists());
     }
 
     #[test]
-    fn a_folder_whose_lock_file_was_removed_is_locked_still() {
-        let world = tempfile::tempdir().expect("a temporary folder");
-        let lock = FolderLock::take(world.path()).expect("it is free");
-        fs::remove_file(world.path().join(NAME)).expect("it is there");
+    fn a_directory_stays_locked_after_its_lock_file_is_removed() {
+        let world = tempfile::tempdir().expect("a temporary directory");
+        let lock = FolderLock::take(world.path()).expect("the directory is not locked");
+        fs::remove_file(world.path().join(NAME)).expect("the file exists");
         assert!(FolderLock::take(world.path()).is_err());
         drop(lock);
         assert!(FolderLock::take(world.path()).is_ok());
     }
 
     #[test]
-    fn only_one_has_the_lock_while_others_take_its_name_away() {
-        let world = tempfile::tempdir().expect("a temporary folder");
+    fn the_lock_stays_exclusive_while_holders_remove_the_lock_file() {
+        let world = tempfile::tempdir().expect("a temporary directory");
         let holders = std::sync::atomic::AtomicU32::new(0);
         std::thread::scope(|scope| {
             for _ in 0..4 {
@@ -177,7 +179,7 @@ mod tests {
                             continue;
                         };
                         let before = holders.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
-                        assert_eq!(before, 0, "two have it");
+                        assert_eq!(before, 0, "two threads hold the lock");
                         std::thread::yield_now();
                         holders.fetch_sub(1, std::sync::atomic::Ordering::SeqCst);
                         drop(lock);

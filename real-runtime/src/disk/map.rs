@@ -1,9 +1,9 @@
 //! One read-only memory map of a file, with room for the file to grow.
 //!
-//! The map reaches past the end of the file; touching a page there would kill the process, and
-//! bytes above the committed length may still change. So no reference is ever made to more than
-//! the range asked for, which lies below the committed length: bytes that no one changes again
-//! (the log appends only, and truncates only what no view covers).
+//! The map extends past the end of the file. Touching a page there would raise SIGBUS, and bytes
+//! above the committed length may still change. References are therefore created only for the
+//! requested range, which is below the committed length and immutable: the log is append-only and
+//! never truncates bytes that a view covers.
 
 use std::fs::File;
 use std::io;
@@ -12,20 +12,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 
-/// The smallest map of a file that still grows. Address space only: pages cost when touched.
+/// The minimum map size for a growing file. Untouched pages cost only address space.
 const GROWING_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 /// Pages that one call of `mincore` reports on: 2 MiB.
 const RESIDENT_PAGES: usize = 512;
 
-/// A map of a file's first bytes. Clones share it.
+/// A map of a prefix of a file. Clones share it.
 #[derive(Clone)]
 pub(super) struct Map {
     raw: Arc<MmapRaw>,
 }
 
 impl Map {
-    /// Maps `file`, whose committed length is `len`, with room unless it is `sealed`.
+    /// Maps `file`, whose committed length is `len`, with room to grow unless it is `sealed`.
     pub(super) fn new(file: &File, len: u64, sealed: bool) -> io::Result<Self> {
         let bytes = if sealed {
             len
@@ -37,12 +37,12 @@ impl Map {
         Ok(Self { raw: Arc::new(raw) })
     }
 
-    /// How many bytes of the file it can show.
+    /// The size of the map in bytes.
     pub(super) fn capacity(&self) -> u64 {
         self.raw.len() as u64
     }
 
-    /// The bytes `[start, start + len)`, which keep the map alive.
+    /// Returns the bytes `[start, start + len)`. The result keeps the map alive.
     ///
     /// The caller has checked that the range is below the committed length.
     pub(super) fn view(&self, start: u64, len: usize) -> Bytes {
@@ -53,8 +53,8 @@ impl Map {
         })
     }
 
-    /// Whether all pages of `[start, start + len)` are in the page cache. Also true when the system
-    /// does not tell: a view then waits for the device, as it would without this question.
+    /// Whether all pages of `[start, start + len)` are in the page cache. Also returns true if
+    /// `mincore` fails: a view then blocks on the device, as it would without this check.
     pub(super) fn is_resident(&self, start: u64, len: usize) -> bool {
         let start = self.checked(start, len);
         let page_bytes = page_bytes();
@@ -64,7 +64,7 @@ impl Map {
         (first..first + pages).step_by(RESIDENT_PAGES).all(|page| {
             let count = (first + pages - page).min(RESIDENT_PAGES);
             let place = self.raw.as_ptr().wrapping_add(page * page_bytes);
-            // SAFETY: the pages are the map's, which is alive, and there is a state for each.
+            // SAFETY: the pages belong to the live map, and `states` has an entry for each.
             let told = unsafe {
                 libc::mincore(
                     place.cast_mut().cast(),
@@ -83,13 +83,13 @@ impl Map {
         let start = self.checked(start, len);
         let populated = self.raw.advise_range(Advice::PopulateRead, start, len);
         match populated {
-            // A kernel before 5.14: the pages come when they are touched.
+            // Kernels before 5.14 lack MADV_POPULATE_READ: pages are faulted in on first access.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
             result => result,
         }
     }
 
-    /// `start` as a place in the map, where `len` bytes follow.
+    /// Converts `start` to an index into the map, asserting that `len` bytes follow it.
     fn checked(&self, start: u64, len: usize) -> usize {
         let start = usize::try_from(start).expect("a position below the map's end");
         let end = start.checked_add(len).expect("a range below the map's end");
@@ -102,11 +102,11 @@ impl Map {
     }
 }
 
-/// Bytes of a page.
+/// The page size in bytes.
 fn page_bytes() -> usize {
-    // SAFETY: a plain question to the system.
+    // SAFETY: `sysconf` has no preconditions.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    usize::try_from(bytes).expect("the system has pages")
+    usize::try_from(bytes).expect("the page size is positive")
 }
 
 struct View {
@@ -120,7 +120,7 @@ impl AsRef<[u8]> for View {
         // SAFETY: `Map::view` checked that the range lies inside the map, and its caller that it
         // lies below the committed length of the file, so the pages exist. These bytes do not
         // change while the view lives: files are appended only, and `File::truncate` demands that
-        // no view covers what it cuts. The map lives as long as `self.raw`.
+        // no view covers what it removes. The map lives as long as `self.raw`.
         unsafe { std::slice::from_raw_parts(self.raw.as_ptr().add(self.start), self.len) }
     }
 }

@@ -1,7 +1,7 @@
-//! The data folder on a real file system.
+//! The [`Disk`] implementation: a data directory on a real file system.
 //!
-//! Reading and appending are system calls on the page cache and run where they are called; what
-//! waits for the device (syncs, publishes, prefetches) runs on the threads of [`Blocking`].
+//! Reads and appends only touch the page cache and run on the calling thread. Operations that wait
+//! for the device (fsyncs, publishes, prefetches) run on [`Blocking`] pools.
 
 pub(crate) mod error;
 mod file;
@@ -32,19 +32,19 @@ use files::{OpenFiles, Removed};
 use lock::FolderLock;
 use publish::Publishing;
 
-/// The file that marks a folder as the data folder of one broker.
+/// The file that marks a directory as the data directory of one broker.
 pub(crate) const META_FILE: &str = "highwater.meta";
 
-/// The unit in which the system counts a file's space: `st_blocks` of stat(2).
+/// The unit of `st_blocks` in stat(2).
 const BLOCK_BYTES: u64 = 512;
 
-/// Prefetches that run at the same time. Each asks the device for all of its range at once.
+/// Maximum concurrent prefetches. Each issues reads for its whole range at once.
 const READERS_MAX: usize = 4;
 
-/// Syncs of the metadata quorum that run at the same time.
+/// Maximum concurrent fsyncs of the metadata quorum.
 const QUORUM_MAX: usize = 2;
 
-/// One data folder. Clones share it; it is locked until the last clone and file are gone.
+/// A data directory. Clones share it; it stays locked until the last clone and file are dropped.
 #[derive(Clone)]
 pub struct RealDisk {
     inner: Arc<Inner>,
@@ -59,29 +59,29 @@ struct Inner {
     quorum: Blocking,
     /// Frees the blocks of removed files.
     closer: Blocking,
-    /// Runs prefetches. Acknowledgements wait for syncs, so these must not queue behind reads.
+    /// Runs prefetches. Acknowledgements wait for fsyncs, so fsyncs must not queue behind reads.
     readers: Blocking,
     publishing: Arc<Publishing>,
-    /// `None` for a folder that is open for reading only.
+    /// `None` if the directory was opened read-only.
     lock: Option<FolderLock>,
 }
 
 impl RealDisk {
-    /// Opens the data folder `root` for this process alone, making it when missing. If the folder
-    /// does not become a data folder, it is left as it was.
+    /// Opens and locks the data directory `root`, creating it if it is missing. If it is never
+    /// initialised as a data directory, its original state is restored.
     ///
     /// # Errors
-    /// [`OpenError::Locked`] names the process that uses it. Others: the operator must act.
+    /// [`OpenError::Locked`] with the pid of the lock holder. Other errors need operator action.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         let lock = FolderLock::take(root)?;
         Ok(Self::over(root, Some(lock)))
     }
 
-    /// Opens the data folder `root` for reading, beside a broker that may be running on it:
-    /// every change is refused with `ReadOnly`.
+    /// Opens the data directory `root` read-only and without locking it, so a broker may be running
+    /// on it. Every modification fails with `ReadOnly`.
     ///
     /// # Errors
-    /// When there is no such folder or it may not be read.
+    /// If the directory does not exist or is not readable.
     pub fn open_read_only(root: &Path) -> Result<Self, OpenError> {
         fs::read_dir(root).map_err(|error| OpenError::new(root, &error))?;
         Ok(Self::over(root, None))
@@ -103,7 +103,7 @@ impl RealDisk {
         }
     }
 
-    /// Where `path` of the data folder is on this machine.
+    /// Resolves `path` against the data directory.
     #[must_use]
     pub fn absolute(&self, path: &str) -> PathBuf {
         if path.is_empty() {
@@ -113,13 +113,13 @@ impl RealDisk {
         }
     }
 
-    /// The threads that wait for this disk.
+    /// The thread pool for this disk's blocking calls.
     #[must_use]
     pub fn pool(&self) -> &Blocking {
         &self.inner.pool
     }
 
-    /// The threads that wait for syncs of `path`.
+    /// The thread pool that runs fsyncs of `path`.
     fn syncs_of(&self, path: &str) -> &Blocking {
         match path.split_once('/') {
             Some(("quorum", _)) => &self.inner.quorum,
@@ -131,7 +131,7 @@ impl RealDisk {
         self.inner.lock.is_none()
     }
 
-    /// Refuses to change a folder that is open for reading only.
+    /// Fails with `ReadOnly` if the directory was opened read-only.
     fn may_change(&self, op: &'static str, path: &str) -> Result<(), DiskError> {
         if self.is_read_only() {
             return Err(DiskError {
@@ -171,7 +171,7 @@ impl RealDisk {
                 &self.inner.files,
             )
         });
-        // The folder stays locked while a file of it is open.
+        // The directory stays locked while any of its files is open.
         Ok(RealFile::new(inner, self.clone()))
     }
 }
@@ -185,7 +185,7 @@ impl Disk for RealDisk {
             .read(true)
             .write(!self.is_read_only())
             .open(&absolute);
-        // A file that may not be written can still be read; appends to it answer `ReadOnly`.
+        // A file without write permission can still be read; appends to it fail with `ReadOnly`.
         if let Err(error) = &opened
             && matches!(error.raw_os_error(), Some(libc::EACCES | libc::EROFS))
         {
@@ -221,7 +221,7 @@ impl Disk for RealDisk {
         for entry in fs::read_dir(self.absolute(path)).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             let Ok(name) = entry.file_name().into_string() else {
-                // No file of ours has such a name, and the engine could not name it either.
+                // The name is not UTF-8: the file is not ours, and the engine cannot refer to it.
                 continue;
             };
             if path.is_empty() && name == lock::NAME {
@@ -233,7 +233,7 @@ impl Disk for RealDisk {
                     let len = if is_dir { 0 } else { facts.len() };
                     entries.push(DirEntry { name, is_dir, len });
                 }
-                // Removed since the folder was read.
+                // The entry was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(failed(error)),
             }
@@ -269,15 +269,15 @@ impl Disk for RealDisk {
     fn remove_dir(&self, path: &str) -> Result<(), DiskError> {
         self.may_change("remove_dir", path)?;
         if path.is_empty() {
-            let kind = DiskErrorKind::Failed("the data folder itself must stay".to_owned());
+            let kind = DiskErrorKind::Failed("cannot remove the data directory".to_owned());
             return Err(DiskError {
                 op: "remove_dir",
                 path: path.to_owned(),
                 kind,
             });
         }
-        // One by one, so that another thread frees their blocks: see `Removed`. `remove_dir_all`
-        // reports what cannot be removed.
+        // Remove files one by one, so that another thread frees their blocks (see `Removed`).
+        // `remove_dir_all` reports any that cannot be removed.
         for entry in self.list(path).unwrap_or_default() {
             if !entry.is_dir {
                 let _ = self.remove(&format!("{path}/{}", entry.name));
@@ -290,7 +290,7 @@ impl Disk for RealDisk {
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.may_change("rename", from)?;
         let (absolute, target) = (self.absolute(from), self.absolute(to));
-        // The system would let a folder replace an empty one; no caller means that.
+        // rename(2) lets a directory replace an empty directory, which no caller intends.
         if from != to && target.exists() && (target.is_dir() || absolute.is_dir()) {
             let kind = DiskErrorKind::Exists;
             return Err(DiskError {
@@ -309,7 +309,7 @@ impl Disk for RealDisk {
         let done = self.syncs_of(&format!("{path}/")).run(move || {
             let synced = fs::File::open(&absolute).and_then(|folder| folder.sync_all());
             synced.map_err(|error| {
-                // As after `File::sync`: the process may be killed before the caller learns of it.
+                // As in `File::sync`: the process may be killed before the caller sees the failure.
                 let _ = fs::remove_file(trust);
                 disk_error("sync_dir", &path, &error)
             })
@@ -345,8 +345,8 @@ impl Disk for RealDisk {
     }
 
     fn boot(&self) -> Option<u64> {
-        // 128 random bits in hexadecimal groups, new at each start of the machine. The first 64 are
-        // enough to tell starts apart. Source: random(4).
+        // The boot id is 128 random bits in hexadecimal groups, regenerated at each boot. The first
+        // 64 are enough to distinguish boots. Source: random(4).
         let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let digits: String = id
             .chars()

@@ -1,4 +1,4 @@
-//! Replacing a small file so that a crash leaves the old or the new content, whole.
+//! Atomic replacement of small files: a crash leaves either the old or the new content.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// The files being replaced now. Two publishes of one file take turns, because they write the same
-/// temporary file.
+/// The files currently being replaced. Publishes of the same file are serialised, because they
+/// share a temporary file.
 #[derive(Default)]
 pub(super) struct Publishing {
     busy: Mutex<BTreeSet<PathBuf>>,
@@ -15,8 +15,8 @@ pub(super) struct Publishing {
 }
 
 impl Publishing {
-    /// Writes `content` to a temporary file beside `path`, syncs it, renames it to `path` and syncs
-    /// the folder. Waits for the device: never call it on a core.
+    /// Writes `content` to a temporary file next to `path`, fsyncs it, renames it to `path` and
+    /// fsyncs the directory. Blocks on the device: never call this on a core.
     pub(super) fn publish(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let turn = self.turn(path);
         let mut beside = path.as_os_str().to_owned();
@@ -28,7 +28,7 @@ impl Publishing {
             let _ = fs::remove_file(beside);
             return Err(error);
         }
-        let folder = path.parent().expect("a file is in a folder");
+        let folder = path.parent().expect("a file is in a directory");
         File::open(folder)?.sync_all()?;
         drop(turn);
         Ok(())

@@ -1,5 +1,4 @@
-//! Owners of RocksDB's C objects, which free each once: settings of a store, options of calls,
-//! write batches.
+//! RAII wrappers for RocksDB's C objects: store settings, per-call options and write batches.
 
 use std::ffi::{CStr, c_char};
 use std::ptr::NonNull;
@@ -13,15 +12,15 @@ const OPEN_FILES_MAX: i32 = 64;
 const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) fn made<T>(raw: *mut T) -> NonNull<T> {
-    NonNull::new(raw).expect("RocksDB makes its objects or ends the process")
+    NonNull::new(raw).expect("RocksDB constructors abort instead of returning null")
 }
 
-/// An error text that RocksDB may have left, freed.
+/// Converts RocksDB's error string, if there is one, into an `Err` and frees it.
 pub(super) fn taken(error: *mut c_char) -> Result<(), String> {
     let Some(error) = NonNull::new(error) else {
         return Ok(());
     };
-    // SAFETY: RocksDB gave a text that ends in a zero byte; it is freed once, after the copy.
+    // SAFETY: RocksDB returned a NUL-terminated string; it is freed once, after the copy.
     let why = unsafe {
         let why = CStr::from_ptr(error.as_ptr())
             .to_string_lossy()
@@ -32,7 +31,7 @@ pub(super) fn taken(error: *mut c_char) -> Result<(), String> {
     Err(why)
 }
 
-/// How a store is opened.
+/// The options used to open a store.
 pub(super) struct Settings {
     pub(super) raw: NonNull<ffi::rocksdb_options_t>,
     table: NonNull<ffi::rocksdb_block_based_table_options_t>,
@@ -41,7 +40,7 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn new() -> Self {
-        // SAFETY: plain constructors and setters on objects made here.
+        // SAFETY: plain constructors and setters on objects created here.
         unsafe {
             let raw = made(ffi::rocksdb_options_create());
             let table = made(ffi::rocksdb_block_based_options_create());
@@ -71,8 +70,8 @@ impl Settings {
 
 impl Drop for Settings {
     fn drop(&mut self) {
-        // SAFETY: each was made here and is freed once; a store keeps copies and reference counts
-        // of its own.
+        // SAFETY: each was created here and is freed once; a store keeps copies and reference
+        // counts of its own.
         unsafe {
             ffi::rocksdb_options_destroy(self.raw.as_ptr());
             ffi::rocksdb_block_based_options_destroy(self.table.as_ptr());
@@ -81,7 +80,7 @@ impl Drop for Settings {
     }
 }
 
-/// The options of reads, writes and flushes; made once for each store.
+/// The options of reads, writes and flushes; created once for each store.
 pub(super) struct Options {
     pub(super) read: NonNull<ffi::rocksdb_readoptions_t>,
     pub(super) write: NonNull<ffi::rocksdb_writeoptions_t>,
@@ -90,7 +89,7 @@ pub(super) struct Options {
 
 impl Options {
     pub(super) fn new() -> Self {
-        // SAFETY: plain constructors and setters on objects made here.
+        // SAFETY: plain constructors and setters on objects created here.
         unsafe {
             let read = made(ffi::rocksdb_readoptions_create());
             let write = made(ffi::rocksdb_writeoptions_create());
@@ -104,7 +103,7 @@ impl Options {
 
 impl Drop for Options {
     fn drop(&mut self) {
-        // SAFETY: each was made here and is freed once.
+        // SAFETY: each was created here and is freed once.
         unsafe {
             ffi::rocksdb_readoptions_destroy(self.read.as_ptr());
             ffi::rocksdb_writeoptions_destroy(self.write.as_ptr());
@@ -113,7 +112,7 @@ impl Drop for Options {
     }
 }
 
-/// Changes that are applied together.
+/// A write batch, applied atomically.
 pub(super) struct Batch {
     pub(super) raw: NonNull<ffi::rocksdb_writebatch_t>,
 }
@@ -137,7 +136,7 @@ impl Batch {
                     KvOp::Delete { key } => {
                         ffi::rocksdb_writebatch_delete(batch, key.as_ptr().cast(), key.len());
                     }
-                    // RocksDB calls an inverted range an error; here it is an empty one.
+                    // RocksDB rejects an inverted range; here it is treated as empty.
                     KvOp::DeleteRange { from, to } if from >= to => {}
                     KvOp::DeleteRange { from, to } => ffi::rocksdb_writebatch_delete_range(
                         batch,
@@ -155,7 +154,7 @@ impl Batch {
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        // SAFETY: made in `new`, freed once.
+        // SAFETY: created in `new`, freed once.
         unsafe { ffi::rocksdb_writebatch_destroy(self.raw.as_ptr()) };
     }
 }

@@ -1,4 +1,4 @@
-//! What a start prints for the operator: where everything is, and what recovery did.
+//! The startup banner: data directory, addresses and the result of recovery.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -13,21 +13,21 @@ use super::members::{self, Members};
 use super::node::Node;
 use crate::text;
 
-/// At most this many partitions are named; more would hide the rest of the banner.
+/// Maximum number of partitions listed by name; more would bury the rest of the banner.
 const NAMED_MAX: usize = 20;
 
-/// What the banner of one broker shows.
+/// The content of a single broker's banner.
 pub(super) struct Facts<'a> {
     pub folder: &'a Folder,
     pub settings: &'a StaticSettings,
-    /// `None` for a lone broker.
+    /// `None` for a single-node broker.
     pub members: Option<&'a Members>,
     pub node: &'a Node,
     pub ready_ms: u128,
     pub default_port: bool,
 }
 
-/// What the banner shows of each of several brokers in this process.
+/// The banner's content for each broker started by `--nodes`.
 pub(super) struct Seated {
     pub bound: Vec<SocketAddr>,
     pub advertised: (String, u16),
@@ -35,14 +35,14 @@ pub(super) struct Seated {
     pub report: StartReport,
 }
 
-/// Writes a banner to standard output. A failure is ignored: the broker goes on when its terminal
-/// is gone, or when its output is on a full disk.
+/// Writes a banner to standard output. Errors are ignored: the broker keeps running if its terminal
+/// is closed or its output is on a full disk.
 pub(super) fn print(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Writes one line to standard output and ignores a failure, as [`print`] does.
+/// Writes one line to standard output. Ignores errors, like [`print`].
 pub(super) fn line(text: &str) {
     let _ = writeln!(io::stdout(), "{text}");
 }
@@ -81,16 +81,15 @@ pub(super) fn of_one(facts: &Facts<'_>) -> String {
     );
     let (host, port) = &node.advertised;
     for bound in &node.bound {
-        let _ = writeln!(
-            text,
-            "  Kafka    {bound}   clients will be told {host}:{port}"
-        );
+        let _ = writeln!(text, "  Kafka    {bound}   advertised as {host}:{port}");
     }
     if let Some(members) = facts.members {
         cluster(&mut text, members, node);
     }
     if node.bound.iter().any(|bound| !bound.ip().is_loopback()) {
-        text.push_str("  Anybody who reaches this port may read and write: there is no login.\n");
+        text.push_str(
+            "  No authentication: any client that reaches this port can read and write.\n",
+        );
     }
     recovery(&mut text, "Recovery", &node.report);
     let flag = match node.bound.first() {
@@ -112,13 +111,13 @@ fn tries(text: &mut String, flag: &str) {
     );
 }
 
-/// The nodes of the cluster, and its controller.
+/// Appends the cluster's nodes and its controller.
 fn cluster(text: &mut String, members: &Members, node: &Node) {
     let metadata = node.server.broker().metadata();
     let state = metadata.state();
     let numbers: Vec<String> = state.brokers().map(|one| one.id.to_string()).collect();
     let controller = match metadata.controller() {
-        Some(id) if id == members.me() => "this one is the controller".to_owned(),
+        Some(id) if id == members.me() => "this node is the controller".to_owned(),
         Some(id) => format!("node {id} is the controller"),
         None => "no controller is known".to_owned(),
     };
@@ -129,8 +128,8 @@ fn cluster(text: &mut String, members: &Members, node: &Node) {
     if members.is_on_a_network() && members::is_loopback(&node.advertised.0) {
         let _ = writeln!(
             text,
-            "  Clients on other machines cannot follow {}: start with --kafka 0.0.0.0:9092 and \
-             --advertised NAME:9092.",
+            "  Clients on other machines cannot reach the advertised host {}: start with --kafka \
+             0.0.0.0:9092 and --advertised NAME:9092.",
             node.advertised.0
         );
     }
@@ -160,7 +159,7 @@ pub(super) fn of_several(
         for bound in &one.bound {
             let _ = writeln!(
                 text,
-                "  Broker {number}  {bound}   clients will be told {host}:{port}"
+                "  Broker {number}  {bound}   advertised as {host}:{port}"
             );
         }
     }
@@ -171,7 +170,7 @@ pub(super) fn of_several(
         .min_insync_replicas;
     let _ = writeln!(
         text,
-        "A new topic has {}; acks=all needs {} in sync.",
+        "New topics have {}; acks=all requires {} in the ISR.",
         text::count(u64::from(replicas), "replica"),
         in_sync.min(replicas),
     );
@@ -189,7 +188,7 @@ pub(super) fn of_several(
     text
 }
 
-/// What recovery found, cut and rebuilt; nothing for a new folder.
+/// Appends what recovery scanned, truncated and rebuilt; nothing for a new data directory.
 fn recovery(text: &mut String, title: &str, report: &StartReport) {
     let StartReport {
         topics, partitions, ..
@@ -208,15 +207,15 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
         } else if report.scanned_bytes == 0 && report.cut_bytes == 0 {
             writeln!(
                 text,
-                "{title}: the last run did not stop cleanly; {held}, everything was on disk \
-                 before the last checkpoint, nothing to scan."
+                "{title}: the last run did not stop cleanly; {held}, all data was durable at the \
+                 last checkpoint, nothing to scan."
             )
         } else {
             let (scanned, cut) = (size(report.scanned_bytes), size(report.cut_bytes));
             writeln!(
                 text,
-                "{title}: the last run did not stop cleanly; {held}, scanned {scanned}, \
-                 cut {cut} of torn writes."
+                "{title}: the last run did not stop cleanly; {held}, scanned {scanned}, truncated \
+                 {cut} of torn writes."
             )
         };
     }
@@ -234,11 +233,14 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
     if let Some(why) = &report.index_rebuilt {
         let _ = writeln!(
             text,
-            "  The index is rebuilt from the logs as it is needed: {why}"
+            "  The index store will be rebuilt from the logs on demand: {why}"
         );
     }
     for (partition, why) in report.offline.iter().take(NAMED_MAX) {
-        let _ = writeln!(text, "  {partition} IS OFFLINE, the rest is served: {why}");
+        let _ = writeln!(
+            text,
+            "  {partition} IS OFFLINE, other partitions are served: {why}"
+        );
     }
     if let Some(more) = report
         .offline
@@ -250,7 +252,7 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
     }
 }
 
-/// `17 bytes`, `1.5 MiB`.
+/// Formats a byte count: `17 bytes`, `1.5 MiB`.
 fn size(bytes: u64) -> String {
     let (shift, unit) = match bytes {
         0..1024 => return format!("{bytes} bytes"),
@@ -267,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_short() {
+    fn sizes_use_binary_units() {
         assert_eq!(size(17), "17 bytes");
         assert_eq!(size(3 * 1024 / 2), "1.5 KiB");
         assert_eq!(size(1_073_741_824), "1.0 GiB");

@@ -1,4 +1,4 @@
-//! The data folder of a start: the one asked for, or a temporary one.
+//! The data directory used by `start`: the configured one or a temporary one.
 
 use std::env;
 use std::fs;
@@ -9,14 +9,14 @@ use std::process;
 
 use super::ProcessError;
 
-/// A data folder. Dropping this value removes a temporary one.
+/// A data directory. A temporary one is removed on drop.
 pub(super) struct Folder {
     path: PathBuf,
     ephemeral: bool,
 }
 
 impl Folder {
-    /// `data_dir`, or a new temporary folder.
+    /// Returns `data_dir`, or creates a temporary directory if `ephemeral` is set.
     pub(super) fn choose(ephemeral: bool, data_dir: &str) -> Result<Self, ProcessError> {
         if !ephemeral {
             return Ok(Self {
@@ -24,7 +24,7 @@ impl Folder {
                 ephemeral,
             });
         }
-        // A process of the same number may have died and left its folder.
+        // An earlier process with the same pid may have left its directory behind.
         for attempt in 0.. {
             let name = format!("highwater-{}-{attempt}", process::id());
             let path = env::temp_dir().join(name);
@@ -33,8 +33,8 @@ impl Folder {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists && attempt < 1000 => {}
                 Err(error) => {
                     return Err(ProcessError::failed(format!(
-                        "cannot make a temporary folder {}: {error}. Set TMPDIR to a folder that \
-                         this user may write.",
+                        "cannot create temporary directory {}: {error}. Set TMPDIR to a directory \
+                         that this user can write to.",
                         path.display()
                     )));
                 }
@@ -47,10 +47,10 @@ impl Folder {
         &self.path
     }
 
-    /// The path as messages show it.
+    /// The path as displayed in messages.
     pub(super) fn shown(&self) -> String {
         let kind = if self.ephemeral {
-            ", removed at the end"
+            ", removed on exit"
         } else {
             ""
         };
@@ -61,7 +61,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if self.ephemeral {
-            // The system's own cleaning takes what is left.
+            // Leftovers are left to the system's cleanup of temporary files.
             let _ = fs::remove_dir_all(&self.path);
         }
     }

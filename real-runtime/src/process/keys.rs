@@ -1,5 +1,4 @@
-//! Standard input of `highwater start --nodes`: an operator or a script writes a broker's number
-//! and Enter.
+//! Reads standard input for `highwater start --nodes`: one broker id per line.
 
 use std::io::{self, BufRead};
 use std::thread;
@@ -7,13 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-/// The pause after a read that the system refused: the process is in the background.
+/// The pause after a failed read, which means that the process is in the background.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The lines of standard input, until its end.
+/// Starts a thread that sends the lines of standard input to the returned channel until EOF.
 pub(super) fn typed() -> Option<mpsc::UnboundedReceiver<String>> {
-    // SAFETY: ignoring a signal needs no handler. A process in the background that reads from its
-    // terminal would else be stopped.
+    // SAFETY: ignoring a signal installs no handler. Without this, SIGTTIN would stop a background
+    // process that reads from its terminal.
     unsafe { libc::signal(libc::SIGTTIN, libc::SIG_IGN) };
     let (sender, lines) = mpsc::unbounded_channel();
     let read = move || {
@@ -31,7 +30,7 @@ pub(super) fn typed() -> Option<mpsc::UnboundedReceiver<String>> {
             }
         }
     };
-    // If the thread cannot start, nobody can type, and everything else works.
+    // If the thread cannot start, input is ignored and everything else still works.
     let started = thread::Builder::new()
         .name("highwater-keys".to_owned())
         .spawn(read);

@@ -1,11 +1,11 @@
-//! `highwater start --nodes N`: several brokers in one process, to try out a cluster.
+//! `highwater start --nodes N`: a local cluster of several brokers in one process.
 //!
 //! ```text
-//!  this thread: signals, keys, banner -- orders --> a thread for each broker
-//!                                     <-- news ---
+//!  main thread: signals, stdin, banner -- commands --> one thread per broker
+//!                                      <-- events ----
 //! ```
-//! The brokers share nothing: each has a thread, a folder and ports of its own, and talks to the
-//! others as brokers on other machines do. So any of them can be killed alone.
+//! The brokers share nothing: each has its own thread, data directory and ports, and talks to the
+//! others over TCP like brokers on separate machines. Each can therefore be killed independently.
 
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -27,10 +27,11 @@ use super::{ProcessError, TAIL_BYTES, keys, ports, start_error, stop};
 use crate::disk::RealDisk;
 use crate::runtime::{self, RealRuntime};
 
-/// The default folder for all the brokers. A lone broker has another default.
+/// The default parent directory of the brokers' data directories. A single-node broker has a
+/// different default.
 const FOLDER: &str = "./highwater-cluster";
 
-/// Settings that `--nodes` chooses itself.
+/// Settings that `--nodes` manages itself.
 const OWN: [&str; 4] = [
     "node.id",
     "cluster.nodes",
@@ -38,7 +39,7 @@ const OWN: [&str; 4] = [
     "cluster.secret.file",
 ];
 
-/// Runs `count` brokers until a signal ends them.
+/// Runs `count` brokers until the process receives a signal.
 ///
 /// # Errors
 /// See [`ProcessError`].
@@ -51,14 +52,14 @@ pub(super) fn run(
 ) -> Result<(), ProcessError> {
     if let Some(key) = OWN.iter().find(|key| settings.value(key).is_some()) {
         return Err(ProcessError::usage(format!(
-            "--nodes makes a cluster of its own: leave {key} out, or start every node by itself \
-             with --node-id and --cluster."
+            "--nodes configures its own cluster: remove {key}, or start each node separately with \
+             --node-id and --cluster."
         )));
     }
     let folder = Folder::choose(ephemeral, settings.value("data_dir").unwrap_or(FOLDER))?;
     fs::create_dir_all(folder.path()).map_err(|error| {
         ProcessError::failed(format!(
-            "cannot make the folder {}: {error}. Choose another one with --data-dir.",
+            "cannot create directory {}: {error}. Choose another one with --data-dir.",
             folder.path().display()
         ))
     })?;
@@ -80,31 +81,31 @@ pub(super) fn run(
     super::on_core(desk.run())
 }
 
-/// What a broker's thread is told to do.
+/// A command for a broker's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
     Serve,
-    /// End with a clean stop.
+    /// Shut down cleanly.
     Stop,
-    /// End as a crash does.
+    /// Exit without a clean shutdown, as in a crash.
     Die,
 }
 
-/// What a broker's thread reports.
+/// An event from a broker's thread.
 enum News {
-    /// The broker serves.
+    /// The broker is serving clients.
     Up(Box<Seated>),
-    /// The broker has ended, and its folder is unlocked.
+    /// The broker has exited and its data directory is unlocked.
     Ended(Result<(), ProcessError>),
 }
 
-/// One of the brokers, whether it runs or not.
+/// One broker of the local cluster, running or stopped.
 struct Seat {
     number: u8,
     plan: Plan,
     folder: PathBuf,
     orders: watch::Sender<Order>,
-    /// `None` while the broker does not run.
+    /// `None` while the broker is stopped.
     thread: Option<JoinHandle<()>>,
 }
 
@@ -130,7 +131,7 @@ impl Seat {
         }
         let own = own.iter().map(|(key, value)| (*key, value.as_str()));
         let settings = settings.clone().overridden_by(own);
-        let settings = settings.expect("each was checked, or is made here");
+        let settings = settings.expect("each setting was validated or is generated here");
         let members = Members::of(&settings)?;
         let cluster = members.as_ref().map(Members::config).transpose()?;
         Ok(Self {
@@ -147,7 +148,7 @@ impl Seat {
         })
     }
 
-    /// Starts the broker in a thread of its own.
+    /// Starts the broker on its own thread.
     fn start(&mut self, tell: &mpsc::UnboundedSender<(u8, News)>) -> Result<(), ProcessError> {
         let (number, plan, folder) = (self.number, self.plan.clone(), self.folder.clone());
         let (orders, heard) = watch::channel(Order::Serve);
@@ -165,8 +166,7 @@ impl Seat {
         Ok(())
     }
 
-    /// Keeps the port that the system picked for the broker's later starts, because clients know
-    /// it.
+    /// Pins the port that the OS assigned, so that clients find the broker again after a restart.
     fn keep_port(&mut self, seated: &Seated) {
         if let Some(bound) = seated.bound.first() {
             let bound = bound.to_string();
@@ -176,22 +176,22 @@ impl Seat {
         }
     }
 
-    /// Joins the thread of a broker that has ended.
+    /// Joins the thread of a broker that has exited.
     fn leave(&mut self) {
         if let Some(thread) = self.thread.take() {
-            // A panic in that thread would have ended the process.
+            // A panic on that thread would have aborted the process.
             let _ = thread.join();
         }
     }
 }
 
-/// The address for broker `number`: that of the first broker, which is in `addresses`, with a later
-/// port.
+/// The address of broker `number`: the first broker's address, from `addresses`, with the port
+/// increased by `number - 1`.
 fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
     let [address] = addresses else {
         return Err(ProcessError::usage(
-            "with --nodes there is one address for clients: the first broker's, from whose port \
-             on the others get theirs.",
+            "--nodes takes exactly one client address: the first broker's. The other brokers use \
+             the following ports.",
         ));
     };
     let port = match address.port {
@@ -200,7 +200,8 @@ fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
     };
     let port = port.ok_or_else(|| {
         ProcessError::usage(format!(
-            "there is no port for broker {number} behind {}: choose a smaller one with --kafka.",
+            "the port of broker {number} is out of range when starting at {}: choose a lower port \
+             with --kafka.",
             address.port
         ))
     })?;
@@ -208,7 +209,7 @@ fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
     Ok(Address { host, port }.addr())
 }
 
-/// Runs one broker in its thread until it ends.
+/// Runs one broker on the current thread until it exits.
 fn live(
     number: u8,
     plan: &Plan,
@@ -234,7 +235,7 @@ async fn serve(
     let mut node = tokio::select! {
         biased;
         node = Node::start(plan, runtime, &shown) => node?,
-        // The broker serves nothing yet, so a clean stop would gain nothing.
+        // The broker is not serving yet, so a clean shutdown would gain nothing.
         _ = heard.wait_for(|order| *order != Order::Serve) => return Ok(()),
     };
     up(Seated {
@@ -252,12 +253,12 @@ async fn serve(
     let order = heard.wait_for(|order| *order != Order::Serve).await;
     match order.map(|order| *order) {
         Ok(Order::Stop) => node.stop().await,
-        // The node is dropped without a clean stop: what was not written is lost, as in a crash.
+        // Drop the node without a clean shutdown: unwritten data is lost, as in a crash.
         _ => Ok(()),
     }
 }
 
-/// All brokers, and what this thread needs to control them.
+/// The local cluster: all brokers and the channels that control them.
 struct Desk<'a> {
     folder: &'a Folder,
     settings: StaticSettings,
@@ -275,13 +276,13 @@ impl Desk<'_> {
             biased;
             brokers = self.start() => brokers,
             signal = signals.wait() => {
-                banner::line(&format!("{signal}: ended before the cluster was there."));
+                banner::line(&format!("{signal}: exiting before the cluster was ready."));
                 Ok(Vec::new())
             }
         };
         let brokers = match brokers {
             Ok(brokers) if !brokers.is_empty() => brokers,
-            // Wait for all brokers to end: only then may a temporary folder be removed.
+            // Wait for all brokers to exit before a temporary directory is removed.
             ended => {
                 let died = self.end(Order::Die).await;
                 return ended.map(drop).and(died);
@@ -302,7 +303,7 @@ impl Desk<'_> {
         stopped
     }
 
-    /// Starts every broker and waits until all serve.
+    /// Starts every broker and waits until all are serving.
     async fn start(&mut self) -> Result<Vec<Seated>, ProcessError> {
         for seat in &mut self.seats {
             seat.start(&self.tell)?;
@@ -315,7 +316,7 @@ impl Desk<'_> {
                     self.seats[place_of(number)].leave();
                     ended?;
                 }
-                None => unreachable!("a sender is kept beside the receiver"),
+                None => unreachable!("this struct holds a sender"),
             }
         }
         for (seat, seated) in self.seats.iter_mut().zip(up.iter().flatten()) {
@@ -324,12 +325,12 @@ impl Desk<'_> {
         Ok(up.into_iter().flatten().collect())
     }
 
-    /// Kills and starts brokers as the operator types, until a signal comes.
+    /// Kills and restarts brokers as requested on standard input, until a signal arrives.
     async fn serve(&mut self, signals: &mut Signals) -> &'static str {
         let mut typed = keys::typed();
         if io::stdin().is_terminal() {
             banner::line(
-                "Type 2 and Enter to kill broker 2 as a crash does, and again to start it.",
+                "Type 2 and Enter to kill broker 2 (simulating a crash); repeat to restart it.",
             );
         }
         loop {
@@ -343,14 +344,14 @@ impl Desk<'_> {
     }
 
     fn hear(&mut self, news: Option<(u8, News)>) {
-        let (number, news) = news.expect("a sender is kept beside the receiver");
+        let (number, news) = news.expect("this struct holds a sender");
         let text = match news {
-            News::Up(_) => format!("Broker {number} is back."),
+            News::Up(_) => format!("Broker {number} restarted."),
             News::Ended(ended) => {
                 self.seats[place_of(number)].leave();
                 match ended {
-                    Ok(()) => format!("Broker {number} is dead."),
-                    Err(failure) => format!("Broker {number} does not start: {failure}"),
+                    Ok(()) => format!("Broker {number} was killed."),
+                    Err(failure) => format!("Broker {number} failed to start: {failure}"),
                 }
             }
         };
@@ -364,7 +365,7 @@ impl Desk<'_> {
         match seat {
             None if line.is_empty() => {}
             None => banner::line(&format!(
-                "{line:?} is no broker: type a number from 1 to {count}."
+                "{line:?} is not a broker id: type a number from 1 to {count}."
             )),
             Some(seat) if seat.thread.is_some() => {
                 seat.orders.send_replace(Order::Die);
@@ -377,7 +378,7 @@ impl Desk<'_> {
         }
     }
 
-    /// Gives every broker `order` and waits until all are gone.
+    /// Sends `order` to every broker and waits until all have exited.
     async fn end(&mut self, order: Order) -> Result<(), ProcessError> {
         for seat in &self.seats {
             seat.orders.send_replace(order);
@@ -385,7 +386,7 @@ impl Desk<'_> {
         let mut all = Ok(());
         while self.seats.iter().any(|seat| seat.thread.is_some()) {
             let news = self.news.recv().await;
-            let (number, news) = news.expect("a sender is kept beside the receiver");
+            let (number, news) = news.expect("this struct holds a sender");
             if let News::Ended(ended) = news {
                 self.seats[place_of(number)].leave();
                 all = all.and(ended);

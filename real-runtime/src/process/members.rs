@@ -1,4 +1,4 @@
-//! The cluster that the settings describe: its nodes, where each listens, and their secret.
+//! Cluster membership from the settings: the nodes, their addresses and the shared secret.
 
 use std::fs;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -11,26 +11,26 @@ use highwater_types::BrokerId;
 use super::{ProcessError, limits};
 use crate::disk::RealDisk;
 
-/// The shortest secret that is accepted: whoever records a handshake can test guesses on it.
+/// Minimum length of the secret. A recorded handshake allows offline guessing.
 const SECRET_BYTES_MIN: usize = 16;
 
-const MAKE_SECRET: &str = "Make one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy \
-    it to every node, and start each with --secret-file cluster.secret";
+const MAKE_SECRET: &str = "Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, \
+    copy it to every node, and start each with --secret-file cluster.secret";
 
-/// What the settings say about a broker's cluster.
+/// A broker's cluster configuration, derived from its settings.
 pub(super) struct Members {
     me: BrokerId,
     nodes: Vec<ClusterNode>,
-    /// Where this node listens for the others.
+    /// This node's inter-broker listen address.
     listener: Address,
     secret_file: Option<String>,
 }
 
 impl Members {
-    /// The cluster that `settings` describe; `None` for a lone broker.
+    /// The cluster that `settings` describe; `None` for a single-node broker.
     ///
     /// # Errors
-    /// When this node is not in the list of nodes, or the nodes would talk over a network without a
+    /// If this node is not in the node list, or the nodes use non-loopback addresses without a
     /// secret.
     pub(super) fn of(settings: &StaticSettings) -> Result<Option<Self>, ProcessError> {
         let known = Layers::of_statics(settings).broker_settings();
@@ -39,8 +39,8 @@ impl Members {
         let listener = match (known.internal_listener, &nodes[..]) {
             (None, []) if secret_file.is_some() => {
                 return Err(ProcessError::usage(
-                    "a secret is for several nodes, and this broker was told of no others. Name \
-                     them with --cluster 1@HOST:PORT,2@HOST:PORT,..., or leave --secret-file out.",
+                    "a cluster secret is set, but no other nodes are configured. List them with \
+                     --cluster 1@HOST:PORT,2@HOST:PORT,..., or omit --secret-file.",
                 ));
             }
             (None, []) => return Ok(None),
@@ -72,26 +72,26 @@ impl Members {
         Ok(Some(members))
     }
 
-    /// Refuses nodes that would talk over a network without a secret.
+    /// Rejects non-loopback inter-broker addresses unless a secret is configured.
     fn check_secret(&self) -> Result<(), ProcessError> {
         let addresses = self.nodes.iter().map(|node| &node.address);
         let mut addresses = addresses.chain([&self.listener]);
         match addresses.find(|address| !is_loopback(&address.host)) {
             Some(outside) if self.secret_file.is_none() => Err(ProcessError::usage(format!(
-                "the nodes of this cluster talk over a network ({}) and have no secret by which \
-                 they know each other. {MAKE_SECRET}.",
+                "the nodes of this cluster use a non-loopback address ({}) but have no secret to \
+                 authenticate each other. {MAKE_SECRET}.",
                 outside.addr()
             ))),
             _ => Ok(()),
         }
     }
 
-    /// How many nodes the cluster begins with.
+    /// The initial number of nodes.
     pub(super) fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether clients on other machines are likely.
+    /// Whether any node has a non-loopback address, which makes remote clients likely.
     pub(super) fn is_on_a_network(&self) -> bool {
         self.nodes
             .iter()
@@ -112,23 +112,23 @@ impl Members {
         })
     }
 
-    /// This node's number.
+    /// This node's id.
     pub(super) fn me(&self) -> BrokerId {
         self.me
     }
 }
 
-/// Refuses to start a node of a cluster as a lone broker: it would wait for the others for ever.
-/// `folder` is its data folder as messages show it.
+/// Rejects starting a cluster member as a single-node broker, which would wait for the other nodes
+/// forever. `folder` is the data directory as displayed in messages.
 ///
 /// # Errors
-/// How to start it.
+/// A failure that explains how to start the node.
 pub(super) fn refuse_alone(disk: &RealDisk, folder: &str) -> Result<(), ProcessError> {
-    // If the metadata cannot be read, the start itself reports it.
+    // If the metadata is unreadable, startup reports that later.
     let Ok(Some(state)) = read_state(disk) else {
         return Ok(());
     };
-    // A broker that was always alone has no address for others.
+    // A broker that has always been single-node has no inter-broker address.
     let nodes = state.brokers().filter(|node| !node.address.is_empty());
     let nodes: Vec<String> = nodes
         .map(|node| format!("{}@{}", node.id, node.address))
@@ -137,8 +137,9 @@ pub(super) fn refuse_alone(disk: &RealDisk, folder: &str) -> Result<(), ProcessE
         return Ok(());
     }
     Err(ProcessError::failed(format!(
-        "{folder} belongs to a node of a cluster, and this start names no others: it would wait for them \
-         for ever. Start it with --node-id N --cluster {}, and with --secret-file if they have a secret.",
+        "{folder} belongs to a cluster node, but no other nodes are configured, so the broker \
+         would wait for them forever. Start it with --node-id N --cluster {}, and with \
+         --secret-file if the cluster has a secret.",
         nodes.join(",")
     )))
 }
@@ -153,19 +154,18 @@ fn own_entry<'a>(
     let numbers = numbers.join(", ");
     if settings.value("node.id").is_none() && nodes.len() > 1 {
         return Err(ProcessError::usage(format!(
-            "the cluster has the nodes {numbers}, and nobody said which one this is. Add \
-             --node-id N."
+            "the cluster has nodes {numbers}, but this node's id is not set. Add --node-id N."
         )));
     }
     nodes.iter().find(|node| node.id == me).ok_or_else(|| {
         ProcessError::usage(format!(
-            "this is node {me}, and the cluster has the nodes {numbers}. Start it with its own \
-             number (--node-id N), or add it to --cluster: {me}@HOST:PORT."
+            "this is node {me}, but the cluster has nodes {numbers}. Start it with the correct id \
+             (--node-id N), or add it to --cluster: {me}@HOST:PORT."
         ))
     })
 }
 
-/// `listener` as others find it: an address of every interface becomes this machine's name.
+/// The address at which other nodes reach `listener`: a wildcard address becomes the host name.
 fn reachable(listener: &Address) -> Address {
     match listener.host.as_str() {
         "" | "0.0.0.0" | "::" => Address {
@@ -176,9 +176,9 @@ fn reachable(listener: &Address) -> Address {
     }
 }
 
-/// Where a node listens whose address for the others is `own`; `named` are the IP addresses of its
-/// host. On many machines the own name stands for 127.0.1.1, where no other machine can reach it:
-/// then the node listens on every interface.
+/// The listen address of a node that advertises `own` to other nodes; `named` are the IP addresses
+/// that its host resolves to. Many machines resolve their own name to 127.0.1.1, which other
+/// machines cannot reach; the node then listens on all interfaces.
 fn listener_for(own: &Address, nodes: &[ClusterNode], named: &[IpAddr]) -> Address {
     let has_others = nodes.iter().any(|node| !is_loopback(&node.address.host));
     let is_hidden = !named.is_empty() && named.iter().all(IpAddr::is_loopback);
@@ -191,7 +191,7 @@ fn listener_for(own: &Address, nodes: &[ClusterNode], named: &[IpAddr]) -> Addre
     }
 }
 
-/// Whether `host` is a loopback address. Names other than `localhost` are not looked up.
+/// Whether `host` is a loopback address. Names other than `localhost` are not resolved.
 pub(super) fn is_loopback(host: &str) -> bool {
     let ip: Result<IpAddr, _> = host.parse();
     host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
@@ -206,16 +206,16 @@ fn read_secret(path: &str) -> Result<Vec<u8>, ProcessError> {
     let secret = content.trim_ascii();
     if secret.len() < SECRET_BYTES_MIN {
         return Err(ProcessError::usage(format!(
-            "the secret in {path} has {} characters, and fewer than {SECRET_BYTES_MIN} can be \
-             guessed. {MAKE_SECRET}.",
+            "the secret in {path} has {} characters; at least {SECRET_BYTES_MIN} are required to \
+             resist guessing. {MAKE_SECRET}.",
             secret.len()
         )));
     }
     Ok(secret.to_vec())
 }
 
-/// `settings` with the defaults for this many `nodes`: in a cluster more than one broker has each
-/// record.
+/// Fills in the defaults of `default.replication.factor` and `min.insync.replicas` for a cluster of
+/// `nodes` nodes.
 pub(super) fn with_replicas(settings: StaticSettings, nodes: usize) -> StaticSettings {
     let defaults: &[(&str, &str)] = match nodes {
         0 | 1 => &[],
@@ -231,7 +231,7 @@ pub(super) fn with_replicas(settings: StaticSettings, nodes: usize) -> StaticSet
     let missing: Vec<(&str, &str)> = missing.copied().collect();
     settings
         .overridden_by(missing)
-        .expect("both are right, with any other setting")
+        .expect("both defaults are valid with any other setting")
 }
 
 #[cfg(test)]
@@ -242,15 +242,15 @@ mod tests {
 
     fn of(pairs: &[(&str, &str)]) -> Result<Option<Members>, String> {
         let settings = StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default());
-        Members::of(&settings.expect("each is right alone")).map_err(|failure| failure.message)
+        Members::of(&settings.expect("valid settings")).map_err(|failure| failure.message)
     }
 
     const THREE: (&str, &str) = ("cluster.nodes", "1@localhost:1,2@127.0.0.1:2,3@[::1]:3");
 
     #[test]
-    fn a_node_listens_where_the_list_says_unless_it_is_told_otherwise() {
+    fn a_node_listens_on_its_listed_address_unless_overridden() {
         let members = of(&[THREE, ("node.id", "2")])
-            .expect("right")
+            .expect("valid settings")
             .expect("three");
         let config = members.config().expect("it needs no secret");
         assert_eq!(
@@ -258,13 +258,13 @@ mod tests {
             ("127.0.0.1:2", 3)
         );
         let other = ("internal.listener", "127.0.0.9:9");
-        let members = of(&[THREE, ("node.id", "2"), other]).expect("right");
-        let config = members.expect("three").config().expect("right");
+        let members = of(&[THREE, ("node.id", "2"), other]).expect("valid settings");
+        let config = members.expect("three").config().expect("valid settings");
         assert_eq!(config.internal, "127.0.0.9:9");
     }
 
     #[test]
-    fn a_node_whose_name_stands_for_loopback_is_reached_from_elsewhere() {
+    fn a_node_whose_name_resolves_to_loopback_listens_on_all_interfaces() {
         let address = |host: &str| Address {
             host: host.to_owned(),
             port: 7001,
@@ -285,21 +285,27 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_was_told_of_nobody_is_alone_until_it_listens() {
-        assert!(of(&[("node.id", "7")]).expect("right").is_none());
-        let members = of(&[("internal.listener", "127.0.0.1:9")]).expect("right");
-        let config = members.expect("a cluster of one").config().expect("right");
+    fn a_broker_without_peers_is_single_node_unless_it_has_an_internal_listener() {
+        assert!(of(&[("node.id", "7")]).expect("valid settings").is_none());
+        let members = of(&[("internal.listener", "127.0.0.1:9")]).expect("valid settings");
+        let config = members
+            .expect("a cluster of one")
+            .config()
+            .expect("valid settings");
         assert_eq!(config.nodes, [(BrokerId(1), "127.0.0.1:9".to_owned())]);
     }
 
     #[test]
-    fn what_cannot_be_a_cluster_is_refused() {
+    fn invalid_cluster_settings_are_rejected() {
         for (pairs, why) in [
-            (&[THREE][..], "nobody said which one this is"),
+            (&[THREE][..], "this node's id is not set"),
             (&[THREE, ("node.id", "4")], "this is node 4"),
             (&[("cluster.nodes", "1@10.0.0.1:1")], "have no secret"),
             (&[("internal.listener", "0.0.0.0:1")], "have no secret"),
-            (&[("cluster.secret.file", "s")], "told of no others"),
+            (
+                &[("cluster.secret.file", "s")],
+                "no other nodes are configured",
+            ),
         ] {
             let message = of(pairs).err().unwrap_or_default();
             assert!(message.contains(why), "{pairs:?}: {message:?}");

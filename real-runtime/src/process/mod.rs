@@ -33,7 +33,7 @@ use node::{Node, Plan};
 use ready::ReadyFile;
 use signals::Signals;
 
-/// Bytes of producers' batches kept in memory for readers at the tail.
+/// Size of the tail cache, which keeps recently produced batches in memory, in bytes.
 const TAIL_BYTES: usize = 64 * 1024 * 1024;
 
 /// What the process runs.
@@ -121,7 +121,7 @@ fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), P
     runtime::on_core(main).map_err(|error| start_error::no_event_loop(&error))?
 }
 
-/// Everything that a start needs, once the data folder is locked.
+/// The inputs of startup, once the data directory is locked.
 struct Started<'a> {
     default_port: bool,
     began: Instant,
@@ -134,9 +134,9 @@ struct Started<'a> {
 
 impl Started<'_> {
     async fn run(self) -> Result<(), ProcessError> {
-        // A lone broker starts in milliseconds, and until then a signal ends the process, which is
-        // safe. A node of a cluster may wait long for the others, so it handles signals from the
-        // start.
+        // A single-node broker starts in milliseconds, and until then a signal kills the process,
+        // which is safe. A cluster node may wait a long time for the others, so it handles signals
+        // from the beginning.
         let mut early = match self.plan.cluster {
             None => None,
             Some(_) => Some(Signals::new()?),
@@ -146,7 +146,7 @@ impl Started<'_> {
             biased;
             node = Node::start(&self.plan, &self.runtime, &folder) => node?,
             signal = signals::first_of(&mut early) => {
-                banner::line(&format!("{signal}: ended before the cluster was there."));
+                banner::line(&format!("{signal}: exiting before the cluster was ready."));
                 return Ok(());
             }
         };
@@ -174,8 +174,8 @@ impl Started<'_> {
     }
 }
 
-/// Waits for the clean stop `stopping`, for which `signal` is the reason. Another signal ends it
-/// early.
+/// Waits for the clean shutdown `stopping`, which `signal` triggered. A second signal aborts the
+/// wait.
 async fn stop(
     stopping: impl Future<Output = Result<(), ProcessError>>,
     signal: &'static str,
@@ -183,14 +183,14 @@ async fn stop(
 ) -> Result<(), ProcessError> {
     let began = Instant::now();
     banner::line(&format!(
-        "{signal}: stopping. A second one stops at once, which loses nothing acknowledged."
+        "{signal}: stopping. A second signal exits immediately; no acknowledged data is lost."
     ));
     tokio::select! {
         biased;
         stopped = stopping => stopped?,
         signal = signals.wait() => {
             return Err(ProcessError::failed(format!(
-                "{signal} again: stopped at once; the next start recovers the logs."
+                "second signal ({signal}): exited immediately; the next startup recovers the logs."
             )));
         }
     }

@@ -1,4 +1,4 @@
-//! One broker of this process: from its settings to a clean stop.
+//! The lifecycle of one broker in this process, from startup to clean shutdown.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -15,53 +15,53 @@ use super::{ProcessError, limits, serve, start_error};
 use crate::net::RealListener;
 use crate::runtime::RealRuntime;
 
-/// How long a new node waits until it is a voter. A broker without a vote serves clients as well,
-/// but the cluster may lose its majority sooner.
+/// How long a new node waits to become a voter. A non-voter also serves clients, but the quorum
+/// tolerates fewer failures.
 const VOTE_LIMIT: Duration = Duration::from_secs(10);
 
-/// The longest pause between two looks at the cluster's metadata.
+/// The maximum interval between two polls of the cluster metadata.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// The pause after a connection that could not be accepted.
+/// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a broker is started with.
+/// The configuration that a broker is started with.
 #[derive(Clone)]
 pub(super) struct Plan {
     pub settings: StaticSettings,
-    /// `None` for a lone broker.
+    /// `None` for a single-node broker.
     pub cluster: Option<ClusterConfig>,
-    /// Cores that serve its clients.
+    /// The number of cores that serve clients.
     pub cores: usize,
-    /// Bytes of producers' batches kept in memory for readers at the tail.
+    /// Size of the tail cache, in bytes.
     pub tail_bytes: usize,
 }
 
-/// A broker that serves.
+/// A running broker.
 pub(super) struct Node {
     pub server: Server<RealRuntime>,
     pub report: StartReport,
-    /// Where it serves clients.
+    /// The bound addresses of the client listeners.
     pub bound: Vec<SocketAddr>,
-    /// Where clients are told to connect.
+    /// The address advertised to clients.
     pub advertised: (String, u16),
     cores: serve::Cores,
 }
 
 impl Node {
-    /// Starts a broker on this core; `folder` is its data folder as messages show it. A member of a
-    /// cluster waits for a majority of the others. Dropping the future, or the node, ends the
-    /// broker as a crash does.
+    /// Starts a broker on this core; `folder` is its data directory as displayed in messages. A
+    /// cluster member waits for a majority of the nodes. Dropping the future or the node stops the
+    /// broker as a crash would.
     ///
     /// # Errors
-    /// What an operator must do.
+    /// A failure that explains what the operator must do.
     pub(super) async fn start(
         plan: &Plan,
         runtime: &RealRuntime,
         folder: &str,
     ) -> Result<Self, ProcessError> {
         let settings = Layers::of_statics(&plan.settings).broker_settings();
-        // Bound before recovery, so that a busy port is reported before the folder is touched.
+        // Bind before recovery, so that a port in use is reported before the directory is modified.
         let mut listeners = Vec::new();
         for address in &settings.listeners {
             let listening = runtime.net().listen(&address.addr()).await;
@@ -76,8 +76,8 @@ impl Node {
         };
         let starting = Server::start(runtime.clone(), config);
         let started = match plan.cluster {
-            // A lone broker starts in milliseconds: clients that connect meanwhile are answered
-            // then.
+            // A single-node broker starts in milliseconds, so clients that connect during startup
+            // just wait.
             None => starting.await,
             Some(_) => turning_away(&mut listeners, starting).await,
         };
@@ -92,8 +92,8 @@ impl Node {
         if let Some(cluster) = &plan.cluster {
             let broker = server.broker();
             let_in(broker).await;
-            // In a cluster of two only one node votes. A node without a vote serves clients as
-            // well. The list may be older than the cluster, which has shrunk.
+            // In a two-node cluster only one node is a voter; a non-voter also serves clients. The
+            // configured node list may be stale if the cluster has shrunk.
             let nodes = match report.is_new {
                 true => cluster.nodes.len(),
                 false => broker.metadata().quorum().status().members.len(),
@@ -111,25 +111,25 @@ impl Node {
         })
     }
 
-    /// Gives its leaderships away, makes everything durable and ends.
+    /// Shuts down cleanly: hands over leadership, fsyncs all data and stops the threads.
     ///
     /// # Errors
-    /// When the folder could not be marked clean.
+    /// If the clean shutdown marker could not be written.
     pub(super) async fn stop(self) -> Result<(), ProcessError> {
         self.cores.accept_no_more();
         let stopped = self.server.stop().await;
         self.cores.end();
         stopped.map_err(|error| {
             ProcessError::failed(format!(
-                "the folder could not be marked clean: {error}. Nothing acknowledged is lost; \
-                 the next start recovers the logs."
+                "cannot mark the data directory as cleanly shut down: {error}. No acknowledged \
+                 data is lost; the next startup recovers the logs."
             ))
         })
     }
 }
 
-/// Where clients are told to connect: `advertised.listeners`, or else where the broker listens. A
-/// client cannot use an address that stands for every interface, so it gets this machine's name.
+/// The advertised address: `advertised.listeners` if set, otherwise the listen address. Clients
+/// cannot connect to a wildcard address, so it is replaced by the host name.
 fn advertised(settings: &BrokerSettings, listeners: &[RealListener]) -> (String, u16) {
     let set = settings.advertised_listeners.first();
     let bound = listeners.first().map(Listener::local_addr);
@@ -149,15 +149,15 @@ fn advertised(settings: &BrokerSettings, listeners: &[RealListener]) -> (String,
     (host, port)
 }
 
-/// Waits for `start` and closes every connection that comes meanwhile. Its client then asks another
-/// broker at once, instead of waiting for as long as a majority is missing.
+/// Awaits `start` while closing every incoming connection. Clients then try another broker
+/// immediately, instead of hanging for as long as the quorum has no majority.
 async fn turning_away<T>(listeners: &mut [RealListener], start: impl Future<Output = T>) -> T {
     let doors = listeners.iter_mut();
     let mut doors: Vec<_> = doors.map(|door| Box::pin(turn_away(door))).collect();
     let mut start = pin!(start);
     poll_fn(|cx| {
         for door in &mut doors {
-            // It never ends.
+            // This future never completes.
             let _ = door.as_mut().poll(cx);
         }
         start.as_mut().poll(cx)
@@ -173,7 +173,7 @@ async fn turn_away(listener: &mut RealListener) -> std::convert::Infallible {
     }
 }
 
-/// Waits until the broker is registered and no longer fenced: from then on clients are sent to it.
+/// Waits until the broker is registered and unfenced, from when on clients are directed to it.
 async fn let_in(broker: &Broker<RealRuntime>) {
     let metadata = broker.metadata();
     let is_fenced = || {
@@ -186,7 +186,7 @@ async fn let_in(broker: &Broker<RealRuntime>) {
     }
 }
 
-/// Waits until the broker is a voter: from then on the cluster can lose another node.
+/// Waits until the broker is a voter, from when on the quorum tolerates the loss of another node.
 async fn votes(broker: &Broker<RealRuntime>) {
     let metadata = broker.metadata();
     let votes = || {

@@ -1,5 +1,5 @@
-//! The folder that the brokers of `--nodes` share, and the loopback ports on which they listen for
-//! each other. The ports stay the same from start to start.
+//! The parent directory and loopback inter-broker ports of the brokers started by `--nodes`. The
+//! ports are kept across restarts.
 
 use std::fs;
 use std::net::TcpListener;
@@ -11,33 +11,33 @@ use highwater_metadata::settings::{ClusterNode, parse_nodes};
 use super::ProcessError;
 use crate::disk::META_FILE;
 
-/// The file in the folder of all brokers that holds their addresses.
+/// The file in the parent directory that stores the brokers' addresses.
 const FILE: &str = "cluster.nodes";
 
-/// On Linux outgoing connections get ports from 32768 on, so these are free of them.
+/// Candidate ports, below Linux's ephemeral range, which starts at 32768.
 const PORTS: std::ops::Range<u16> = 20_000..32_768;
 
-/// The nodes 1 to `count` with their addresses, as `cluster.nodes` takes them.
+/// Returns nodes 1 to `count` with their addresses, in the format of `cluster.nodes`.
 ///
-/// The addresses are stored in `folder` and used again at the next start, unless a port is taken by
+/// The addresses are stored in `folder` and reused at the next startup, unless a port is in use by
 /// then.
 ///
 /// # Errors
-/// When the folder is one broker's, holds more nodes, or cannot be written.
+/// If the directory is a single broker's data directory, contains more nodes, or is not writable.
 pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
     let shown = folder.display();
     if folder.join(META_FILE).exists() {
         return Err(ProcessError::failed(format!(
-            "{shown} holds the data of one broker. Start that one without --nodes, or choose \
-             another folder for several with --data-dir."
+            "{shown} is the data directory of a single broker. Start that broker without --nodes, \
+             or choose another directory for the cluster with --data-dir."
         )));
     }
     let path = folder.join(FILE);
     let kept = kept(&path);
     if kept.len() > usize::from(count) {
         return Err(ProcessError::failed(format!(
-            "{shown} holds {0} brokers, and fewer may be no majority. Start it with --nodes {0}, \
-             or choose another folder with --data-dir.",
+            "{shown} contains {0} brokers, and fewer may not form a majority. Start it with \
+             --nodes {0}, or choose another directory with --data-dir.",
             kept.len()
         )));
     }
@@ -48,7 +48,7 @@ pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
         let port = before.or_else(|| another(&ports));
         ports.push(port.ok_or_else(|| {
             ProcessError::failed(format!(
-                "no loopback port between {} and {} is free for the brokers to talk over",
+                "no loopback port between {} and {} is free for inter-broker connections",
                 PORTS.start, PORTS.end
             ))
         })?);
@@ -60,7 +60,7 @@ pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
     let nodes = nodes.join(",");
     fs::write(&path, format!("{nodes}\n")).map_err(|error| {
         ProcessError::failed(format!(
-            "cannot write {}: {error}. Give this user the right to write the folder, or choose \
+            "cannot write {}: {error}. Grant this user write access to the directory, or choose \
              another one with --data-dir.",
             path.display()
         ))
@@ -68,17 +68,18 @@ pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
     Ok(nodes)
 }
 
-/// The nodes that the file at `path` names. A damaged file counts as missing.
+/// The nodes stored in the file at `path`. A corrupt file counts as missing.
 fn kept(path: &Path) -> Vec<ClusterNode> {
     let kept = fs::read_to_string(path).unwrap_or_default();
     parse_nodes(&kept).unwrap_or_default()
 }
 
-/// Refuses to start a lone broker in `folder` if it is the shared folder of several brokers, or
-/// that of one of them: the broker would wait for the others for ever.
+/// Rejects starting a single-node broker in `folder` if it is the parent directory of a `--nodes`
+/// cluster or the data directory of one of its brokers. The broker would wait for the others
+/// forever.
 ///
 /// # Errors
-/// How to start them.
+/// A failure that explains how to start the cluster.
 pub(super) fn refuse_shared(folder: &Path) -> Result<(), ProcessError> {
     let of_one = folder.file_name().and_then(|name| name.to_str());
     let number = of_one.and_then(|name| name.strip_prefix("node-")?.parse().ok());
@@ -97,14 +98,14 @@ pub(super) fn refuse_shared(folder: &Path) -> Result<(), ProcessError> {
     };
     let (all, folder) = (all.display(), folder.display());
     Err(ProcessError::failed(format!(
-        "{folder} belongs to a cluster of {count} brokers that --nodes made. Start them together with \
-         `highwater start --nodes {count} --data-dir {all}`, or choose another folder with --data-dir."
+        "{folder} belongs to a cluster of {count} brokers created by --nodes. Start them together \
+         with `highwater start --nodes {count} --data-dir {all}`, or choose another directory with \
+         --data-dir."
     )))
 }
 
-/// A free port that is not in `taken`. The search begins at a port that depends on the process
-/// number, ten ports apart from that of the next number: processes that start together pick
-/// different ones.
+/// Finds a free port that is not in `taken`. The search starts at a port derived from the pid, ten
+/// ports apart for consecutive pids, so that processes started together pick different ports.
 fn another(taken: &[u16]) -> Option<u16> {
     let first = PORTS.start + u16::try_from(process::id() % 1_000 * 10).expect("it is small");
     let mut ports = (first..PORTS.end).chain(PORTS.start..first);
@@ -120,20 +121,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_stay_and_nodes_may_be_added() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+    fn addresses_are_stable_and_nodes_can_be_added() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let three = nodes(folder.path(), 3).expect("free ports");
         assert_eq!(parse_nodes(&three).expect("they are nodes").len(), 3);
         assert_eq!(nodes(folder.path(), 3).expect("free ports"), three);
         let four = nodes(folder.path(), 4).expect("free ports");
         assert!(four.starts_with(&format!("{three},4@")), "{four}");
         let refused = nodes(folder.path(), 3).expect_err("it holds four");
-        assert!(refused.message.contains("holds 4 brokers"), "{refused}");
+        assert!(refused.message.contains("contains 4 brokers"), "{refused}");
     }
 
     #[test]
-    fn what_several_brokers_share_is_not_for_one() {
-        let world = tempfile::tempdir().expect("a temporary folder");
+    fn a_single_node_broker_rejects_local_cluster_directories() {
+        let world = tempfile::tempdir().expect("a temporary directory");
         assert!(refuse_shared(world.path()).is_ok());
         nodes(world.path(), 3).expect("free ports");
         for (name, is_free) in [
@@ -148,9 +149,9 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_one_broker_is_left_alone() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        fs::write(folder.path().join(META_FILE), "").expect("it can be written");
+    fn a_single_node_data_directory_is_not_modified() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        fs::write(folder.path().join(META_FILE), "").expect("the file is writable");
         assert!(nodes(folder.path(), 3).is_err());
         assert!(!folder.path().join(FILE).exists());
     }

@@ -1,4 +1,4 @@
-//! The ready file: tells scripts the brokers' addresses once they serve.
+//! The ready file, from which scripts read the brokers' addresses once they are serving.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,12 +10,11 @@ use serde_json::json;
 
 use super::ProcessError;
 
-/// A file that exists while the broker serves.
+/// A file that exists while the broker is serving.
 pub(super) struct ReadyFile(PathBuf);
 
 impl ReadyFile {
-    /// Removes the file that an earlier run left at `path`, so that no script takes it for this
-    /// run's.
+    /// Removes any stale file at `path`, so that scripts do not mistake it for this run's.
     pub(super) fn new(path: &Path) -> Result<Self, ProcessError> {
         match fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -25,8 +24,7 @@ impl ReadyFile {
         }
     }
 
-    /// Writes the file with the address of each broker in this process. A reader sees the whole
-    /// file or none.
+    /// Atomically writes the file with the address of each broker in this process.
     pub(super) fn write(&self, brokers: &[SocketAddr]) -> Result<(), ProcessError> {
         let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
         let content = json!({
@@ -42,15 +40,15 @@ impl ReadyFile {
     }
 
     pub(super) fn remove(&self) {
-        // It may be gone already.
+        // The file may already have been removed.
         let _ = fs::remove_file(&self.0);
     }
 
     fn failure(&self, error: &std::io::Error) -> ProcessError {
         let path = self.0.display();
         ProcessError::failed(format!(
-            "cannot write the ready file {path}: {error}. Choose a place that this user may \
-             write with --ready-file."
+            "cannot write the ready file {path}: {error}. Pass a path that this user can write to \
+             --ready-file."
         ))
     }
 }

@@ -1,4 +1,5 @@
-//! One thread a core: each serves its own connections until the broker ends.
+//! The client-serving threads: one per core, each serving its own connections until the broker
+//! stops.
 
 use std::io;
 use std::thread::{self, JoinHandle};
@@ -10,31 +11,32 @@ use super::{ProcessError, start_error};
 use crate::net::RealListener;
 use crate::runtime::{EventLoop, RealRuntime};
 
-/// What the cores should do.
+/// The lifecycle phase of the serving threads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// Accept and serve.
+    /// Accept and serve connections.
     Serving,
-    /// Serve what is connected.
+    /// Serve existing connections only.
     Draining,
-    /// End.
+    /// Exit.
     Ended,
 }
 
-/// The threads that serve the clients of a broker. That of a lone broker also serves them.
+/// The threads that serve a broker's clients. A single-node broker's main thread serves clients
+/// too.
 pub(super) struct Cores {
     phase: watch::Sender<Phase>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Cores {
-    /// Serves `listeners` on `count` threads. `is_alone`: this thread is one of them. In a cluster
-    /// it is not, because it sends the heartbeats: clients that keep their cores busy must not have
-    /// the broker fenced.
+    /// Serves `listeners` on `count` threads. If `is_alone`, the current thread is one of them. In
+    /// a cluster it is not, because it sends the heartbeats: busy clients must not get the broker
+    /// fenced.
     ///
     /// # Errors
-    /// When the system gives a core no thread or no event loop. The threads that run already have
-    /// ended then.
+    /// If a thread or an event loop cannot be created. Threads that had already started are
+    /// stopped.
     pub(super) fn start(
         server: &Server<RealRuntime>,
         runtime: &RealRuntime,
@@ -65,7 +67,7 @@ impl Cores {
             let core = move || {
                 let main = async {
                     serve_all(&server, &runtime, share, &seen);
-                    // An error means that the starting thread has ended, and so does this one.
+                    // An error means that the parent thread has exited, so this thread exits too.
                     let _ = seen.wait_for(|phase| *phase == Phase::Ended).await;
                 };
                 event_loop.run(main);
@@ -78,29 +80,29 @@ impl Cores {
         Ok(cores)
     }
 
-    /// Refuses new connections from now on, and goes on serving the others.
+    /// Stops accepting connections; existing ones are still served.
     pub(super) fn accept_no_more(&self) {
         self.phase.send_replace(Phase::Draining);
     }
 
-    /// Ends every other thread, with its connections.
+    /// Stops all other threads and closes their connections.
     pub(super) fn end(self) {
         drop(self);
     }
 }
 
 impl Drop for Cores {
-    /// Waits for the threads: none may write to the folder after its broker has ended.
+    /// Joins the threads: none may write to the data directory after its broker has stopped.
     fn drop(&mut self) {
         self.phase.send_replace(Phase::Ended);
         for thread in self.threads.drain(..) {
-            // A panic on that core would have ended the process.
+            // A panic on that core would have aborted the process.
             let _ = thread.join();
         }
     }
 }
 
-/// Spawns the service of `listeners` on this core.
+/// Spawns an accept loop on this core for each of `listeners`.
 fn serve_all(
     server: &Server<RealRuntime>,
     runtime: &RealRuntime,

@@ -1,4 +1,4 @@
-//! The signals that end a broker, and those that must not.
+//! Signal handling: shutdown signals, SIGBUS and SIGXFSZ.
 
 use std::time::{Duration, Instant};
 
@@ -6,44 +6,44 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{EXIT_CORRUPT, ProcessError};
 
-/// The same signal again within this time does not count: `timeout` sends its signal to the
-/// process, then to the process's group.
+/// A repeat of the same signal within this time is ignored: `timeout` signals the process and then
+/// its process group.
 const ECHO: Duration = Duration::from_millis(500);
 
-/// Ends the process with a message on SIGBUS. The kernel sends it when it cannot give the bytes of
-/// a mapped file, because the disk failed or the file was cut.
+/// Installs a SIGBUS handler that prints a message and exits. The kernel sends SIGBUS when it
+/// cannot read a page of a mapped file, because the disk failed or the file was truncated.
 pub(super) fn explain_failing_maps() {
     extern "C" fn explain(_signal: libc::c_int) {
-        const MESSAGE: &[u8] = b"highwater: the disk failed, or a file of the data folder was \
-            cut, while it was read through a memory map. The broker ends now; what it \
-            acknowledged is as it was. Look at the kernel's log, then start again: the start \
-            names a damaged file.\n";
-        // SAFETY: both calls are allowed in a signal handler; the message lives for ever.
+        const MESSAGE: &[u8] = b"highwater: SIGBUS while reading a memory-mapped file: the disk \
+            failed, or a file in the data directory was truncated. The broker is exiting; \
+            acknowledged data is unchanged. Check the kernel log, then restart: startup reports \
+            any corrupt file.\n";
+        // SAFETY: both calls are async-signal-safe, and the message is static.
         unsafe {
             libc::write(libc::STDERR_FILENO, MESSAGE.as_ptr().cast(), MESSAGE.len());
             libc::_exit(i32::from(EXIT_CORRUPT));
         }
     }
     let handler = explain as extern "C" fn(libc::c_int);
-    // SAFETY: the handler calls only what a signal handler may call, and never returns.
+    // SAFETY: the handler calls only async-signal-safe functions, and never returns.
     unsafe { libc::signal(libc::SIGBUS, handler as libc::sighandler_t) };
 }
 
-/// Makes a write past the limit for the size of files (`ulimit -f`) fail as on a full disk. By
-/// default the kernel ends the process at such a write, without a line in the log.
+/// Ignores SIGXFSZ, so that a write past the file size limit (`ulimit -f`) fails as on a full disk.
+/// By default the kernel kills the process, and nothing is logged.
 pub(super) fn survive_large_files() {
-    // SAFETY: to ignore a signal needs no handler.
+    // SAFETY: ignoring a signal installs no handler.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// Waits for SIGTERM, SIGINT and SIGHUP. Before it is made, these end the process at once, which is
-/// safe.
+/// Listens for SIGTERM, SIGINT and SIGHUP. Until this value is created, these signals kill the
+/// process immediately, which is safe.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// `None` when the process was started with SIGHUP ignored, as by `nohup`.
     hangup: Option<Signal>,
-    /// The last signal that [`Signals::wait`] answered, and when it came.
+    /// The last signal that [`Signals::wait`] returned, and when it arrived.
     last: Option<(&'static str, Instant)>,
 }
 
@@ -51,9 +51,7 @@ impl Signals {
     pub(super) fn new() -> Result<Self, ProcessError> {
         let listen = |kind| {
             signal(kind).map_err(|error| {
-                ProcessError::failed(format!(
-                    "the system gives no signals to this process: {error}"
-                ))
+                ProcessError::failed(format!("cannot install signal handlers: {error}"))
             })
         };
         Ok(Self {
@@ -67,7 +65,7 @@ impl Signals {
         })
     }
 
-    /// The name of the next signal.
+    /// Waits for the next signal and returns its name.
     pub(super) async fn wait(&mut self) -> &'static str {
         loop {
             let signal = tokio::select! {
@@ -84,12 +82,12 @@ impl Signals {
     }
 }
 
-/// Whether `signal` at `now` only repeats the last one: see [`ECHO`].
+/// Whether `signal`, received at `now`, is a duplicate of the last one: see [`ECHO`].
 fn is_echo(last: Option<(&'static str, Instant)>, signal: &str, now: Instant) -> bool {
     last.is_some_and(|(before, at)| before == signal && now.duration_since(at) < ECHO)
 }
 
-/// As [`Signals::wait`]; waits for ever when there are no `signals`.
+/// Like [`Signals::wait`], but never completes if `signals` is `None`.
 pub(super) async fn first_of(signals: &mut Option<Signals>) -> &'static str {
     match signals {
         Some(signals) => signals.wait().await,
@@ -105,9 +103,9 @@ async fn received(signal: &mut Option<Signal>) {
 }
 
 fn hangup_is_ignored() -> bool {
-    // SAFETY: all zero is a valid action, and the call only fills it.
+    // SAFETY: an all-zero `sigaction` is valid, and the call below only fills it in.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
-    // SAFETY: without a new action the call changes nothing; the struct lives through it.
+    // SAFETY: with a null new action the call changes nothing, and `action` outlives it.
     let asked = unsafe { libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut action) };
     asked == 0 && action.sa_sigaction == libc::SIG_IGN
 }
@@ -117,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_signal_at_once_is_an_echo() {
+    fn only_a_quick_repeat_of_the_same_signal_is_a_duplicate() {
         let (at, later) = (Instant::now(), Duration::from_millis(499));
         let last = Some(("SIGTERM", at));
         assert!(is_echo(last, "SIGTERM", at + later));

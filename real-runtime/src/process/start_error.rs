@@ -1,4 +1,4 @@
-//! The messages of a failed start: what happened, why, and what to do.
+//! Error messages for a failed startup: what happened, why, and what to do.
 
 use std::io;
 
@@ -24,25 +24,26 @@ pub(super) fn no_port(address: &Address, error: &NetError) -> ProcessError {
     ))
 }
 
-/// Why a port cannot be used, and what to do; `flag` says where another one is chosen.
+/// Returns why a port cannot be bound and how to fix it; `flag` is the option that selects the
+/// port.
 fn why_no_port(error: &NetError, port: u16, flag: &str) -> (String, String) {
     match error {
         NetError::InUse => (
             "the port is in use by another process".to_owned(),
             format!(
-                "Stop that process (`ss -ltnp 'sport = :{port}'` names it), or choose another \
+                "Stop that process (`ss -ltnp 'sport = :{port}'` identifies it), or choose another \
                  port with {flag}"
             ),
         ),
         NetError::Exhausted => (
-            "this process has no file descriptor, thread or memory left for it".to_owned(),
+            "this process is out of file descriptors, threads or memory".to_owned(),
             "Raise its limits (`ulimit -n`, LimitNOFILE; `ulimit -u`, TasksMax)".to_owned(),
         ),
         NetError::Failed(why) if why.contains("Permission denied") => (
-            "this user may not use the port".to_owned(),
+            "this user is not permitted to bind the port".to_owned(),
             format!(
-                "Choose a port above 1023 with {flag}, or give the binary the right \
-                 (`setcap cap_net_bind_service=+ep`)"
+                "Choose a port above 1023 with {flag}, or grant the binary the capability (`setcap \
+                 cap_net_bind_service=+ep`)"
             ),
         ),
         other => (
@@ -57,30 +58,32 @@ fn why_no_port(error: &NetError, port: u16, flag: &str) -> (String, String) {
     }
 }
 
-/// The data folder cannot be opened.
+/// The data directory cannot be opened.
 pub(super) fn no_folder(error: &OpenError) -> ProcessError {
     ProcessError::failed(error.to_string())
 }
 
-/// Nothing can be started without random numbers.
+/// The OS random source is unavailable.
 pub(super) fn no_random(error: &io::Error) -> ProcessError {
-    ProcessError::failed(format!("the system gives no random bytes: {}", why(error)))
-}
-
-/// Threads ran out.
-pub(super) fn no_thread(error: &io::Error) -> ProcessError {
     ProcessError::failed(format!(
-        "the system gives no thread: {error}. Raise the limit of this user's threads (`ulimit -u`, \
-         TasksMax)."
+        "cannot read random bytes from the OS: {}",
+        why(error)
     ))
 }
 
-/// File descriptors ran out.
-pub(super) fn no_event_loop(error: &io::Error) -> ProcessError {
-    ProcessError::failed(format!("the system gives no event loop: {}", why(error)))
+/// A thread cannot be spawned.
+pub(super) fn no_thread(error: &io::Error) -> ProcessError {
+    ProcessError::failed(format!(
+        "cannot spawn a thread: {error}. Raise this user's thread limit (`ulimit -u`, TasksMax)."
+    ))
 }
 
-/// The system's text, or what to do if this process has too many files open.
+/// An event loop cannot be created, for lack of file descriptors.
+pub(super) fn no_event_loop(error: &io::Error) -> ProcessError {
+    ProcessError::failed(format!("cannot create an event loop: {}", why(error)))
+}
+
+/// The OS error message, or advice if the process has too many open files.
 pub(super) fn why(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EMFILE | libc::ENFILE) => format!("{}.", DiskErrorKind::FileLimit),
@@ -88,10 +91,10 @@ pub(super) fn why(error: &io::Error) -> String {
     }
 }
 
-/// The broker does not start in `folder`.
+/// The broker failed to start in `folder`.
 pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
-    // Every layer may meet a limit of the process, and each has an error of its own. All of them
-    // show the disk's text, which says what to do.
+    // Any layer can hit a process limit, and each has its own error type. All of them include the
+    // disk error's message, which already explains the fix.
     let text = error.to_string();
     let limits = [
         DiskErrorKind::FileLimit.to_string(),
@@ -112,40 +115,40 @@ pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
                 "cannot listen for the other nodes on {address}: {why}. {fix}."
             ));
         }
-        StartError::DataDir(DataDirError::Foreign { .. }) => (
-            ProcessErrorKind::Failed,
-            "Choose an empty folder, or a folder of Highwater, with --data-dir",
-        ),
+        StartError::DataDir(DataDirError::Foreign { .. }) => {
+            (ProcessErrorKind::Failed, "Select it with --data-dir")
+        }
         StartError::DataDir(DataDirError::Newer { .. }) => (
             ProcessErrorKind::Failed,
-            "Start the newer release that wrote it, or choose another folder with --data-dir",
+            "Start the newer release that wrote it, or choose another directory with --data-dir",
         ),
         StartError::DataDir(DataDirError::Damaged { .. }) => (
             ProcessErrorKind::Corrupt,
-            "Restore the file from a copy; the logs beside it are untouched. A broker of a cluster can start with an empty \
-             folder instead, and gets everything back from the others",
+            "Restore the file from a backup; the logs are untouched. A cluster member can instead \
+             start with an empty directory and replicate all data from the other brokers",
         ),
         StartError::DataDir(DataDirError::OtherNode { .. } | DataDirError::OtherCluster { .. }) => {
             (
                 ProcessErrorKind::Failed,
-                "Choose this broker's own folder with --data-dir, or its number with --node-id. A folder that was made by \
-                 mistake, and holds no records, can be emptied",
+                "Choose this broker's own directory with --data-dir, or its id with --node-id. A \
+                 directory that was created by mistake and contains no records can be emptied",
             )
         }
         StartError::MetadataMissing { .. } => (ProcessErrorKind::Corrupt, "Nothing was changed"),
         StartError::Missed => (
             ProcessErrorKind::Failed,
-            "Name them in --cluster, and this one gets everything back from them",
+            "List them in --cluster, and this broker will replicate all data from them",
         ),
         StartError::Metadata(_) => (
             ProcessErrorKind::Corrupt,
-            "If a newer release wrote it, start that one. A broker of a cluster gets everything back from the others \
-             when it starts with an empty folder, and must never start with an older copy. For one that was always \
-             alone, restore the file from a copy; the logs are untouched",
+            "If a newer release wrote it, start that release. A cluster member can start with an \
+             empty directory and replicate all data from the other brokers, but must never start \
+             from an older copy. For a broker that has always been single-node, restore the file \
+             from a backup; the logs are untouched",
         ),
         StartError::DataDir(DataDirError::Disk(_)) | StartError::Disk(_) => (
             ProcessErrorKind::Failed,
-            "Check the disk, and that this user may write the folder",
+            "Check the disk, and that this user can write to the directory",
         ),
     };
     ProcessError {

@@ -1,7 +1,7 @@
-//! How a test controls a disk: crashes, faults, damage, and what the disk recorded.
+//! The test interface of [`SimDisk`]: crashes, fault injection, corruption and statistics.
 //!
-//! These calls act on the machine, not on the process: a handle of a dead incarnation may make
-//! them.
+//! These calls act on the machine rather than the process, so they also work on the handle of a
+//! dead incarnation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,14 +12,14 @@ use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
 use crate::state::State;
 
-/// What was on a disk at one moment: see [`SimDisk::image`].
+/// A point-in-time copy of a disk; see [`SimDisk::image`].
 pub struct Image {
     files: BTreeMap<Ino, Inode>,
     names: Namespace,
 }
 
 impl SimDisk {
-    /// An empty disk whose device calls complete at once.
+    /// Creates an empty disk whose I/O completes immediately.
     pub fn new(seed: u64) -> Self {
         Self {
             state: Arc::new(Mutex::new(State::new(seed))),
@@ -28,7 +28,7 @@ impl SimDisk {
         }
     }
 
-    /// An empty disk whose device calls wait as `latency` says.
+    /// Creates an empty disk whose I/O is delayed by `latency`.
     pub fn with_latency(seed: u64, latency: Latency) -> Self {
         Self {
             latency: Some(latency),
@@ -36,7 +36,7 @@ impl SimDisk {
         }
     }
 
-    /// Kills the process: its handles fail from now on, the page cache stays.
+    /// Kills the process. Its handles fail from now on; the page cache survives.
     pub fn kill(&self) {
         let mut guard = self.lock();
         let state = &mut *guard;
@@ -51,16 +51,16 @@ impl SimDisk {
         state.collect();
     }
 
-    /// Cuts the power: the process dies and the page cache is lost. What was not synced survives in
-    /// part, as [`Faults::tear`] says.
+    /// Simulates a power loss: the process dies and the page cache is lost. Unsynced data survives
+    /// in part, according to [`Faults::tear`].
     pub fn power_loss(&self) {
         let tear = self.lock().faults.tear;
         self.power_loss_with(tear);
     }
 
-    /// Cuts the power, with `tear` in place of [`Faults::tear`].
+    /// Simulates a power loss with `tear` instead of [`Faults::tear`].
     pub fn power_loss_with(&self, tear: Tear) {
-        assert!(tear.unit > 0, "a unit of 0 bytes");
+        assert!(tear.unit > 0, "the tear unit must not be 0");
         let mut guard = self.lock();
         let state = &mut *guard;
         state.alive = false;
@@ -92,18 +92,19 @@ impl SimDisk {
         );
     }
 
-    /// Sets the step after which the power fails: once it is done, every later call fails and
-    /// changes nothing until [`SimDisk::reboot`]. `None` removes the trap.
+    /// Sets a crash point. After the matching operation, every call fails without effect until
+    /// [`SimDisk::reboot`]. `None` clears the crash point.
     pub fn set_trap(&self, trap: Option<Trap>) {
         self.lock().trap = trap;
     }
 
-    /// Whether the step that the trap names was done.
+    /// Whether the crash point has been reached.
     pub fn is_sprung(&self) -> bool {
         self.lock().sprung.get()
     }
 
-    /// The disk of the next incarnation. A process that still lives is killed first.
+    /// Returns the disk handle of the next incarnation. Kills the process first if it is still
+    /// alive.
     pub fn reboot(&self) -> Self {
         if self.lock().alive {
             self.kill();
@@ -120,28 +121,28 @@ impl SimDisk {
         }
     }
 
-    /// Which start of the process this is, from 1.
+    /// The incarnation number of the process, starting at 1.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
 
-    /// Changes which faults are switched on.
+    /// Changes the fault configuration.
     pub fn set_faults(&self, change: impl FnOnce(&mut Faults)) {
         change(&mut self.lock().faults);
     }
 
-    /// The next `count` file syncs fail.
+    /// Fails the next `count` file syncs.
     pub fn fail_syncs(&self, count: u32) {
         self.lock().sync_fails_next = count;
     }
 
-    /// The next `count` file syncs fail because the disk is full. Like every failed sync they lose
-    /// the bytes that they should write.
+    /// Fails the next `count` file syncs with a disk-full error. Like any failed sync, they lose
+    /// the dirty bytes.
     pub fn fill_syncs(&self, count: u32) {
         self.lock().sync_fulls_next = count;
     }
 
-    /// The next `count` syncs of folders fail.
+    /// Fails the next `count` directory syncs.
     pub fn fail_dir_syncs(&self, count: u32) {
         self.lock().sync_dir_fails_next = count;
     }
@@ -154,26 +155,27 @@ impl SimDisk {
         state.read_fails_next = 0;
     }
 
-    /// The next `count` reads and views fail.
+    /// Fails the next `count` reads and views.
     pub fn fail_reads(&self, count: u32) {
         self.lock().read_fails_next = count;
     }
 
-    /// The next `count` appends fail after writing a part of their bytes.
+    /// Fails the next `count` appends after a partial write.
     pub fn fail_appends(&self, count: u32) {
         self.lock().append_fails_next = count;
     }
 
-    /// Bounds the disk to `bytes` more than it holds now.
+    /// Sets the capacity so that `bytes` are free.
     pub fn set_free(&self, bytes: u64) {
         let mut state = self.lock();
         state.faults.capacity = state.used().saturating_add(bytes);
     }
 
-    /// Replaces this disk by an empty one; the process must be dead. Incarnations keep counting.
+    /// Replaces this disk with an empty one. The process must be dead. The incarnation counter is
+    /// kept.
     pub fn wipe(&self) {
         let mut state = self.lock();
-        assert!(!state.alive, "a disk is replaced under a living process");
+        assert!(!state.alive, "cannot replace the disk of a live process");
         state.files.clear();
         state.names = Namespace::new();
         state.corrupt_kv.clear();
@@ -181,7 +183,8 @@ impl SimDisk {
         state.tell("wipe", "", 0, 0, true);
     }
 
-    /// Copies the whole disk, page cache and platter, as an operator may copy a data folder.
+    /// Copies the whole disk, both page cache and durable state, like a backup of the data
+    /// directory.
     pub fn image(&self) -> Image {
         let state = self.lock();
         Image {
@@ -190,11 +193,11 @@ impl SimDisk {
         }
     }
 
-    /// Puts an earlier [`SimDisk::image`] of this disk back; the process must be dead. Incarnations
-    /// keep counting.
+    /// Restores an earlier [`SimDisk::image`] of this disk. The process must be dead. The
+    /// incarnation counter is kept.
     pub fn restore(&self, image: Image) {
         let mut state = self.lock();
-        assert!(!state.alive, "a disk is replaced under a living process");
+        assert!(!state.alive, "cannot replace the disk of a live process");
         (state.files, state.names) = (image.files, image.names);
         state.boots += 1;
         for file in state.files.values_mut() {
@@ -205,16 +208,16 @@ impl SimDisk {
         state.tell("restore", "", 0, 0, true);
     }
 
-    /// Passes the content of the file at `path`, as the process sees it, to `look`. This is no step
-    /// of the disk: no fault strikes it, and no observer sees it.
+    /// Passes the page cache content of the file at `path` to `look`. Bypasses fault injection and
+    /// the observer.
     pub fn peek<T>(&self, path: &str, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
         let state = self.lock();
         let file = state.files.get(&state.names.find(path)?)?;
         Some(look(&file.cache))
     }
 
-    /// Flips bit `bit` of the byte at `position` of the file at `path`, in cache and platter.
-    /// Returns whether there is such a byte.
+    /// Flips bit `bit` of the byte at `position` in the file at `path`, both in the page cache and
+    /// on disk. Returns whether the byte exists.
     pub fn corrupt(&self, path: &str, position: u64, bit: u8) -> bool {
         let mut state = self.lock();
         let Some(ino) = state.names.find(path) else {
@@ -233,8 +236,8 @@ impl SimDisk {
         self.with_file(path, |file| file.unreadable.add(position, position + len))
     }
 
-    /// Makes the next read of the `len` bytes at `position` of the file at `path` return what was
-    /// there before they were written. Returns whether the file exists.
+    /// Injects a stale read: the next read of the `len` bytes at `position` in the file at `path`
+    /// returns their previous content. Returns whether the file exists.
     pub fn read_old(&self, path: &str, position: u64, len: u64) -> bool {
         self.with_file(path, |file| file.stale.add(position, position + len))
     }
@@ -246,15 +249,15 @@ impl SimDisk {
         file.map(change).is_some()
     }
 
-    /// Whether the file at `path` is there, and every byte of it can be read.
+    /// Whether the file at `path` exists and is fully readable.
     pub fn is_readable(&self, path: &str) -> bool {
         let state = self.lock();
         let file = state.names.find(path).and_then(|ino| state.files.get(&ino));
         file.is_some_and(|file| file.unreadable.is_empty())
     }
 
-    /// Overwrites the bytes at `position` of the file at `path`, in cache and platter, as a
-    /// misdirected write does. Returns whether `bytes` fit into the file.
+    /// Simulates a misdirected write: overwrites the bytes at `position` in the file at `path`,
+    /// both in the page cache and on disk. Returns whether `bytes` fit in the file.
     pub fn misplace(&self, path: &str, position: u64, bytes: &[u8]) -> bool {
         let mut state = self.lock();
         let ino = state.names.find(path);
@@ -262,8 +265,8 @@ impl SimDisk {
         file.is_some_and(|file| file.overwrite(position, bytes))
     }
 
-    /// Removes the file at `path` from cache and platter, as an operator or a file system repair
-    /// may. Returns whether it existed.
+    /// Durably removes the file at `path`, as an operator or fsck might. Returns whether it
+    /// existed.
     pub fn lose(&self, path: &str) -> bool {
         let mut state = self.lock();
         let Some((dir, name)) = state.names.parent(path) else {
@@ -277,24 +280,25 @@ impl SimDisk {
         was_there
     }
 
-    /// Makes the key store in `folder` answer `Corrupt` until it is destroyed.
+    /// Makes the index store in the given directory return `Corrupt` until it is destroyed.
     pub fn corrupt_kv(&self, folder: &str) {
         self.lock().corrupt_kv.insert(folder.to_owned());
     }
 
-    /// Whether the file at `path` is on the platter exactly as the process sees it.
+    /// Whether the file at `path` has no unsynced changes.
     pub fn is_clean(&self, path: &str) -> bool {
         let state = self.lock();
         let file = state.names.find(path).and_then(|ino| state.files.get(&ino));
         file.is_some_and(crate::inode::Inode::is_clean)
     }
 
-    /// Broken rules of the disk contract since the last call, such as a cut under a live view.
+    /// Takes the violations of the disk contract since the last call, such as a truncation under a
+    /// live view.
     pub fn take_violations(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().violations)
     }
 
-    /// How many files, open handles and views there are now.
+    /// Returns the current number of files, open handles and views.
     pub fn usage(&self) -> DiskUsage {
         let state = self.lock();
         let files = || state.files.values();
@@ -305,12 +309,12 @@ impl SimDisk {
         }
     }
 
-    /// How often each thing happened.
+    /// Returns the event counters.
     pub fn counts(&self) -> DiskCounts {
         self.lock().counts
     }
 
-    /// Shows every step to `observer` from now on.
+    /// Reports every later operation to `observer`.
     pub fn observe(&self, observer: Observer) {
         self.lock().observer = Some(observer);
     }

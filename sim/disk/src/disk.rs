@@ -1,4 +1,4 @@
-//! The simulated data folder, as one incarnation of a process sees it.
+//! The simulated data directory, as seen by one incarnation of a process.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,9 +12,9 @@ use crate::namespace::{Dir, Ino};
 use crate::rng::{between, chance};
 use crate::state::{State, error, failed};
 
-/// A disk in memory. Clones share it and belong to one incarnation of the process: after
-/// `kill` or `power_loss` their calls fail and change nothing, and `reboot` makes the disk of
-/// the next incarnation.
+/// An in-memory disk. Clones share it and belong to one incarnation of the process. After `kill` or
+/// `power_loss` their calls fail without effect; `reboot` returns the handle of the next
+/// incarnation.
 #[derive(Clone)]
 pub struct SimDisk {
     pub(crate) state: Arc<Mutex<State>>,
@@ -28,7 +28,7 @@ pub struct SimFile {
     open: Arc<OpenFile>,
 }
 
-/// What the clones of a handle share.
+/// The state shared by the clones of a file handle.
 struct OpenFile {
     disk: SimDisk,
     path: String,
@@ -38,12 +38,10 @@ struct OpenFile {
 
 impl SimDisk {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state
-            .lock()
-            .expect("no step on the disk panics while it holds the lock")
+        self.state.lock().expect("the disk lock is not poisoned")
     }
 
-    /// The state, if this incarnation lives.
+    /// Locks the state; fails if this incarnation is dead.
     pub(crate) fn enter(
         &self,
         op: &'static str,
@@ -54,7 +52,7 @@ impl SimDisk {
         Ok(state)
     }
 
-    /// The state, if this incarnation lives and may change it.
+    /// Locks the state; fails if this incarnation is dead or the disk is read-only.
     fn enter_to_write(
         &self,
         op: &'static str,
@@ -65,7 +63,7 @@ impl SimDisk {
         Ok(state)
     }
 
-    /// Waits as long as the device takes.
+    /// Waits for the simulated device latency.
     async fn wait(&self, op: DiskOp) {
         if let Some(latency) = &self.latency {
             latency(op).await;
@@ -199,7 +197,7 @@ impl Disk for SimDisk {
         let (dir, name) = state
             .names
             .parent(path)
-            .expect("a name that is found has a folder");
+            .expect("an existing entry has a parent");
         state.names.unlink(dir, name);
         state.files.get_mut(&ino).expect("found above").links -= 1;
         state.shrank();
@@ -216,7 +214,7 @@ impl Disk for SimDisk {
         let ino = ino.ok_or_else(|| error("remove_dir", path, DiskErrorKind::NotFound))?;
         let parent = state.names.parent(path);
         let (dir, name) =
-            parent.ok_or_else(|| failed("remove_dir", path, "the data folder itself must stay"))?;
+            parent.ok_or_else(|| failed("remove_dir", path, "cannot remove the root"))?;
         let mut todo = vec![ino];
         while let Some(folder) = todo.pop() {
             let names = state.names.dirs[&folder].cache.clone();
@@ -251,14 +249,18 @@ impl Disk for SimDisk {
             .strip_prefix(from)
             .is_some_and(|rest| rest.starts_with('/'))
         {
-            return Err(failed("rename", from, "a folder cannot move into itself"));
+            return Err(failed(
+                "rename",
+                from,
+                "cannot move a directory into itself",
+            ));
         }
         state.names.unlink(from_dir, from_name);
         if let Some(replaced) = state.names.link(to_dir, to_name, ino) {
             state
                 .files
                 .get_mut(&replaced)
-                .expect("folders are not replaced")
+                .expect("directories are not replaced")
                 .links -= 1;
         }
         state.shrank();
@@ -329,13 +331,10 @@ impl SimFile {
         failed(op, &self.open.path, why)
     }
 
-    /// The error of a read that meets an unreadable sector.
+    /// Returns the error for a read of an unreadable sector.
     fn unreadable(&self, state: &mut State, op: &'static str) -> DiskError {
         state.counts.reads_failed += 1;
-        self.fail(
-            op,
-            "input/output error (simulated): a sector cannot be read",
-        )
+        self.fail(op, "input/output error (simulated): unreadable sector")
     }
 
     /// Whether this read fails.
@@ -348,7 +347,7 @@ impl SimFile {
     }
 }
 
-/// The file of an open handle.
+/// Returns the inode of an open handle.
 fn inode(state: &mut State, ino: Ino) -> &mut Inode {
     state
         .files
@@ -464,7 +463,7 @@ impl File for SimFile {
             return Err(self.fail("rewrite", "input/output error (simulated)"));
         }
         if !inode(state, self.open.ino).rewrite(position, bytes) {
-            let violation = format!("a rewrite of {path:?} at {position} with other bytes");
+            let violation = format!("a rewrite of {path:?} at {position} with different bytes");
             state.violations.push(violation);
         }
         state.tell("rewrite", path, position, bytes.len() as u64, true);
@@ -516,7 +515,7 @@ impl File for SimFile {
         state.writable("truncate", path)?;
         let file = inode(&mut state, self.open.ino);
         if len > file.len() {
-            return Err(self.fail("truncate", "a cut past the end of the file"));
+            return Err(self.fail("truncate", "the length is past the end of the file"));
         }
         let cut = len..file.len();
         let seen = file
@@ -527,7 +526,7 @@ impl File for SimFile {
         file.truncate(len);
         if let Some((start, end)) = seen {
             let violation =
-                format!("{path:?} was cut to {len} bytes under a view of [{start}, {end})");
+                format!("{path:?} truncated to {len} bytes under a view of [{start}, {end})");
             state.violations.push(violation);
         }
         state.shrank();
@@ -606,7 +605,7 @@ impl Drop for OpenFile {
     }
 }
 
-/// A live view of a range of a file. It holds a copy: the range must not change while it lives.
+/// A live view of a file range. It holds a copy; the range must not change while the view exists.
 struct View {
     bytes: Vec<u8>,
     id: u64,

@@ -13,20 +13,21 @@ use crate::net::Pace;
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 thread_local! {
-    /// Tasks of the executors on this thread: `(executor, task) -> (process, future)`. They are not
-    /// `Send`, so they cannot live in the executor itself, which is.
+    /// The tasks of all executors on this thread: `(executor, task) -> (process, future)`. Tasks
+    /// are not `Send`, so they cannot be stored in the executor, which is.
     static TASKS: RefCell<BTreeMap<(u64, u64), (u64, Task)>> =
         const { RefCell::new(BTreeMap::new()) };
 }
 
-/// The number of the future given to `block_on`.
+/// The task id of the future passed to `block_on`.
 const MAIN: u64 = 0;
 
-/// Clock and ready queue. Clones share them, and belong to one process.
+/// A clock and a ready queue. Clones share them and belong to one process.
 #[derive(Clone)]
 pub(crate) struct Executor {
     id: u64,
-    /// The process that owns the tasks spawned here; its death drops only them.
+    /// The process that owns the tasks spawned through this handle. Its death drops only those
+    /// tasks.
     process: u64,
     inner: Arc<Mutex<Inner>>,
 }
@@ -46,7 +47,7 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        let mut inner = self.inner.lock().expect("no step of the executor panics");
+        let mut inner = self.inner.lock().expect("the lock is not poisoned");
         if !inner.ready.contains(&self.task) {
             inner.ready.push_back(self.task);
         }
@@ -54,7 +55,7 @@ impl Wake for TaskWaker {
 }
 
 impl Executor {
-    /// An executor whose clock stands at `now`.
+    /// Creates an executor whose clock starts at `now`.
     pub fn new(now: Duration) -> Self {
         static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(1);
         let id = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -70,7 +71,7 @@ impl Executor {
         }
     }
 
-    /// The same clock and ready queue, for another process.
+    /// Returns a handle for another process, with the same clock and ready queue.
     pub fn beside(&self) -> Self {
         let mut inner = self.lock();
         let process = inner.next;
@@ -83,7 +84,7 @@ impl Executor {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no step of the executor panics")
+        self.inner.lock().expect("the lock is not poisoned")
     }
 
     fn waker(&self, task: u64) -> Waker {
@@ -94,7 +95,7 @@ impl Executor {
         .into()
     }
 
-    /// Runs `task` on this thread whenever `block_on` runs here.
+    /// Spawns `task`. It runs on this thread during `block_on`.
     pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let mut inner = self.lock();
         let id = inner.next;
@@ -105,17 +106,17 @@ impl Executor {
         TASKS.with_borrow_mut(|tasks| tasks.insert((self.id, id), (self.process, task)));
     }
 
-    /// Runs everything until `main` is ready.
+    /// Runs all tasks until `main` completes.
     ///
     /// # Panics
-    /// When nothing can ever become ready: a deadlock.
+    /// On deadlock: no task is ready and no timer is pending.
     pub fn block_on<F: Future>(&self, main: F) -> F::Output {
         let mut main = pin!(main);
         let waker = self.waker(MAIN);
         self.lock().ready.push_back(MAIN);
         loop {
             let Some(task) = self.next_ready() else {
-                panic!("nothing is ready and no timer runs: the future waits for ever")
+                panic!("deadlock: no task is ready and no timer is pending")
             };
             if task == MAIN {
                 if let Poll::Ready(value) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -127,7 +128,7 @@ impl Executor {
         }
     }
 
-    /// Polls one spawned task, if it still runs.
+    /// Polls a spawned task, unless it has finished.
     fn poll(&self, id: u64) {
         let key = (self.id, id);
         let Some((process, mut task)) = TASKS.with_borrow_mut(|tasks| tasks.remove(&key)) else {
@@ -143,7 +144,7 @@ impl Executor {
         }
     }
 
-    /// The next ready task; moves the clock to the next timer when there is none.
+    /// Returns the next ready task. If there is none, advances the clock to the next timer.
     fn next_ready(&self) -> Option<u64> {
         loop {
             let mut inner = self.lock();
@@ -157,7 +158,7 @@ impl Executor {
         }
     }
 
-    /// Drops every task of this process, as its death does.
+    /// Drops every task of this process, to simulate its death.
     pub fn drop_tasks(&self) {
         loop {
             let range = (self.id, 0)..=(self.id, u64::MAX);
@@ -189,7 +190,7 @@ impl Pace for Executor {
     }
 }
 
-/// Ready at `until`. Dropping it removes its timer.
+/// A future that completes at `until`. Dropping it cancels its timer.
 struct Sleep {
     executor: Executor,
     until: Duration,

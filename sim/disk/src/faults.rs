@@ -1,63 +1,63 @@
-//! The faults that a disk can be told to have, and the events and counts that it reports.
+//! The fault configuration of a simulated disk, and the events and counters that it reports.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// How long a device call takes: called once for each waiting step, and awaited.
+/// A latency model: called and awaited once for each operation that waits for the device.
 pub type Latency = Arc<dyn Fn(DiskOp) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync + 'static>;
 
-/// Sees every step of the disk, in order.
+/// A callback that receives every disk operation, in order.
 pub type Observer = Arc<dyn Fn(&DiskEvent<'_>) + Send + Sync + 'static>;
 
-/// A step that waits for the device.
+/// An operation that waits for the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// A file's sync, with the bytes that it must write.
+    /// A file sync.
     Sync {
         /// Dirty bytes.
         bytes: u64,
     },
-    /// A folder's sync.
+    /// A directory sync.
     SyncDir,
-    /// A read of bytes that the page cache lacks.
+    /// A read that misses the page cache.
     Fetch {
-        /// How many.
+        /// The number of bytes to read.
         bytes: u64,
     },
 }
 
-/// What happened, for traces.
+/// A disk operation, for traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskEvent<'a> {
     /// The call, such as `append`.
     pub op: &'static str,
-    /// The file or folder as it was named when opened.
+    /// The path of the file or directory at the time it was opened.
     pub path: &'a str,
-    /// Where: a position, or 0.
+    /// The file position, or 0.
     pub at: u64,
-    /// How much: a byte count, or 0.
+    /// The byte count, or 0.
     pub len: u64,
     /// Whether it succeeded.
     pub ok: bool,
 }
 
-/// A step of the disk after which the power fails: the call `op` at position 0 of a path that
-/// contains `file`.
+/// A crash point: power is lost after the operation `op` at position 0 of a path that contains
+/// `file`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trap {
     /// The call, as [`DiskEvent`] names it.
     pub op: String,
-    /// A part of the path.
+    /// A substring of the path.
     pub file: String,
 }
 
-/// What a power loss does to what was not synced.
+/// How a power loss tears unsynced data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tear {
-    /// Bytes that the device writes as one; a write tears between units only.
+    /// The device's atomic write size in bytes. Writes tear only at multiples of it.
     pub unit: u64,
-    /// The chance in a hundred that an un-synced unit, length or name survives.
+    /// The probability, in percent, that an unsynced unit, file length or directory entry survives.
     pub keep_percent: u32,
 }
 
@@ -70,36 +70,35 @@ impl Default for Tear {
     }
 }
 
-/// The faults that are switched on. The default is a disk without any.
+/// The fault configuration. The default injects no errors. Probabilities are per mille.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Faults {
-    /// The chance in a thousand that a sync fails. The error is reported once; the page cache keeps
-    /// the new bytes and marks them clean, and the platter keeps the old ones.
+    /// The probability that a sync fails. The error is reported once; the page cache keeps the new
+    /// bytes and marks them clean, while the disk keeps the old ones.
     pub sync_fail_permille: u32,
-    /// After a failed sync the page cache shows the platter's old bytes, as on btrfs, not the new
-    /// ones.
+    /// Whether the page cache reverts to the on-disk bytes after a failed sync, as on btrfs.
     pub cache_reverts: bool,
-    /// The chance in a thousand that a folder's sync fails.
+    /// The probability that a directory sync fails.
     pub sync_dir_fail_permille: u32,
-    /// The chance in a thousand that reading fails.
+    /// The probability that a read fails.
     pub read_fail_permille: u32,
-    /// The chance in a thousand that the page cache lacks what is about to be read.
+    /// The probability that a prefetch misses the page cache.
     pub cold_permille: u32,
-    /// The chance in a thousand that an append fails after writing a part of its bytes.
+    /// The probability that an append fails after a partial write.
     pub append_fail_permille: u32,
-    /// The chance in a thousand, at each append, that some dirty units are written back.
+    /// The probability that an append triggers write-back of some dirty units.
     pub write_back_permille: u32,
-    /// Bytes that fit on the disk.
+    /// The disk capacity in bytes.
     pub capacity: u64,
-    /// Whether every change is refused.
+    /// Whether all writes are rejected.
     pub read_only: bool,
-    /// File syncs report success and write nothing, as a lying device does. For planted bugs only.
+    /// File syncs report success without writing anything. For planted bugs only.
     pub phantom_sync: bool,
-    /// Folder syncs report success and write nothing. For planted bugs only.
+    /// Directory syncs report success without writing anything. For planted bugs only.
     pub phantom_sync_dir: bool,
     /// A failed file sync loses its bytes and reports success. For planted bugs only.
     pub silent_sync_failure: bool,
-    /// How write-back and power loss tear.
+    /// How write-back and power loss tear writes.
     pub tear: Tear,
 }
 
@@ -126,31 +125,31 @@ impl Default for Faults {
 /// The files, open handles and views of a disk at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// Files with a name.
+    /// Files with at least one link.
     pub files: usize,
     /// Open handles.
     pub open: usize,
-    /// Views that are alive.
+    /// Live views.
     pub views: usize,
 }
 
-/// How often each thing happened since the disk was made.
+/// Event counters since the disk was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCounts {
     /// Power losses.
     pub power_losses: u64,
-    /// Power losses that took at least one un-synced byte, length or name.
+    /// Power losses that lost at least one unsynced byte, file length or directory entry.
     pub lossy_power_losses: u64,
     /// Syncs that failed.
     pub syncs_failed: u64,
-    /// Appends refused because the disk was full.
+    /// Appends rejected because the disk was full.
     pub refused_full: u64,
-    /// Times that the page cache lacked what was about to be read.
+    /// Page cache misses.
     pub fetches: u64,
     /// Reads that failed.
     pub reads_failed: u64,
     /// Appends that failed.
     pub appends_failed: u64,
-    /// Syncs that were asked for.
+    /// File syncs requested.
     pub syncs: u64,
 }

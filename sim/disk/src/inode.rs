@@ -1,4 +1,4 @@
-//! One file's bytes: in the page cache, on the platter, and what differs.
+//! The content of one simulated file: its page cache, its durable state and the dirty ranges.
 
 use std::collections::BTreeMap;
 
@@ -8,40 +8,41 @@ use crate::faults::Tear;
 use crate::ranges::Ranges;
 use crate::rng::{between, chance};
 
-/// A file's content. `cache` is what every call sees; `platter` is what survives power loss.
+/// A file's content. Reads see `cache`; only the durable copy survives a power loss.
 ///
-/// Length and content reach the platter apart: a grown length over lost bytes reads as zeros.
+/// Length and content become durable independently: if the length grew but the bytes were lost,
+/// they read as zeros.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inode {
-    /// What the process sees.
+    /// The content in the page cache.
     pub cache: Vec<u8>,
-    /// Content on the platter by position; bytes past its end are zeros.
+    /// The durable content. Bytes past its end are zeros.
     platter: Vec<u8>,
-    /// Length on the platter.
+    /// The durable file length.
     platter_len: u64,
-    /// Counts changes of the cache's length; `platter_version` is the last change that the platter
-    /// has.
+    /// Counts changes of the cached length. The next field is the latest such change that is
+    /// durable.
     version: u64,
     platter_version: u64,
-    /// The smallest length in the cache since a length last reached the platter.
+    /// The smallest cached length since a length last became durable.
     low_len: u64,
-    /// Bytes whose cache content the platter may lack.
+    /// Ranges that may not be durable yet.
     dirty: Ranges,
-    /// Bytes that the cache calls clean and the platter lacks, since their sync failed.
+    /// Ranges that are marked clean but are not durable, because their sync failed.
     lost: Ranges,
     /// Bytes that the device cannot read until they are written again.
     pub unreadable: Ranges,
-    /// Bytes whose next read returns what was there before they were written.
+    /// Ranges whose next read returns their previous content.
     pub stale: Ranges,
-    /// How many names in the page cache point to the file.
+    /// The number of directory entries in the page cache that point to the file.
     pub links: u32,
-    /// Open handles of the living incarnation.
+    /// The number of open handles of the live incarnation.
     pub open: u32,
-    /// Views that were not dropped yet.
+    /// The live views.
     pub views: BTreeMap<u64, (u64, u64)>,
 }
 
-/// What a sync promised when it was called.
+/// The dirty ranges and length that a sync must make durable, captured when it is called.
 #[derive(Clone, Debug)]
 pub(crate) struct SyncTicket {
     dirty: Ranges,
@@ -57,7 +58,7 @@ impl SyncTicket {
 }
 
 impl Inode {
-    /// An empty file with one name.
+    /// Creates an empty file with one link.
     pub fn linked() -> Self {
         Self {
             links: 1,
@@ -94,7 +95,7 @@ impl Inode {
         is_equal
     }
 
-    /// What a read of `[start, end)` gets; `None` when the device cannot read some of it.
+    /// Reads `[start, end)`. Returns `None` if any part is unreadable.
     pub fn look(&mut self, start: u64, end: u64) -> Option<Vec<u8>> {
         if self.unreadable.within(start, end).next().is_some() {
             return None;
@@ -108,15 +109,15 @@ impl Inode {
         Some(bytes)
     }
 
-    /// The process died: the kernel may evict pages that it calls clean, and then reads show the
-    /// platter's bytes again.
+    /// Called when the process dies. The kernel may evict pages that a failed sync marked clean;
+    /// reads then return the durable bytes.
     pub fn evict_lost(&mut self, rng: &mut ChaCha8Rng) {
         if !self.lost.is_empty() && !chance(rng, 500) {
             self.revert();
         }
     }
 
-    /// Puts the platter's bytes back into the cache wherever a sync failed.
+    /// Reverts the cache to the durable bytes wherever a sync failed.
     fn revert(&mut self) {
         for (start, end) in std::mem::take(&mut self.lost).iter() {
             for at in start as usize..end as usize {
@@ -125,11 +126,11 @@ impl Inode {
         }
     }
 
-    /// Cuts the page cache to `len` bytes, which must not be past its end.
+    /// Truncates the cached file to `len` bytes, which must not exceed its length.
     pub fn truncate(&mut self, len: u64) {
         assert!(
             len <= self.len(),
-            "a cut to {len} would grow a file of {}",
+            "truncating to {len} would grow a file of {} bytes",
             self.len()
         );
         if len == self.len() {
@@ -144,7 +145,7 @@ impl Inode {
         self.version += 1;
     }
 
-    /// What a sync called now must make durable.
+    /// Captures what a sync called now must make durable.
     pub fn ticket(&self) -> SyncTicket {
         SyncTicket {
             dirty: self.dirty.clone(),
@@ -153,7 +154,7 @@ impl Inode {
         }
     }
 
-    /// The sync succeeded: everything it promised is on the platter.
+    /// Completes a successful sync: everything in `ticket` becomes durable.
     pub fn synced(&mut self, ticket: &SyncTicket) {
         for (start, end) in ticket.dirty.iter() {
             self.write_back(start, end);
@@ -161,9 +162,9 @@ impl Inode {
         self.persist_len(ticket.len, ticket.version);
     }
 
-    /// The sync failed: the cache keeps the new bytes and calls them clean, the platter has the old
-    /// ones. If the cache `reverts`, it shows the old ones, too. Chance decides whether the new
-    /// length reached the platter.
+    /// Completes a failed sync: the cache keeps the new bytes and marks them clean, while the disk
+    /// keeps the old ones. With `reverts`, the cache also returns to the old bytes. The new length
+    /// becomes durable at random.
     pub fn sync_failed(&mut self, ticket: &SyncTicket, reverts: bool, rng: &mut ChaCha8Rng) {
         for (start, end) in ticket.dirty.iter() {
             self.dirty.remove(start, end);
@@ -177,7 +178,7 @@ impl Inode {
         }
     }
 
-    /// The kernel writes some dirty units back on its own.
+    /// Simulates background write-back of some dirty units.
     pub fn write_back_some(&mut self, tear: Tear, rng: &mut ChaCha8Rng) {
         let ranges: Vec<(u64, u64)> = self.dirty.iter().collect();
         let Some(last) = ranges.len().checked_sub(1) else {
@@ -194,7 +195,7 @@ impl Inode {
         }
     }
 
-    /// Writes the cache's bytes in `[start, end)` to the platter.
+    /// Makes the cached bytes in `[start, end)` durable.
     fn write_back(&mut self, start: u64, end: u64) {
         let end = end.min(self.len());
         if start >= end {
@@ -208,7 +209,7 @@ impl Inode {
         self.dirty.remove(start, end);
     }
 
-    /// The length of change `version` reaches the platter, unless a later one did already.
+    /// Makes the length of change `version` durable, unless a later length already is.
     fn persist_len(&mut self, len: u64, version: u64) {
         if version <= self.platter_version {
             return;
@@ -220,8 +221,8 @@ impl Inode {
         self.platter.truncate(kept);
     }
 
-    /// Power is lost: each unit that was not synced survives by chance. Returns whether anything
-    /// was lost.
+    /// Simulates a power loss: each unsynced unit survives at random. Returns whether anything was
+    /// lost.
     pub fn lose_power(&mut self, tear: Tear, rng: &mut ChaCha8Rng) -> bool {
         let keep = tear.keep_percent * 10;
         let mut lost = false;
@@ -256,7 +257,7 @@ impl Inode {
         lost
     }
 
-    /// The page cache is read anew from the platter.
+    /// Reloads the page cache from the durable state.
     fn settle(&mut self) {
         self.cache = self.platter.clone();
         self.platter_len = self.cache.len() as u64;
@@ -269,7 +270,7 @@ impl Inode {
         self.open = 0;
     }
 
-    /// Flips one bit in the cache and on the platter.
+    /// Flips one bit, both in the page cache and on disk.
     pub fn flip(&mut self, position: u64, bit: u8) {
         let at = position as usize;
         for bytes in [&mut self.cache, &mut self.platter] {
@@ -279,7 +280,7 @@ impl Inode {
         }
     }
 
-    /// Overwrites bytes in the cache and on the platter. Returns whether `bytes` fit.
+    /// Overwrites bytes, both in the page cache and on disk. Returns whether `bytes` fit.
     pub fn overwrite(&mut self, position: u64, bytes: &[u8]) -> bool {
         let range = position as usize..position as usize + bytes.len();
         let fits = self.platter.len() >= range.end && self.cache.len() >= range.end;
@@ -290,7 +291,7 @@ impl Inode {
         fits
     }
 
-    /// Whether the platter holds exactly what the cache shows.
+    /// Whether the file has no unsynced changes.
     pub fn is_clean(&self) -> bool {
         self.dirty.is_empty() && self.version == self.platter_version
     }

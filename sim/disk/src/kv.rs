@@ -1,21 +1,21 @@
-//! An ordered map on files of a [`SimDisk`]. Of the writes that were not synced, a crash keeps a
-//! prefix.
+//! The simulated index store: an ordered map in files of a [`SimDisk`]. A crash keeps a prefix of
+//! the unsynced writes.
 //!
-//! Writes wait in memory until a random later write or a sync moves them to the file, so that a
-//! kill loses some too, as RocksDB without its own log does.
+//! Writes are buffered in memory until a sync or a randomly chosen later write flushes them. So a
+//! kill also loses some, as with RocksDB without its WAL.
 //!
-//! Each opening starts a new file. Going on in the old one would write over bytes that a crash has
-//! cut off, and another crash could bring those back. The file is a magic number and frames,
-//! integers big-endian. The first frame holds the whole map as the opening found it, each later one
-//! a batch:
+//! Each open starts a new file. Reusing the old one would overwrite bytes that a crash discarded,
+//! and a second crash could resurrect them. A file is a magic number followed by frames; integers
+//! are big-endian. The first frame is a snapshot of the map at open, and each later frame is a
+//! batch:
 //!
 //! ```text
 //! "HWSIMKV2" | ( len u32 | hash u64 of body | body )+      body = operations
 //! operation  = kind u8 (0 put, 1 delete, 2 delete range) | a_len u32 | a | b_len u32 | b
 //! ```
 //!
-//! An opening reads the newest file whose first frame is whole. Older files are removed once the
-//! new file is synced.
+//! `open` loads the newest file whose first frame is intact. Older files are removed once the new
+//! file is synced.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -31,7 +31,7 @@ use crate::rng::chance;
 const MAGIC: &[u8; 8] = b"HWSIMKV2";
 const FRAME_BYTES: usize = 12;
 
-/// A key store in memory above a log file. Clones share it.
+/// An in-memory index store backed by a log file. Clones share it.
 #[derive(Clone)]
 pub struct SimKv {
     disk: SimDisk,
@@ -43,20 +43,20 @@ struct Store {
     map: BTreeMap<Bytes, Bytes>,
     /// Frames that the file does not hold yet.
     pending: BytesMut,
-    /// Files of earlier openings, removed when this one is synced.
+    /// Files from earlier opens, removed when the current file is synced.
     older: Vec<String>,
-    /// The first failure: since then every write is refused.
+    /// The first failure. All later writes are rejected with it.
     broken: Option<KvError>,
 }
 
 impl SimKv {
-    /// Opens the store in `folder`, making it when missing.
+    /// Opens the store in the given directory, creating it if necessary.
     ///
     /// # Errors
-    /// [`KvError::Corrupt`]: destroy it. [`KvError::Disk`]: the disk refuses.
+    /// [`KvError::Corrupt`] if the store must be destroyed; [`KvError::Disk`] on an I/O error.
     pub fn open(disk: &SimDisk, folder: &str) -> Result<Self, KvError> {
         if disk.lock().corrupt_kv.contains(folder) {
-            return Err(corrupt(folder, "damaged on request"));
+            return Err(corrupt(folder, "injected corruption"));
         }
         disk.create_dir(folder).map_err(KvError::Disk)?;
         let numbers = numbers(disk, folder)?;
@@ -65,11 +65,11 @@ impl SimKv {
             let content = read(disk, &path(folder, *number))?;
             let torn = |(got, magic): (&u8, &u8)| *got == 0 && *magic != 0;
             if content.len() < MAGIC.len() || content.iter().zip(MAGIC).any(torn) {
-                // The file was created and never synced: none of its writes was promised.
+                // The file was never synced, so none of its writes had to survive.
                 continue;
             }
             if &content[..MAGIC.len()] != MAGIC {
-                return Err(corrupt(folder, "its file does not start as one"));
+                return Err(corrupt(folder, "bad magic number"));
             }
             if let Some(found) = replay(&content[MAGIC.len()..]) {
                 map = found;
@@ -100,10 +100,10 @@ impl SimKv {
         })
     }
 
-    /// Removes the store in `folder`, if there is one.
+    /// Removes the store in the given directory, if there is one.
     ///
     /// # Errors
-    /// [`KvError::Disk`] when the disk refuses.
+    /// [`KvError::Disk`] on an I/O error.
     pub fn destroy(disk: &SimDisk, folder: &str) -> Result<(), KvError> {
         match disk.remove_dir(folder) {
             Ok(()) => {}
@@ -115,19 +115,17 @@ impl SimKv {
     }
 
     fn lock(&self) -> MutexGuard<'_, Store> {
-        self.store
-            .lock()
-            .expect("no step on the store panics while it holds the lock")
+        self.store.lock().expect("the store lock is not poisoned")
     }
 
-    /// Refuses reads of a dead incarnation.
+    /// Fails if this incarnation is dead.
     fn alive(&self) -> Result<(), KvError> {
         self.disk.enter("kv", "").map(drop).map_err(KvError::Disk)
     }
 }
 
 impl Store {
-    /// Appends the pending frames to the file. After a failure the store takes no writes.
+    /// Appends the pending frames to the file. After a failure the store rejects all writes.
     fn flush(&mut self, file: &SimFile) -> Result<(), KvError> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
@@ -215,7 +213,7 @@ impl Kv for SimKv {
             let done = durable.await;
             if done.is_ok() {
                 for old in std::mem::take(&mut kv.lock().older) {
-                    // A file that cannot be removed does no harm: an opening prefers the newer one.
+                    // A leftover file is harmless: `open` prefers the newer one.
                     let _ = kv.disk.remove(&old);
                 }
             }
@@ -282,7 +280,7 @@ fn decode(mut body: Bytes) -> Option<Vec<KvOp>> {
     Some(ops)
 }
 
-/// The numbers of the files in `folder`, in order.
+/// Returns the sorted numbers of the store's files.
 fn numbers(disk: &SimDisk, folder: &str) -> Result<Vec<u64>, KvError> {
     let entries = disk.list(folder).map_err(KvError::Disk)?;
     let number = |name: &str| {
@@ -314,7 +312,7 @@ fn put_frame(out: &mut BytesMut, batch: &[KvOp]) {
     out.put_slice(&body);
 }
 
-/// The map that the frames before the first torn one give; `None` when the first is torn.
+/// Replays the frames up to the first torn one. Returns `None` if the first frame is torn.
 fn replay(frames: &[u8]) -> Option<BTreeMap<Bytes, Bytes>> {
     let mut map = None;
     let mut at = 0;
@@ -337,7 +335,7 @@ fn replay(frames: &[u8]) -> Option<BTreeMap<Bytes, Bytes>> {
     map
 }
 
-/// FNV-1a: enough against torn writes; nobody forges frames here.
+/// FNV-1a, which is enough to detect torn writes.
 fn hash(body: &[u8]) -> u64 {
     body.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)

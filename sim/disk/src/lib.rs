@@ -1,10 +1,10 @@
-//! A data folder, a key store and a network in memory, with the faults of real ones.
+//! An in-memory disk, index store and network with fault injection.
 //!
-//! Pure and deterministic: no clock, no thread, no file; every draw comes from ChaCha8 streams
-//! seeded by the caller. [`SimDisk`] models a page cache above a platter, [`SimKv`] an ordered
-//! map whose un-synced writes a crash cuts to a prefix, [`SimNet`] connections with a bounded
-//! window. The simulator gives them virtual time; [`TestRuntime`] is the smallest
-//! [`highwater_runtime::Runtime`] over them, for unit tests of the engine.
+//! Everything is deterministic: there is no real clock, thread or file, and all randomness comes
+//! from ChaCha8 streams seeded by the caller. [`SimDisk`] models a page cache over durable storage,
+//! [`SimKv`] an ordered map that keeps a prefix of its unsynced writes in a crash, and [`SimNet`]
+//! connections with a bounded window. The simulator drives them with virtual time. [`TestRuntime`]
+//! is a minimal [`highwater_runtime::Runtime`] built on them, for the engine's unit tests.
 
 mod control;
 mod disk;

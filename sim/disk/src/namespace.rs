@@ -1,4 +1,4 @@
-//! The names in folders: in the page cache, on the platter, and how a power loss mixes them.
+//! Simulated directories: their cached and durable entries, and which of them survive a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,28 +7,28 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::rng::{between, chance};
 
-/// A file's or folder's number; names point to it.
+/// The inode number of a file or directory.
 pub(crate) type Ino = u64;
 
-/// What each name of a folder points to. Copies share the strings, since every folder sync copies
-/// the map.
+/// The entries of a directory. Names are reference-counted because every directory sync clones the
+/// map.
 type Names = BTreeMap<Arc<str>, Ino>;
 
-/// The data folder itself.
+/// The data directory.
 pub(crate) const ROOT: Ino = 0;
 
-/// One folder.
+/// One directory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dir {
-    /// What the process sees.
+    /// The entries in the page cache.
     pub cache: Names,
-    /// What survives power loss.
+    /// The entries that survive a power loss.
     platter: Names,
     version: u64,
     platter_version: u64,
 }
 
-/// What a folder's sync promised when it was called.
+/// The entries that a directory sync must make durable, captured when it is called.
 #[derive(Clone, Debug)]
 pub(crate) struct DirTicket {
     dir: Ino,
@@ -36,21 +36,21 @@ pub(crate) struct DirTicket {
     version: u64,
 }
 
-/// All folders.
+/// All directories of a disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Namespace {
     pub dirs: BTreeMap<Ino, Dir>,
 }
 
 impl Namespace {
-    /// Only the data folder.
+    /// Creates a namespace with an empty data directory.
     pub fn new() -> Self {
         Self {
             dirs: BTreeMap::from([(ROOT, Dir::default())]),
         }
     }
 
-    /// The number at `path`, as the process sees it.
+    /// Resolves `path` to an inode number, using the cached entries.
     pub fn find(&self, path: &str) -> Option<Ino> {
         if path.is_empty() {
             return Some(ROOT);
@@ -60,7 +60,7 @@ impl Namespace {
         })
     }
 
-    /// The folder that holds `path`, and the last part of its name.
+    /// Returns the parent directory and the last component of `path`.
     pub fn parent<'a>(&self, path: &'a str) -> Option<(Ino, &'a str)> {
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(folder)?;
@@ -69,25 +69,19 @@ impl Namespace {
 
     /// Points `name` in `dir` to `ino`; returns what it pointed to before.
     pub fn link(&mut self, dir: Ino, name: &str, ino: Ino) -> Option<Ino> {
-        let dir = self
-            .dirs
-            .get_mut(&dir)
-            .expect("the caller found this folder");
+        let dir = self.dirs.get_mut(&dir).expect("the directory exists");
         dir.version += 1;
         dir.cache.insert(name.into(), ino)
     }
 
     /// Removes `name` from `dir`; returns what it pointed to.
     pub fn unlink(&mut self, dir: Ino, name: &str) -> Option<Ino> {
-        let dir = self
-            .dirs
-            .get_mut(&dir)
-            .expect("the caller found this folder");
+        let dir = self.dirs.get_mut(&dir).expect("the directory exists");
         dir.version += 1;
         dir.cache.remove(name)
     }
 
-    /// What a sync of `dir` called now must make durable.
+    /// Captures what a sync of `dir` called now must make durable.
     pub fn ticket(&self, dir: Ino) -> Option<DirTicket> {
         let found = self.dirs.get(&dir)?;
         Some(DirTicket {
@@ -97,9 +91,9 @@ impl Namespace {
         })
     }
 
-    /// The folder's sync succeeded. A file that was moved out of the folder keeps a durable name:
-    /// its new name becomes durable together with the removal of the old one, as a journal would do
-    /// it.
+    /// Completes a successful directory sync. If a file was renamed out of the directory, its new
+    /// entry becomes durable together with the removal of the old one, as in a journaling file
+    /// system.
     pub fn synced(&mut self, ticket: DirTicket) {
         let Some(dir) = self.dirs.get_mut(&ticket.dir) else {
             return;
@@ -125,7 +119,7 @@ impl Namespace {
         names.any(|other| *other == ino)
     }
 
-    /// The folder's sync failed: chance decides which changed names reached the platter.
+    /// Completes a failed directory sync: each changed entry becomes durable at random.
     pub fn sync_failed(&mut self, ticket: &DirTicket, rng: &mut ChaCha8Rng) {
         let before = self.linked_on_platter();
         let Some(dir) = self.dirs.get_mut(&ticket.dir) else {
@@ -137,8 +131,9 @@ impl Namespace {
         self.relink_moved(&before);
     }
 
-    /// Power is lost: chance decides whether each changed name survives. Returns whether any change
-    /// was lost, and the surplus names of files that now have two (the caller gives each a copy).
+    /// Simulates a power loss: each changed entry survives at random. Returns whether any change
+    /// was lost, and the extra entries of files that now have more than one. The caller gives each
+    /// of those a copy of the file.
     pub fn lose_power(&mut self, keep: u32, rng: &mut ChaCha8Rng) -> (bool, Vec<(Ino, Arc<str>)>) {
         let before = self.linked_on_platter();
         let mut lost = false;
@@ -155,7 +150,8 @@ impl Namespace {
         (lost, doubled)
     }
 
-    /// The names of each file beyond its first. A folder must not have two: it keeps one of them.
+    /// Returns all entries of each file except the first. A directory with several entries keeps a
+    /// random one.
     fn doubled(&mut self, rng: &mut ChaCha8Rng) -> Vec<(Ino, Arc<str>)> {
         let mut places: BTreeMap<Ino, Vec<(Ino, Arc<str>)>> = BTreeMap::new();
         for (dir, names) in &self.dirs {
@@ -185,12 +181,9 @@ impl Namespace {
         doubled
     }
 
-    /// Points a name that survived to another number, in cache and platter.
+    /// Points a surviving entry to another inode, both in the page cache and on disk.
     pub fn redirect(&mut self, dir: Ino, name: &str, ino: Ino) {
-        let dir = self
-            .dirs
-            .get_mut(&dir)
-            .expect("the caller found this folder");
+        let dir = self.dirs.get_mut(&dir).expect("the directory exists");
         dir.cache.insert(name.into(), ino);
         dir.platter.insert(name.into(), ino);
     }
@@ -202,8 +195,8 @@ impl Namespace {
             .collect()
     }
 
-    /// A file that had a durable name, lost it, and still has a name in the cache gets that one on
-    /// the platter: moving a file never loses it.
+    /// Makes the cached entry of a file durable if the file has just lost its last durable entry,
+    /// so that a rename never loses a file.
     fn relink_moved(&mut self, before: &BTreeSet<Ino>) {
         let after = self.linked_on_platter();
         let cut: BTreeSet<Ino> = before.difference(&after).copied().collect();
@@ -219,7 +212,7 @@ impl Namespace {
         }
     }
 
-    /// Every number that some name of the cache or the platter reaches from the data folder.
+    /// Returns every inode that is reachable from the root through cached or durable entries.
     pub fn reachable(&self) -> BTreeSet<Ino> {
         let (mut seen, mut todo) = (BTreeSet::from([ROOT]), vec![ROOT]);
         while let Some(ino) = todo.pop() {
@@ -236,7 +229,8 @@ impl Namespace {
     }
 }
 
-/// Applies each difference between `old` and `new` to `old` with a chance of `keep` in a thousand.
+/// Applies each difference between `old` and `new` to `old`, with a probability of `keep` per
+/// mille.
 fn mix(old: &mut Names, new: &Names, keep: u32, rng: &mut ChaCha8Rng) {
     let names: BTreeSet<Arc<str>> = old.keys().chain(new.keys()).cloned().collect();
     for name in names {

@@ -1,6 +1,6 @@
-//! Connections in memory: bounded windows, delays, odd read sizes, resets, machines without power.
+//! An in-memory network with bounded windows, delays, short reads, resets and power loss.
 //!
-//! Each machine has the address `10.0.0.N`; loopback names mean the machine itself.
+//! Machine N has the address `10.0.0.N`. Loopback addresses refer to the local machine.
 
 mod frames;
 mod links;
@@ -23,35 +23,35 @@ pub(crate) use frames::Tap;
 pub use frames::{Fate, Framing, Judge, Passing};
 use links::Links;
 
-/// Virtual time, as the network needs it.
+/// The virtual clock that drives the network.
 pub trait Pace: Send + Sync + 'static {
-    /// Time since the world began.
+    /// The time since the simulation started.
     fn now(&self) -> Duration;
 
-    /// Ready after `duration`.
+    /// Completes after `duration`.
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>>;
 }
 
-/// The longest time that a segment is in transit: by then TCP has sent it again.
+/// The maximum transit time of a segment: by then TCP would have retransmitted it.
 const UNDER_WAY_MAX: Duration = Duration::from_secs(1);
 
-/// How the network delays and splits. The default does neither.
+/// The network's fault configuration. The default has no delays and no short reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetFaults {
     /// The shortest time in transit, in microseconds.
     pub delay_us_min: u64,
     /// The usual longest time in transit, in microseconds.
     pub delay_us_max: u64,
-    /// The chance in a thousand that a segment takes twenty times as long.
+    /// The probability, per mille, that a segment takes twenty times as long.
     pub slow_permille: u32,
-    /// The chance in a thousand that a read gets only 1 to 64 bytes of what is there.
+    /// The probability, per mille, that a read returns at most 1 to 64 bytes.
     pub short_read_permille: u32,
-    /// Whether a machine that lost power forgets its connections silently: a peer learns of it when
-    /// it next sends something, and a peer that only reads never does.
+    /// Whether a power loss leaves connections half-open: a peer notices only when it next sends,
+    /// and never if it only reads.
     pub half_open: bool,
 }
 
-/// What all machines share.
+/// The network state shared by all machines.
 #[derive(Clone)]
 pub(crate) struct Fabric {
     pace: Arc<dyn Pace>,
@@ -71,7 +71,8 @@ struct FabricState {
     next_bind: u64,
 }
 
-/// An open connection: the machine that made it, the machine that accepted it, and both directions.
+/// An open connection: the connecting machine, the accepting machine, and a pipe for each
+/// direction.
 #[derive(Clone)]
 struct Connection {
     near: u8,
@@ -89,14 +90,14 @@ impl Connection {
         self.there.is_closed() && self.back.is_closed()
     }
 
-    /// Breaks the connection; both ends learn of it.
+    /// Resets the connection at both ends.
     fn reset(&self) {
         self.there.reset();
         self.back.reset();
     }
 
-    /// The operating system of `machine` closes its end. Unread input breaks the connection, as in
-    /// TCP.
+    /// Closes the end on `machine`, as its operating system would. Unread input resets the
+    /// connection, as in TCP.
     fn leave(&self, machine: u8) {
         let (out, into) = match self.near == machine {
             true => (&self.there, &self.back),
@@ -109,14 +110,14 @@ impl Connection {
         into.abandon();
     }
 
-    /// One end is gone, and the other is not told.
+    /// Drops all further traffic without notifying either end.
     fn fall_silent(&self) {
         self.there.cut();
         self.back.cut();
     }
 
-    /// A peer of an end that is gone learns that the connection broke: at once, or, where
-    /// connections stay `half_open` and nothing is in transit, when it next sends something.
+    /// Called when a vanished end is reachable again. Resets the connection immediately or, with
+    /// `half_open` and nothing in flight, at the peer's next send.
     fn restore(&self, half_open: bool) {
         if half_open && !self.there.is_under_way() && !self.back.is_under_way() {
             self.there.forget();
@@ -129,13 +130,13 @@ impl Connection {
 }
 
 impl FabricState {
-    /// Whether `machine` has power and its link with `other` works, both ways.
+    /// Whether both machines have power and the link between them works in both directions.
     fn reaches(&self, machine: u8, other: u8) -> bool {
         let has_power = |machine| !self.dark.contains_key(&machine);
         has_power(machine) && has_power(other) && self.links.is_up(machine, other)
     }
 
-    /// A port for a client, or for a listener that asked for port 0.
+    /// Allocates an ephemeral port, for a client or for a listener on port 0.
     fn fresh_port(&mut self) -> u16 {
         self.next_port = self.next_port.checked_add(1).unwrap_or(40_000);
         self.next_port
@@ -144,7 +145,7 @@ impl FabricState {
 
 #[derive(Default)]
 struct Port {
-    /// Which bind this is: an old listener's drop must not unbind a new one.
+    /// The bind generation. Dropping an old listener must not unbind a newer one.
     bind: u64,
     waiting: VecDeque<(SimReader, SimWriter, SocketAddr)>,
     acceptor: Option<Waker>,
@@ -152,9 +153,7 @@ struct Port {
 
 impl Fabric {
     fn lock(&self) -> MutexGuard<'_, FabricState> {
-        self.state
-            .lock()
-            .expect("no step on the network panics while it holds the lock")
+        self.state.lock().expect("the network lock is not poisoned")
     }
 
     pub fn now(&self) -> Duration {
@@ -165,7 +164,7 @@ impl Fabric {
         self.pace.sleep(duration)
     }
 
-    /// How long the next segment from one machine to another is in transit.
+    /// Draws the transit time of the next segment between two machines.
     pub fn delay(&self, from: u8, to: u8) -> Duration {
         let mut guard = self.lock();
         let state = &mut *guard;
@@ -184,7 +183,7 @@ impl Fabric {
         Duration::from_micros(us * state.links.slowness(from, to)).min(UNDER_WAY_MAX)
     }
 
-    /// How much the next read may get.
+    /// Draws the maximum size of the next read.
     pub fn chunk(&self) -> usize {
         let mut guard = self.lock();
         let state = &mut *guard;
@@ -203,7 +202,7 @@ pub struct SimNet {
 }
 
 impl SimNet {
-    /// A new network, seen by machine 1.
+    /// Creates a network and returns the view of machine 1.
     pub fn new(seed: u64, pace: Arc<dyn Pace>) -> Self {
         let state = FabricState {
             ports: BTreeMap::new(),
@@ -234,19 +233,19 @@ impl SimNet {
         }
     }
 
-    /// Changes how the network delays and splits.
+    /// Changes the fault configuration.
     pub fn set_faults(&self, change: impl FnOnce(&mut NetFaults)) {
         change(&mut self.fabric.lock().faults);
     }
 
-    /// Breaks every connection of this machine. Both ends learn of it at once or, if the link
-    /// between them is cut, when it works again.
+    /// Resets every connection of this machine. Both ends notice immediately or, if their link is
+    /// down, when it is restored.
     pub fn reset_connections(&self) {
         self.end_connections(Connection::reset);
     }
 
-    /// Ends every connection of this machine by `end`. Connections over a cut link fall silent
-    /// instead.
+    /// Ends every connection of this machine with `end`. A connection whose link is down is
+    /// blackholed instead.
     fn end_connections(&self, end: impl Fn(&Connection)) {
         let mut ended = Vec::new();
         let mut guard = self.fabric.lock();
@@ -277,7 +276,7 @@ impl SimNet {
         self.end_connections(|one| one.leave(self.machine));
     }
 
-    /// The machine loses power: its peers hear nothing until [`SimNet::power_on`].
+    /// Powers the machine off. Its peers receive nothing until [`SimNet::power_on`].
     pub fn power_off(&self) {
         self.unbind_all();
         let mut state = self.fabric.lock();
@@ -287,7 +286,7 @@ impl SimNet {
             .for_each(Connection::fall_silent);
     }
 
-    /// Power is back: the machine's old connections break, as [`NetFaults::half_open`] says.
+    /// Powers the machine on. Its old connections are reset according to [`NetFaults::half_open`].
     pub fn power_on(&self) {
         if self.fabric.lock().dark.remove(&self.machine).is_some() {
             self.tell_of_the_gone();
@@ -321,7 +320,7 @@ impl SimNet {
         }
     }
 
-    /// Which machine and port `addr` means.
+    /// Resolves `addr` to a machine and a port.
     fn resolve(&self, addr: &str) -> Result<(u8, u16), NetError> {
         let bad = || NetError::Failed(format!("{addr:?} is not host:port of a simulated machine"));
         let (host, port) = addr.rsplit_once(':').ok_or_else(bad)?;

@@ -1,4 +1,4 @@
-//! One direction of a connection: segments in transit, a window, an end, a reset.
+//! One direction of a simulated TCP connection: in-flight segments, window, FIN and reset.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -15,28 +15,28 @@ use crate::net::{Fabric, Fate, Tap};
 /// Bytes that may be in transit or unread before the writer waits.
 const WINDOW_BYTES: usize = 64 * 1024;
 
-/// One direction.
+/// One direction of a connection.
 #[derive(Default)]
 pub(crate) struct Pipe {
-    /// When each segment arrives, and its bytes; in order.
+    /// The arrival time and bytes of each segment, in arrival order.
     segments: VecDeque<(Duration, Bytes)>,
     buffered: usize,
     /// The writer finished: no more bytes follow.
     fin: bool,
-    /// The connection broke.
+    /// The connection was reset.
     reset: bool,
-    /// One end is gone and could not say so: nothing passes any more.
+    /// One end vanished without closing the connection: nothing is delivered any more.
     cut: bool,
-    /// The far end is reachable again and does not know this connection: the next segment is
-    /// answered with a reset.
+    /// The remote end is reachable again but does not know this connection: the next segment causes
+    /// a reset.
     forgotten: bool,
-    /// The reader is gone: what is written has nowhere to go.
+    /// The reader has closed its end.
     unread: bool,
-    /// The link is cut: segments in transit wait.
+    /// The link is down: in-flight segments are held.
     held: bool,
-    /// The link back is cut: the reader's acknowledgements do not reach the writer.
+    /// The reverse link is down: the reader's ACKs do not reach the writer.
     answers_held: bool,
-    /// Bytes that were read and whose acknowledgement waits for the link back.
+    /// Bytes that were read but whose ACK is held.
     unheard: usize,
     last_arrival: Duration,
     reader: Option<Waker>,
@@ -70,10 +70,10 @@ pub(crate) struct SharedPipe(Arc<Mutex<Pipe>>);
 
 impl SharedPipe {
     fn lock(&self) -> MutexGuard<'_, Pipe> {
-        self.0.lock().expect("no step on a pipe panics")
+        self.0.lock().expect("the pipe lock is not poisoned")
     }
 
-    /// Breaks the connection.
+    /// Resets the connection.
     pub fn reset(&self) {
         let mut pipe = self.lock();
         pipe.reset = true;
@@ -86,39 +86,39 @@ impl SharedPipe {
         !self.lock().segments.is_empty()
     }
 
-    /// The writer is gone: no more bytes follow.
+    /// Closes the writing end: no more bytes follow.
     pub fn finish(&self) {
         let mut pipe = self.lock();
         pipe.fin = true;
         pipe.wake();
     }
 
-    /// The reader is gone: what is written has nowhere to go.
+    /// Closes the reading end: further writes fail.
     pub fn abandon(&self) {
         let mut pipe = self.lock();
         pipe.unread = true;
         pipe.wake();
     }
 
-    /// Whether its writer and its reader are gone, or it broke.
+    /// Whether both ends are closed or the connection was reset.
     pub fn is_closed(&self) -> bool {
         let pipe = self.lock();
         pipe.reset || (pipe.fin && pipe.unread) || (pipe.forgotten && (pipe.fin || pipe.unread))
     }
 
-    /// One end is gone and cannot say so: the other sees silence, not the end of the stream.
+    /// Drops all further traffic: the remaining end sees silence rather than the end of the stream.
     pub fn cut(&self) {
         self.lock().cut = true;
     }
 
-    /// Holds the segments in transit while the link is cut, or lets them go on.
+    /// Holds or releases the in-flight segments when the link goes down or up.
     pub fn hold(&self, held: bool) {
         let mut pipe = self.lock();
         pipe.held = held;
         pipe.wake();
     }
 
-    /// As [`SharedPipe::hold`] for the link back, which carries the reader's acknowledgements.
+    /// Like [`SharedPipe::hold`], for the reverse link that carries the reader's ACKs.
     pub fn hold_answers(&self, held: bool) {
         let mut pipe = self.lock();
         pipe.answers_held = held;
@@ -128,20 +128,19 @@ impl SharedPipe {
         pipe.wake();
     }
 
-    /// Whether one end is gone while bytes are unacknowledged: TCP sends them again until it gets
-    /// an answer.
+    /// Whether the pipe is blackholed with unacknowledged bytes, which TCP keeps retransmitting.
     pub fn is_under_way(&self) -> bool {
         let pipe = self.lock();
         pipe.cut && pipe.buffered > 0
     }
 
-    /// The end that was gone is reachable again: the next send breaks the connection.
+    /// Makes a blackholed pipe half-open: the next send resets the connection.
     pub fn forget(&self) {
         let mut pipe = self.lock();
         pipe.forgotten = pipe.cut;
     }
 
-    /// The end that was gone is reachable again: the connection breaks at once.
+    /// Resets a blackholed pipe, because the vanished end is reachable again.
     pub fn restore(&self) {
         if self.lock().cut {
             self.reset();
@@ -149,7 +148,7 @@ impl SharedPipe {
     }
 }
 
-/// Both directions as one end holds them. Dropped when the reader and the writer both are.
+/// One endpoint of a connection. Dropped when both its reader and its writer are dropped.
 pub(crate) struct End {
     pub fabric: Fabric,
     /// The machine that sends on `out`, and the machine that receives.
@@ -180,14 +179,14 @@ pub struct SimReader(pub(crate) Arc<End>);
 /// The sending half of a simulated connection.
 pub struct SimWriter {
     end: Arc<End>,
-    /// Splits the stream into messages, if each is to be judged.
+    /// Splits the stream into messages, if per-message faults are enabled.
     tap: Option<Box<Tap>>,
 }
 
 type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
 impl SimReader {
-    /// Waits for a byte, the end, or a reset.
+    /// Waits for data, the end of the stream or a reset.
     async fn arrived(&mut self) -> Result<(), NetError> {
         let end = &self.0;
         let mut sleep: Option<(Duration, Sleep)> = None;
@@ -216,7 +215,7 @@ impl SimReader {
                 if sleep.as_ref().is_none_or(|(until, _)| *until != at) {
                     sleep = Some((at, end.fabric.sleep(at - now)));
                 }
-                let (_, sleeping) = sleep.as_mut().expect("just made");
+                let (_, sleeping) = sleep.as_mut().expect("just created");
                 match sleeping.as_mut().poll(cx) {
                     Poll::Ready(()) => sleep = None,
                     Poll::Pending => return Poll::Pending,
@@ -234,7 +233,7 @@ impl Reader for SimReader {
 
     async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
         let spare = into.capacity() - into.len();
-        assert!(spare > 0, "a read into a buffer without room");
+        assert!(spare > 0, "the read buffer has no spare capacity");
         self.arrived().await?;
         let limit = spare.min(self.0.fabric.chunk());
         let now = self.0.fabric.now();
@@ -288,7 +287,7 @@ impl SimWriter {
         .await
     }
 
-    /// Sends `segment`, which meets `fate` on the way.
+    /// Sends `segment` with the given delivery outcome.
     fn send(&self, segment: Bytes, fate: Fate) {
         let (from, to) = self.end.way;
         if fate == Fate::Breaks || self.end.out.lock().forgotten {
@@ -301,7 +300,7 @@ impl SimWriter {
         let at = match fate {
             Fate::Lost | Fate::Breaks => return,
             Fate::Arrives | Fate::Twice => pipe.last_arrival.max(arrival),
-            // Several late segments in a row are late together: their delays do not add up.
+            // The delays of consecutive late segments overlap rather than add up.
             Fate::Late(by) => pipe.last_arrival.max(arrival + by),
             Fate::Overtaken(by) => return pipe.push(arrival + by, segment),
         };

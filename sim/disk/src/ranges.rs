@@ -1,4 +1,4 @@
-//! A set of bytes of a file, kept as sorted ranges that do not touch.
+//! A set of byte positions, stored as sorted, non-adjacent ranges.
 
 /// Half-open ranges, sorted, with a gap between any two.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Ranges {
         self.0.splice(first..after, [(start, end)]);
     }
 
-    /// Takes `[start, end)` out.
+    /// Removes `[start, end)`.
     pub fn remove(&mut self, start: u64, end: u64) {
         if start >= end {
             return;

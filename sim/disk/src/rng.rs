@@ -1,9 +1,9 @@
-//! Named random streams: an extra draw from one never changes what another gives.
+//! Named random streams. Drawing from one stream never affects another.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-/// The stream `name` of the run `seed`.
+/// Returns the stream `name` for the run `seed`.
 pub fn stream(seed: u64, name: &str) -> ChaCha8Rng {
     let mut key = [0; 32];
     for (part, chunk) in key.chunks_exact_mut(8).enumerate() {
@@ -18,13 +18,13 @@ pub fn stream(seed: u64, name: &str) -> ChaCha8Rng {
     ChaCha8Rng::from_seed(key)
 }
 
-/// True `permille` times in a thousand. A rate of 0 draws nothing.
+/// Returns true with a probability of `permille` per mille. A rate of 0 consumes no randomness.
 pub fn chance(rng: &mut ChaCha8Rng, permille: u32) -> bool {
     permille > 0 && rng.next_u64() % 1_000 < u64::from(permille)
 }
 
 /// A number in `[low, high]`.
 pub(crate) fn between(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
-    assert!(low <= high, "no number lies in [{low}, {high}]");
+    assert!(low <= high, "empty range [{low}, {high}]");
     low + rng.next_u64() % (high - low + 1)
 }

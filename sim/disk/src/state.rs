@@ -1,4 +1,4 @@
-//! Everything a simulated disk holds, behind one lock.
+//! The state of a simulated disk, protected by one lock.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ pub(crate) struct State {
     next_view: u64,
     next_temporary: u64,
     pub faults: Faults,
-    /// How many of the next file syncs fail, whatever the rates say.
+    /// How many of the next file syncs fail, regardless of the configured rates.
     pub sync_fails_next: u32,
-    /// How many of the next file syncs find the disk full: an append does not secure its space.
+    /// How many of the next file syncs fail with a disk-full error, as with delayed allocation.
     pub sync_fulls_next: u32,
-    /// How many of the next folder syncs fail.
+    /// How many of the next directory syncs fail.
     pub sync_dir_fails_next: u32,
     /// How many of the next reads fail.
     pub read_fails_next: u32,
@@ -42,20 +42,20 @@ pub(crate) struct State {
     pub counts: DiskCounts,
     /// How often the page cache was lost.
     pub boots: u64,
-    /// Key stores that answer `Corrupt` until they are destroyed.
+    /// Index stores that return `Corrupt` until they are destroyed.
     pub corrupt_kv: BTreeSet<String>,
     pub observer: Option<Observer>,
-    /// The step after which the power fails.
+    /// The crash point, if one is set.
     pub trap: Option<Trap>,
-    /// Whether that step was done: since then every call fails and changes nothing.
+    /// Whether the crash point was reached. From then on every call fails without effect.
     pub sprung: Cell<bool>,
     used: Option<u64>,
-    /// Folders synced since [`State::collect`].
+    /// The number of directory syncs since [`State::collect`] last ran.
     dirs_synced: u32,
 }
 
-/// After this many folder syncs [`State::collect`] runs: files that nothing refers to cost memory,
-/// and time at a kill.
+/// [`State::collect`] runs after this many directory syncs: unreachable files cost memory and slow
+/// down a kill.
 const DIRS_SYNCED_MAX: u32 = 64;
 
 impl State {
@@ -91,7 +91,7 @@ impl State {
         }
     }
 
-    /// A number that no file, folder or view had yet.
+    /// Allocates an unused inode number.
     pub fn fresh_ino(&mut self) -> Ino {
         let ino = self.next_ino;
         self.next_ino += 1;
@@ -108,7 +108,7 @@ impl State {
         self.next_temporary
     }
 
-    /// Refuses calls of a dead incarnation: they change nothing.
+    /// Rejects calls from a dead incarnation.
     pub fn gate(&self, incarnation: u64, op: &'static str, path: &str) -> Result<(), DiskError> {
         if self.alive && !self.sprung.get() && self.incarnation == incarnation {
             return Ok(());
@@ -116,7 +116,7 @@ impl State {
         Err(failed(op, path, "the process that opened this is dead"))
     }
 
-    /// Refuses changes of a read-only disk.
+    /// Rejects writes to a read-only disk.
     pub fn writable(&self, op: &'static str, path: &str) -> Result<(), DiskError> {
         if self.faults.read_only {
             return Err(error(op, path, DiskErrorKind::ReadOnly));
@@ -138,22 +138,22 @@ impl State {
         used
     }
 
-    /// Bytes that still fit.
+    /// Returns the free space in bytes.
     pub fn free(&mut self) -> u64 {
         self.faults.capacity.saturating_sub(self.used())
     }
 
-    /// A file grew by `bytes`.
+    /// Records that a file grew by `bytes`.
     pub fn grew(&mut self, bytes: u64) {
         self.used = self.used.map(|used| used + bytes);
     }
 
-    /// A file shrank, or may have gone.
+    /// Invalidates the cached usage after a file shrank or may have been removed.
     pub fn shrank(&mut self) {
         self.used = None;
     }
 
-    /// A folder was synced: files may have lost their last name.
+    /// Records a directory sync, after which files may have become unreachable.
     pub fn dir_synced(&mut self) {
         self.dirs_synced += 1;
         if self.dirs_synced >= DIRS_SYNCED_MAX {
@@ -161,7 +161,7 @@ impl State {
         }
     }
 
-    /// Forgets files that no name and no handle reaches.
+    /// Frees the files that are neither reachable nor open.
     pub fn collect(&mut self) {
         self.dirs_synced = 0;
         let reachable = self.names.reachable();
@@ -171,7 +171,7 @@ impl State {
         self.shrank();
     }
 
-    /// Counts each file's names anew.
+    /// Recomputes each file's link count.
     pub fn recount_links(&mut self) {
         for file in self.files.values_mut() {
             file.links = 0;
@@ -186,7 +186,7 @@ impl State {
         self.shrank();
     }
 
-    /// Reports a step to the observer, and springs the trap if it names this step.
+    /// Reports an operation to the observer, and triggers the crash point if it matches.
     pub fn tell(&self, op: &'static str, path: &str, at: u64, len: u64, ok: bool) {
         let is_meant = |trap: &Trap| trap.op == op && path.contains(&trap.file) && at == 0;
         if ok && self.trap.as_ref().is_some_and(is_meant) {
@@ -204,7 +204,7 @@ impl State {
     }
 }
 
-/// A refusal of `kind`.
+/// Creates an error of the given `kind`.
 pub(crate) fn error(op: &'static str, path: &str, kind: DiskErrorKind) -> DiskError {
     DiskError {
         op,

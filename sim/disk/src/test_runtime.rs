@@ -1,4 +1,4 @@
-//! The smallest world: for unit tests of the engine, without madsim.
+//! A minimal runtime for the engine's unit tests, without madsim.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -19,8 +19,8 @@ use crate::rng::stream;
 /// 2026-01-01T00:00:00Z.
 const WALL_MS: i64 = 1_767_225_600_000;
 
-/// A process in memory. `block_on` runs its tasks; its clock jumps to the next timer whenever
-/// nothing is ready, so that no test waits.
+/// An in-memory process. `block_on` runs its tasks. The clock jumps to the next timer whenever no
+/// task is ready, so tests never wait in real time.
 #[derive(Clone)]
 pub struct TestRuntime {
     seed: u64,
@@ -39,19 +39,20 @@ struct Shared {
 }
 
 impl TestRuntime {
-    /// A world whose disk answers at once.
+    /// Creates a runtime whose disk has no latency.
     pub fn new(seed: u64) -> Self {
         let executor = Executor::new(Duration::ZERO);
         Self::with(seed, executor, SimDisk::new(seed))
     }
 
-    /// A world whose every sync takes `sync`.
+    /// Creates a runtime in which every sync takes `sync`.
     pub fn with_sync_time(seed: u64, sync: Duration) -> Self {
         Self::with_sync_time_on(seed, sync, Executor::new(Duration::ZERO))
     }
 
-    /// Another machine on the same clock, with a disk, a network and random numbers of its own.
-    /// `block_on` of any runs the tasks of all; a process dies alone.
+    /// Creates another machine on the same clock, with its own disk, network and random streams.
+    /// `block_on` on any machine runs the tasks of all; killing one process does not affect the
+    /// others.
     pub fn beside(&self, seed: u64, sync: Duration) -> Self {
         Self::with_sync_time_on(seed, sync, self.executor.beside())
     }
@@ -62,8 +63,8 @@ impl TestRuntime {
         Self::with(seed, executor, SimDisk::with_latency(seed, latency))
     }
 
-    /// Another machine, `10.0.0.machine`: the same clock and network, a disk (which answers at
-    /// once) and random numbers of its own. `block_on` of any runs the tasks of all.
+    /// Creates the machine `10.0.0.machine` on the same clock and network, with its own disk
+    /// (without latency) and random streams. `block_on` on any machine runs the tasks of all.
     pub fn machine(&self, machine: u8) -> Self {
         let seed = self.seed ^ (u64::from(machine) << 56);
         let executor = self.executor.beside();
@@ -101,12 +102,12 @@ impl TestRuntime {
     /// Runs `main` and every spawned task until `main` is ready.
     ///
     /// # Panics
-    /// When nothing can ever become ready.
+    /// On deadlock.
     pub fn block_on<F: Future>(&self, main: F) -> F::Output {
         self.executor.block_on(main)
     }
 
-    /// Lets `duration` pass, running every task meanwhile.
+    /// Advances the clock by `duration`, running all tasks meanwhile.
     pub fn advance(&self, duration: Duration) {
         self.block_on(self.executor.sleep(duration));
     }
@@ -132,7 +133,7 @@ impl TestRuntime {
         self.restart()
     }
 
-    /// Cuts the power; returns the next process, on what the platter kept.
+    /// Simulates a power loss; returns the next process, which sees only the data that survived.
     pub fn power_loss(&self, tear: Tear) -> Self {
         self.disk.power_loss_with(tear);
         self.restart()
@@ -152,7 +153,7 @@ impl TestRuntime {
     fn lock(&self) -> std::sync::MutexGuard<'_, Shared> {
         self.shared
             .lock()
-            .expect("no step of the test runtime panics while it holds the lock")
+            .expect("the test runtime's lock is not poisoned")
     }
 }
 
@@ -211,7 +212,7 @@ impl Runtime for TestRuntime {
     }
 
     fn log(&self, line: std::fmt::Arguments<'_>) {
-        // Formatted first: an argument may ask this world for something.
+        // Format before locking: an argument may call back into this runtime.
         let line = line.to_string();
         self.lock().log.push(line);
     }

@@ -1,11 +1,11 @@
-//! A partition takes records again within the time that a scenario allows.
+//! Availability: no partition is unavailable for writes for longer than the scenario allows.
 
 use std::time::Duration;
 
 use super::Evidence;
 use crate::history::{Failure, Outcome};
 
-/// Checks the longest time between two acknowledgements of every partition.
+/// Checks the longest gap between two acknowledgements of each partition.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     let Some(limit) = evidence.plan.standstill_max else {
         return Ok(());
@@ -20,8 +20,8 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         let pauses = acked.windows(2).map(|pair| (pair[1] - pair[0], pair[0]));
         if let Some((pause, since)) = pauses.max().filter(|(pause, _)| *pause > limit) {
             return Err(Failure::liveness(
-                "a partition takes records again within the time that the scenario allows",
-                format!("{place}: nothing was acknowledged for {pause:.2?} from {since:.2?} on"),
+                "availability: a partition accepts writes again within the scenario's limit",
+                format!("{place}: no acknowledgement for {pause:.2?}, starting at {since:.2?}"),
             ));
         }
     }

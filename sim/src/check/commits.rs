@@ -1,15 +1,16 @@
-//! A group's committed offset is the last acknowledged one, or one sent later.
+//! Offset commit durability: a group's committed offset is the last acknowledged commit or a later
+//! one.
 
 use super::Evidence;
 use crate::history::{Failure, Outcome};
 
-/// Checks every group's offset in every partition.
+/// Checks the final committed offset of every group and partition.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     for ((group, place), commits) in &evidence.history.commits {
         let acked = commits
             .iter()
             .rposition(|(_, outcome)| *outcome != Outcome::Unknown);
-        // A request may wait behind a cut link and arrive after its client gave up.
+        // A request may be delayed by a network partition and arrive after its client timed out.
         let may_be_late =
             |at: usize| evidence.plan.brokers > 1 && commits[at].1 == Outcome::Unknown;
         let last = acked.unwrap_or(0);
@@ -30,7 +31,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             .unwrap_or(-1);
         if !allowed.contains(&found) {
             return Err(Failure::safety(
-                "a group's committed offset is the last acknowledged one, or a later one",
+                "offset commit durability: an acknowledged commit is never lost",
                 format!("group {group}, {place}: {found}, allowed {allowed:?}"),
             ));
         }

@@ -1,9 +1,9 @@
-//! Every record that consumers read during the run is in the final log, unchanged.
+//! Read stability: every record that a consumer read during the run is in the final log, unchanged.
 
 use super::Evidence;
 use crate::history::Failure;
 
-/// Checks every record that a consumer read from a partition that lost nothing.
+/// Checks every consumed record, except in partitions that may legitimately have lost data.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     for (place, reads) in &evidence.history.read {
         if !evidence.is_durable(*place) {
@@ -17,7 +17,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             let last = at.ok().map(|at| &log.records[at]);
             if last != Some(read) {
                 return Err(Failure::safety(
-                    "a record that a consumer has read stays as it is",
+                    "read stability: a consumed record is never lost or changed",
                     format!("{place}: {read:?} became {last:?}"),
                 ));
             }

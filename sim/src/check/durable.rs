@@ -1,4 +1,4 @@
-//! Every acknowledged record is readable at its offset with its bytes.
+//! Durability: every acknowledged record is readable at its offset, with its original content.
 
 use std::collections::BTreeMap;
 
@@ -25,18 +25,18 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
                 format!("{place}: {name:?}, acknowledged at {at:?} with offset {offset:?}")
             };
             let Some(found) = found else {
-                // Whether the log may start there is checked in `starts.rs`.
+                // `starts.rs` checks whether this log start offset is legitimate.
                 let shortened = record
                     .offset
                     .map_or(log.log_start > 0, |offset| offset < log.log_start);
-                // A failover may take what the leader alone acknowledged.
+                // A failover may lose records that were produced with acks=1.
                 let is_promised = record.acks_all || evidence.plan.brokers == 1;
                 if shortened || !is_promised || evidence.is_lost_as_told(*place) {
                     continue;
                 }
                 let property = match evidence.may_lose(*place) {
-                    true => "where an acknowledged record may be lost, metadata says so",
-                    false => "an acknowledged record is never lost",
+                    true => "loss reporting: the metadata records any loss of acknowledged data",
+                    false => "durability: an acknowledged record is never lost",
                 };
                 return Err(Failure::safety(property, story()));
             };
@@ -44,13 +44,13 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
                 && !evidence.may_lose(*place)
             {
                 return Err(Failure::safety(
-                    "an acknowledged record is at the offset that its producer was told",
+                    "offset stability: a record stays at its acknowledged offset",
                     format!("{}, found at {}", story(), found.offset),
                 ));
             }
             if !same(record, found) {
                 return Err(Failure::safety(
-                    "a record is read with the bytes that were sent",
+                    "integrity: a record is read back exactly as it was produced",
                     format!("{}: {record:?} became {found:?}", story()),
                 ));
             }
@@ -59,7 +59,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether everything that a client can see is equal.
+/// Whether the key, value, timestamp and header are equal.
 pub(super) fn same(sent: &Sent, read: &Read) -> bool {
     read.value.as_ref() == Some(&sent.value)
         && read.key == sent.key

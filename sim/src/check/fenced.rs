@@ -1,16 +1,17 @@
-//! A deposed leader confirms nothing beyond the records that its successor began with.
+//! Leader completeness: a deposed leader commits nothing beyond the start offset of a later leader
+//! epoch.
 
 use std::collections::BTreeMap;
 
 use super::Evidence;
 use crate::history::Failure;
 
-/// Compares what each leadership confirmed, to clients or by its high watermark, with the offsets
-/// at which later ones began.
+/// Compares the offsets committed in each leader epoch (by acknowledgement or by the high
+/// watermark) with the start offsets of later epochs.
 ///
-/// A leader may be deposed and not know it. What it still commits then, its in-sync replicas had
-/// before they followed the new leader. The new leader is one of them, so its log already held
-/// those records when its epoch began.
+/// A deposed leader may not know that it was replaced. Any record that it still commits was fetched
+/// by its whole ISR before those replicas followed the new leader. The new leader is one of them,
+/// so its log already held the record when its epoch began.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     let history = evidence.history;
     for (place, confirmed) in &history.confirmed {
@@ -22,14 +23,15 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             continue;
         };
         return Err(Failure::safety(
-            "a fenced leader confirms nothing beyond what its successor began with",
-            format!("{place}: confirmed up to {end} in epoch {old}; epoch {new} began at {start}"),
+            "leader completeness: a new leader has all records committed in earlier epochs",
+            format!("{place}: committed up to {end} in epoch {old}; epoch {new} began at {start}"),
         ));
     }
     Ok(())
 }
 
-/// A leadership that confirmed records up to some offset, and a later one that began before that.
+/// Finds an epoch that committed beyond the start offset of a later epoch. Returns the earlier
+/// epoch, its committed end, the later epoch and its start offset.
 fn overlap(
     confirmed: &BTreeMap<u32, i64>,
     began: &BTreeMap<u32, i64>,
@@ -46,12 +48,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_deposed_leader_confirms_must_be_in_every_later_log() {
+    fn records_committed_by_a_deposed_leader_must_be_in_every_later_epoch() {
         let began = BTreeMap::from([(1, 0), (3, 20), (4, 18)]);
         let confirmed = |epoch, end| overlap(&BTreeMap::from([(epoch, end)]), &began);
         assert_eq!(confirmed(1, 18), None);
         assert_eq!(confirmed(1, 19), Some((1, 19, 4, 18)));
         assert_eq!(confirmed(2, 21), Some((2, 21, 3, 20)));
-        assert_eq!(confirmed(4, 900), None, "nobody came after it");
+        assert_eq!(confirmed(4, 900), None, "there is no later epoch");
     }
 }

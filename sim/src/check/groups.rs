@@ -1,12 +1,12 @@
-//! Committed offsets of the group with several members are exact: each read returns the last commit
-//! before it, or one that was in flight, and never one that was refused.
+//! Linearizability of the multi-member group's committed offsets: OffsetFetch returns the latest
+//! commit or a concurrent one, never a rejected one.
 
 use std::time::Duration;
 
 use super::Evidence;
 use crate::history::{Failure, GroupCommit, Outcome};
 
-/// Checks every read of every partition's offset.
+/// Checks every OffsetFetch result of every partition.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     let group = &evidence.history.group;
     for (place, reads) in &group.reads {
@@ -15,11 +15,11 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             let found = commits.iter().find(|commit| commit.offset == read.offset);
             let broken = |why: String| {
                 Err(Failure::safety(
-                    "a group's committed offset is the last one, or one under way",
+                    "offset linearizability: OffsetFetch returns the latest or a concurrent commit",
                     format!("{place}: {read:?}: {why}"),
                 ))
             };
-            // The time from which on the commit that was read is certainly in place.
+            // The time by which the returned commit had certainly taken effect.
             let since = match found {
                 Some(commit) if commit.refused => return broken(format!("{commit:?}")),
                 Some(commit) if commit.sent > read.ended => return broken(format!("{commit:?}")),
@@ -31,14 +31,14 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
                     acked(commit).into_iter().chain(seen).min()
                 }
                 None if read.offset == -1 => Some(Duration::ZERO),
-                None => return broken("nobody committed it".to_owned()),
+                None => return broken("no member committed this offset".to_owned()),
             };
             let over = commits.iter().find(|later| {
                 since.is_some_and(|since| later.sent > since)
                     && acked(later).is_some_and(|at| at < read.began)
             });
             if let Some(later) = over {
-                return broken(format!("{later:?} was in its place"));
+                return broken(format!("it was already overwritten by {later:?}"));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Every record that is there was sent to that partition.
+//! No phantom records: every stored record was produced to that partition.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::Evidence;
 use super::durable::same;
 use crate::history::{Failure, Sent};
 
-/// Checks every record of the final logs against what was sent.
+/// Checks every record of the final logs against the produced records.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.finals.logs {
         let sent = evidence
@@ -25,7 +25,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
                 .and_then(|value| by_value.get(&value[..]));
             if !sent.is_some_and(|sent| same(sent, read)) {
                 return Err(Failure::safety(
-                    "every stored record was sent by a client, with these bytes",
+                    "no phantom records: every stored record was produced by a client",
                     format!("{place}: {read:?}"),
                 ));
             }

@@ -1,4 +1,5 @@
-//! Offsets are unique and contiguous from the log start to the high watermark.
+//! Offset contiguity: offsets are unique and contiguous from the log start offset to the high
+//! watermark.
 
 use super::Evidence;
 use crate::history::Failure;
@@ -9,18 +10,15 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         for (due, record) in (log.log_start..).zip(&log.records) {
             if record.offset != due {
                 return Err(Failure::safety(
-                    "offsets of a partition are unique and contiguous",
-                    format!(
-                        "{place}: offset {} stands where {due} is due",
-                        record.offset
-                    ),
+                    "offset contiguity: a partition's offsets have no gaps or duplicates",
+                    format!("{place}: found offset {}, expected {due}", record.offset),
                 ));
             }
         }
         let end = log.log_start + log.records.len() as i64;
         if end != log.high_watermark {
             return Err(Failure::safety(
-                "every offset below the high watermark can be read",
+                "readability: every offset below the high watermark can be fetched",
                 format!(
                     "{place}: records end at {end}, high watermark {}",
                     log.high_watermark

@@ -1,4 +1,5 @@
-//! No record is there twice; an idempotent producer's records are in the order of sending.
+//! No duplicates and producer ordering: each record is stored once, and an idempotent producer's
+//! records are stored in send order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +8,8 @@ use crate::history::{Failure, Sent};
 
 /// Checks the order of each producer's records in each final log.
 ///
-/// A producer that is not idempotent sends nothing twice here, so its records must be single too,
-/// in any order.
+/// The simulator's non-idempotent producers never retry, so their records must also be unique, but
+/// may be in any order.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.finals.logs {
         let sent = evidence
@@ -36,9 +37,9 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             } = **sent;
             if let Some(first) = seen.insert((producer, number), read.offset) {
                 return Err(Failure::safety(
-                    "a record that was sent once, or by an idempotent producer, is stored once",
+                    "no duplicates: a record sent once, or idempotently, is stored once",
                     format!(
-                        "{place}: record {number} of producer {producer} is at offsets {first} and {}",
+                        "{place}: record {number} of producer {producer} is at {first} and {}",
                         read.offset
                     ),
                 ));
@@ -57,9 +58,9 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             }
             if number != due && !evidence.may_lose(*place) {
                 return Err(Failure::safety(
-                    "an idempotent producer's records are stored in the order of sending, without a gap",
+                    "producer ordering: idempotent writes are stored in send order, without gaps",
                     format!(
-                        "{place}, offset {}: record {number} of producer {producer} where {due} is due",
+                        "{place} offset {}: record {number} of producer {producer}, expected {due}",
                         read.offset
                     ),
                 ));

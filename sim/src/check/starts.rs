@@ -1,13 +1,13 @@
-//! A log starts no earlier than the brokers told clients, and no later than deletions and retention
-//! allow.
+//! Log start offset bounds: it is at least what DeleteRecords returned, and at most what
+//! DeleteRecords requests and retention allow.
 
 use super::Evidence;
 use crate::history::{Failure, Outcome};
 
-/// How far the broker's wall clock may be ahead of the clients', in milliseconds.
+/// Maximum skew of a broker's wall clock ahead of the clients' clock, in milliseconds.
 const CLOCKS_MS: i64 = 1_500;
 
-/// Checks every partition's log start.
+/// Checks every partition's final log start offset.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.finals.logs {
         let topic = &evidence.plan.topics[usize::from(place.topic)];
@@ -15,8 +15,8 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         let told = evidence.history.starts.get(place).copied().unwrap_or(0);
         if evidence.is_durable(*place) && start < told {
             return Err(Failure::safety(
-                "a log starts no earlier than a deletion of records was answered with",
-                format!("{place}: starts at {start}, was told to start at {told}"),
+                "DeleteRecords durability: deleted records never reappear",
+                format!("{place}: log start offset {start}, DeleteRecords returned {told}"),
             ));
         }
         let asked = evidence.history.start_max(*place);
@@ -25,15 +25,14 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         }
         let Some(retention_ms) = topic.retention_ms else {
             return Err(Failure::safety(
-                "a log starts no further than records were asked to be deleted",
-                format!("{place}: starts at {start}, asked for {asked}"),
+                "no early deletion: DeleteRecords deletes only the requested records",
+                format!("{place}: log start offset {start}, deletion requested up to {asked}"),
             ));
         };
         let sent = evidence.history.sent.get(place).into_iter().flatten();
         let young =
             1_767_225_600_000 + evidence.finals.read_at_ms - retention_ms as i64 + CLOCKS_MS;
-        // A record that the leader alone acknowledged may be lost with it, and another record may
-        // have its offset.
+        // An acks=1 record may be lost in a failover, and its offset reused by another record.
         let is_alone = evidence.plan.brokers == 1;
         let mut missed = sent.filter(|sent| {
             (sent.acks_all || is_alone)
@@ -45,9 +44,9 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         });
         if let Some(missed) = missed.next() {
             return Err(Failure::safety(
-                "retention by time deletes no record before its time",
+                "retention: no record is deleted before retention.ms has passed",
                 format!(
-                    "{place}: starts at {start}, offset {:?} with timestamp {} is gone",
+                    "{place}: log start offset {start}, offset {:?} with timestamp {} was deleted",
                     missed.offset, missed.timestamp
                 ),
             ));

@@ -1,16 +1,16 @@
-//! A topic exists as its last acknowledged creation or deletion says.
+//! Topic durability: whether a topic exists matches its last acknowledged creation or deletion.
 
 use super::Evidence;
 use crate::history::{Failure, Outcome, TopicChange};
 
-/// Checks every topic that came and went.
+/// Checks the topics that were created and deleted during the run, and the plan's own topics.
 pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
     for (name, changes) in &evidence.history.topics {
         let acked = changes
             .iter()
             .rposition(|(_, outcome)| *outcome != Outcome::Unknown);
-        // A broker passes the request on to the controller, where it may arrive after the client
-        // gave up.
+        // A broker forwards the request to the controller, where it may arrive after the client
+        // timed out.
         let may_be_late =
             |at: usize| evidence.plan.brokers > 1 && changes[at].1 == Outcome::Unknown;
         let last = acked.unwrap_or(0);
@@ -25,17 +25,20 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         }
         let exists = evidence.finals.topics.contains(name);
         if !allowed.contains(&exists) {
-            let is = if exists { "exists" } else { "is gone" };
+            let is = if exists { "exists" } else { "does not exist" };
             return Err(Failure::safety(
-                "a topic exists as the last acknowledged change says",
+                "topic durability: an acknowledged creation or deletion is never lost",
                 format!("topic {name} {is} after {changes:?}"),
             ));
         }
     }
     for topic in 0..evidence.plan.topics.len() {
         if !evidence.finals.topics.contains(&format!("t{topic}")) {
-            let what = format!("topic t{topic} is gone");
-            return Err(Failure::safety("a topic that nobody deleted exists", what));
+            let what = format!("topic t{topic} does not exist");
+            return Err(Failure::safety(
+                "topic durability: a topic exists until it is deleted",
+                what,
+            ));
         }
     }
     Ok(())

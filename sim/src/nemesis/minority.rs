@@ -1,5 +1,5 @@
-//! A minority of the brokers stays down for good: the others must go on without it, and keep
-//! everything that was acknowledged.
+//! Permanent failure of a minority of the brokers. The rest must stay available and keep all
+//! acknowledged records.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::exec;
 use crate::workload::Workload;
 use crate::world::id_of;
 
-/// How long the remaining brokers may take to notice the loss and to lead every partition.
+/// Timeout for the remaining brokers to detect the failure and take over every partition.
 const SUCCESSION_LIMIT: Duration = Duration::from_secs(15);
 
-/// A random minority loses power and never comes back, if the others can go on without it.
+/// Powers off a random minority permanently, if the remaining brokers can operate without it.
 pub(super) async fn go(workload: &Workload) {
     settle(workload).await;
     let world = &workload.world;
@@ -30,14 +30,14 @@ pub(super) async fn go(workload: &Workload) {
     let Some(group) = (0..brokers).map(group).find(|group| world.may_go(group)) else {
         return;
     };
-    tell(workload, format!("brokers {group:?} stay down for good"));
+    tell(workload, format!("brokers {group:?} fail permanently"));
     workload.marks.add("workload.minority-gone");
     for node in &group {
         let tear = Tear::default();
         lose_power(workload, world.node(*node), tear);
     }
     world.have_gone(group.clone());
-    // If a partition still has no leader then, the checks that follow find it.
+    // Later checks detect a partition that still has no leader after the timeout.
     let is_led = || {
         let truth = world.truth()?;
         let mut partitions = truth.topics().flat_map(|topic| &topic.partitions);

@@ -1,4 +1,4 @@
-//! Carries out the faults of a cluster: each at its time, whatever else is going on.
+//! The nemesis for clusters: injects each fault at its scheduled time, so faults may overlap.
 
 mod outage;
 
@@ -14,18 +14,18 @@ use crate::plan::{Act, Fault, Side, Step, Way, Who};
 use crate::workload::Workload;
 use crate::world::CLIENTS;
 
-/// How often the storm looks for processes that ended on their own.
+/// Polling interval for processes that have exited on their own.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Longest time that faults take to end once the safety phase is over.
+/// Timeout for active faults to end after the safety phase.
 const END_LIMIT: Duration = Duration::from_secs(40);
 
-/// What all faults of a run share.
+/// State shared by all faults of a cluster run.
 struct Storm {
     workload: Rc<Workload>,
     until: Duration,
     strikes: RefCell<Strikes>,
-    /// How many faults have not ended yet.
+    /// Number of active faults.
     open: Cell<usize>,
 }
 
@@ -58,7 +58,8 @@ pub(super) async fn run(workload: &Rc<Workload>) -> Strikes {
 }
 
 impl Storm {
-    /// Lets time pass until `until` or `is_enough`; restarts processes that ended on their own.
+    /// Sleeps until `until`, or until `is_enough` returns true. Restarts processes that exit on
+    /// their own meanwhile.
     async fn tend_until(&self, until: Duration, is_enough: impl Fn() -> bool) {
         let world = &self.workload.world;
         while exec::now() < until && !is_enough() && self.workload.broken().is_none() {
@@ -72,7 +73,7 @@ impl Storm {
         }
     }
 
-    /// Lets `time` pass, or what is left of the safety phase.
+    /// Sleeps for `time`, but not beyond the end of the safety phase.
     async fn rest(&self, time: Duration) {
         let left = self.until.saturating_sub(exec::now());
         exec::sleep(time.min(left)).await;
@@ -154,7 +155,7 @@ impl Storm {
             }
             Act::Messages(message) => {
                 let from = message.from.map(find);
-                // A broker that cannot be named now, such as the leader while there is none.
+                // The target does not resolve now, such as the leader of a leaderless partition.
                 let (None | Some(Some(_))) = from else { return };
                 let from = from.flatten();
                 self.count(step, &format!("from {from:?}"));
@@ -180,7 +181,7 @@ impl Storm {
         }
     }
 
-    /// Does `fault` to `node`, unless another fault has claimed the machine.
+    /// Injects `fault` into `node`, unless another fault has claimed the machine.
     async fn hit(&self, step: &Step, node: &Node, fault: &Fault) {
         let world = &self.workload.world;
         let number = node.number();
@@ -195,8 +196,8 @@ impl Storm {
         if fault.takes_disk() {
             settle(&self.workload).await;
         }
-        // A broker that stops cleanly leaves its leaderships to replicas in sync. One of these may
-        // have lost its disk, and metadata may not know it yet.
+        // A clean shutdown hands over leadership to ISR members. One of them may have lost its disk
+        // without the metadata reflecting it yet.
         let leaves = matches!(
             fault,
             Fault::Stop { .. } | Fault::LoseFront { .. } | Fault::SwapFolders { .. }
@@ -212,7 +213,7 @@ impl Storm {
         }
     }
 
-    /// Cuts `links` for a while, each from one machine to another.
+    /// Blocks the directed `links` for the duration `lasts`.
     async fn cut(&self, links: Vec<(u8, u8)>, lasts: Duration) {
         let net = self.workload.world.net();
         links.iter().for_each(|(from, to)| net.cut(*from, *to));
@@ -220,7 +221,7 @@ impl Storm {
         links.iter().for_each(|(from, to)| net.mend(*from, *to));
     }
 
-    /// Stops and starts every broker, the next one once the last one serves.
+    /// Performs a rolling restart, waiting for each broker to be up before stopping the next.
     async fn roll(&self, down: Duration) {
         let world = &self.workload.world;
         for node in world.nodes() {
@@ -249,7 +250,7 @@ impl Storm {
     }
 }
 
-/// The links of `node` with `others`, each from one machine to another.
+/// The directed links between `node` and `others`, in the direction `way`.
 fn links(node: u8, others: &[u8], way: Way) -> Vec<(u8, u8)> {
     let with = |other: &u8| {
         let (out, back) = ((node, *other), (*other, node));
@@ -262,7 +263,7 @@ fn links(node: u8, others: &[u8], way: Way) -> Vec<(u8, u8)> {
     others.iter().flat_map(with).collect()
 }
 
-/// Every link between two groups, both ways.
+/// All links between two groups, in both directions.
 fn between(one: &BTreeSet<u8>, other: &BTreeSet<u8>) -> Vec<(u8, u8)> {
     let pairs = one.iter().flat_map(|a| other.iter().map(|b| (*a, *b)));
     pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect()

@@ -1,4 +1,4 @@
-//! What a seed draws for a cluster of brokers.
+//! Plan generation for cluster runs.
 
 use std::time::Duration;
 
@@ -12,17 +12,36 @@ use super::{
 };
 use crate::history::Place;
 
-/// The families of faults, each on or off in a run.
+/// The fault families. Each is enabled or disabled per run.
 const FAMILIES: [&str; 21] = [
-    "kill", "kill", "power", "power", "sync", "stall", "slow", "full", "reset", "read", "stop",
-    "pause", "clock", "wipe", "cut", "split", "bridge", "links", "messages", "roll", "damage",
+    "kill",
+    "kill",
+    "power",
+    "power",
+    "sync",
+    "stall",
+    "slow",
+    "full",
+    "reset",
+    "read",
+    "stop",
+    "pause",
+    "clock",
+    "wipe",
+    "block-link",
+    "split",
+    "bridge",
+    "links",
+    "messages",
+    "roll",
+    "corruption",
 ];
 
-/// Most faults of a run.
+/// Maximum number of faults drawn from these families in a run.
 const STEPS_MAX: u64 = 14;
 
 impl Plan {
-    /// Several brokers, mostly three.
+    /// Generates the plan of a cluster, usually of three brokers.
     pub(super) fn draw_cluster(seed: u64) -> Self {
         let mut plan = Self::draw_lone(seed);
         let rng = &mut stream(seed, "plan.cluster");
@@ -46,7 +65,7 @@ impl Plan {
         let families: Vec<&str> = FAMILIES.iter().filter(on).copied().collect();
         plan.steps = draw_steps(&plan, &families, rng);
         plan.strikes.clear();
-        // From streams of their own: the other draws stay as they were.
+        // These use separate random streams, so that they do not affect the other draws.
         plan.moves = plan.brokers > 2 && chance(&mut stream(seed, "plan.moves"), 250);
         plan.rules = chance(&mut stream(seed, "plan.rules"), 250);
         plan.forwards = chance(&mut stream(seed, "plan.forwards"), 150);
@@ -64,7 +83,7 @@ impl Plan {
         plan.any_segment = true;
         plan.add_rare();
         if families.contains(&"clock") || plan.steps_clocks() {
-            // A broker whose clock is set ahead deletes young records by `retention.ms`.
+            // A broker whose clock jumps ahead would delete recent records under `retention.ms`.
             plan.topics
                 .iter_mut()
                 .for_each(|topic| topic.retention_ms = None);
@@ -72,9 +91,8 @@ impl Plan {
         plan
     }
 
-    /// Turns forwarded writes that would arrive twice into lost ones. No real connection doubles a
-    /// request, and a broker cannot recognise the second batch of a producer that is not
-    /// idempotent.
+    /// Turns duplication of forwarded writes into loss. A real connection never duplicates a
+    /// request, and a broker cannot deduplicate the batches of a non-idempotent producer.
     fn double_no_write(&mut self) {
         let forward = kind("forward").map(Post::Peer);
         for step in &mut self.steps {
@@ -87,8 +105,8 @@ impl Plan {
         }
     }
 
-    /// A replica loses the oldest segments of its logs. What that does shows when the leader fails
-    /// while the replica copies them again.
+    /// Adds a fault in which a follower loses the oldest segments of its logs. Usually also kills
+    /// the leader while the follower refetches them, which exposes bugs in that path.
     fn lose_front(&mut self, rng: &mut ChaCha8Rng) {
         let place = self.nth_place(pick(rng, 0, 1_000));
         let (at, down) = (pick_ms(rng, 1_000, 10_000), pick_ms(rng, 50, 2_000));
@@ -107,7 +125,7 @@ impl Plan {
         self.steps.sort_by_key(|step| step.at);
     }
 
-    /// One of all partitions; any `nth` gives one.
+    /// Maps any `nth` to one of the plan's partitions.
     fn nth_place(&self, nth: u64) -> Place {
         let topic = nth as usize % self.topics.len();
         let partitions = self.topics[topic].partitions as u64;
@@ -149,7 +167,7 @@ fn draw_act(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Act {
     let who = draw_who(plan, rng);
     let lasts = pick_ms(rng, 100, 6_000);
     match family {
-        "cut" => Act::Cut {
+        "block-link" => Act::Cut {
             who,
             from: [Side::Others, Side::Others, Side::Everybody, Side::Clients]
                 [pick(rng, 0, 3) as usize],
@@ -181,7 +199,7 @@ fn draw_act(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Act {
         family => Act::Machine {
             who,
             fault: match draw_fault(family, rng) {
-                // Some pauses outlast the session, so that others take over, and some do not.
+                // Make some pauses exceed the session timeout, so that they cause a failover.
                 Fault::Pause { lasts } if chance(rng, 500) => Fault::Pause {
                     lasts: lasts / 4 + plan.pace.session,
                 },
@@ -205,11 +223,11 @@ pub(super) fn draw_who(plan: &Plan, rng: &mut ChaCha8Rng) -> Who {
 fn draw_message(who: Who, rng: &mut ChaCha8Rng) -> Message {
     let names = [
         "heartbeat",
-        "heard",
-        "alter",
-        "altered",
+        "heartbeat-ack",
+        "alter-isr",
+        "isr-altered",
         "fetch",
-        "news",
+        "fetched",
         "progress",
         "quorum",
         "registered",
@@ -226,7 +244,7 @@ fn draw_message(who: Who, rng: &mut ChaCha8Rng) -> Message {
     }
 }
 
-/// The kind of messages called `name`.
+/// Looks up a peer message kind by name.
 pub fn kind(name: &str) -> Option<u8> {
     let found = KINDS.iter().find(|(known, _)| *known == name);
     found.map(|(_, kind)| *kind)

@@ -1,4 +1,4 @@
-//! What may happen to one machine, and how it is drawn.
+//! Faults of a single machine, and their random generation.
 
 use std::time::Duration;
 
@@ -8,158 +8,158 @@ use rand_chacha::ChaCha8Rng;
 use super::{pick, pick_ms};
 use crate::corruption::{Damage, Files};
 
-/// One fault.
+/// A fault of one machine.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// The process dies and is started again after `down`.
+    /// The process is killed and restarted after `down`.
     Kill {
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// The machine loses power and comes back after `down`.
+    /// The machine loses power and restarts after `down`.
     Power {
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
-        /// What survives.
+        /// Which unsynced data survives.
         tear: Tear,
     },
-    /// Power is lost right after the next step of the disk that `trap` names.
+    /// The machine loses power right after the next disk operation that matches `trap`.
     PowerAt {
-        /// The step.
+        /// The disk operation to wait for.
         trap: Trap,
-        /// How long the fault waits for that step.
+        /// How long to wait for that operation.
         limit: Duration,
-        /// How long the machine is down.
+        /// The downtime.
         down: Duration,
-        /// What survives.
+        /// Which unsynced data survives.
         tear: Tear,
     },
-    /// The next `count` syncs fail.
+    /// The next `count` fsyncs fail.
     FailSyncs {
-        /// How many.
+        /// Number of failures.
         count: u32,
     },
-    /// No sync completes for a while.
+    /// The disk stalls: no fsync completes.
     Stall {
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// Syncs become slow for a while.
+    /// Fsyncs are slow.
     Slow {
-        /// Their mean time.
+        /// Mean fsync latency during the fault.
         mean: Duration,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// The disk has only `free` bytes more for a while.
+    /// The disk is nearly full.
     Full {
-        /// How many.
+        /// Remaining space, in bytes.
         free: u64,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// The disk is nearly full for a while, and power is lost in the middle of it.
+    /// The disk is nearly full, and the machine loses power halfway through the fault.
     FullPower {
-        /// Bytes that are free.
+        /// Remaining space, in bytes.
         free: u64,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
-        /// What survives.
+        /// Which unsynced data survives.
         tear: Tear,
     },
-    /// Every connection of the broker breaks.
+    /// All connections of the broker are reset.
     Reset,
-    /// The next `count` syncs find the disk full: an append does not secure its space.
+    /// The next `count` fsyncs fail with ENOSPC, because an append does not reserve its space.
     FillSyncs {
-        /// How many.
+        /// Number of failures.
         count: u32,
     },
-    /// The next `count` syncs of folders fail.
+    /// The next `count` directory fsyncs fail.
     FailDirSyncs {
-        /// How many.
+        /// Number of failures.
         count: u32,
     },
-    /// The next `count` appends fail after writing a part of their bytes.
+    /// The next `count` appends fail after a partial write.
     FailAppends {
-        /// How many.
+        /// Number of failures.
         count: u32,
     },
     /// The next `count` reads fail.
     FailReads {
-        /// How many.
+        /// Number of failures.
         count: u32,
     },
-    /// The key store and the newest checkpoint file are found damaged at the next start.
+    /// The process is killed, and the index store and the newest checkpoint file are corrupted.
     CorruptKv,
-    /// The process dies, and an old sealed segment is damaged when it starts again.
+    /// The process is killed, and an old sealed segment is corrupted before it restarts.
     Damage {
-        /// In which way.
+        /// The kind of corruption.
         how: Damage,
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// The process dies, and some files have a sector that cannot be read when it starts again.
+    /// The process is killed, and some files get an unreadable sector before it restarts.
     Spoil {
-        /// Which files.
+        /// The affected files.
         what: Files,
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// The process is asked to stop cleanly and is started again.
+    /// The process is shut down cleanly and restarted.
     Stop {
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// The process is stopped for a while, as by SIGSTOP.
+    /// The process is paused, as by SIGSTOP.
     Pause {
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// The machine is suspended for a while. Its monotonic clock stands still meanwhile, its wall
-    /// clock does not: to a lease no time has passed.
+    /// The machine is suspended. Its monotonic clock stops while its wall clock runs on, so leases
+    /// do not expire.
     Suspend {
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// The wall clock is set.
+    /// The wall clock jumps.
     ClockStep {
-        /// How many milliseconds ahead of its original time.
+        /// The new offset from the original wall clock, in milliseconds.
         by_ms: i64,
     },
-    /// The machine gets an empty disk; the other replicas have everything.
+    /// The disk is replaced with an empty one. Other replicas hold all its data.
     Wipe {
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// The process stops cleanly, and the oldest segment of each log is gone when it starts again;
-    /// the other replicas have everything.
+    /// The process is shut down cleanly, and the oldest segment of each log is deleted before it
+    /// restarts. Other replicas hold all its data.
     LoseFront {
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// The process stops cleanly, and the folders of two partitions change places; the other
-    /// replicas have everything.
+    /// The process is shut down cleanly, and the directories of two partitions are swapped. Other
+    /// replicas hold all its data.
     SwapFolders {
-        /// How long it is down.
+        /// The downtime.
         down: Duration,
     },
-    /// An old copy of the disk is put back; the other replicas have everything.
+    /// The disk is restored from an old copy. Other replicas hold all its data.
     OldDisk {
-        /// How old the copy is.
+        /// The age of the copy.
         age: Duration,
-        /// How long the machine is down.
+        /// The downtime.
         down: Duration,
     },
 }
 
 impl Fault {
-    /// Whether the fault takes content of a disk that other replicas must have.
+    /// Whether the fault loses the disk's content, which other replicas must therefore hold.
     pub fn takes_disk(&self) -> bool {
         let takes_quorum = matches!(self, Self::Spoil { what, .. } if *what == Files::Quorum);
         takes_quorum || matches!(self, Self::Wipe { .. } | Self::OldDisk { .. })
     }
 
-    /// Whether it may damage or take what a disk has synced.
+    /// Whether the fault may corrupt or lose fsynced data.
     pub fn harms_disk(&self) -> bool {
         let harms = matches!(
             self,
@@ -171,7 +171,7 @@ impl Fault {
         harms || self.takes_disk()
     }
 
-    /// Whether the fault is over at once and leaves the process running.
+    /// Whether the fault is instantaneous and leaves the process running.
     pub fn is_momentary(&self) -> bool {
         matches!(
             self,
@@ -185,7 +185,7 @@ impl Fault {
         )
     }
 
-    /// The name under which reports count it.
+    /// The fault's name in reports.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Kill { .. } => "kill",
@@ -197,8 +197,8 @@ impl Fault {
             Self::Full { .. } => "full-disk",
             Self::FullPower { .. } => "full-disk-power-loss",
             Self::Reset => "reset",
-            Self::FillSyncs { .. } => "full-sync",
-            Self::FailDirSyncs { .. } => "failed-folder-sync",
+            Self::FillSyncs { .. } => "disk-full-sync",
+            Self::FailDirSyncs { .. } => "failed-dir-sync",
             Self::FailAppends { .. } => "failed-append",
             Self::FailReads { .. } => "failed-read",
             Self::Spoil {
@@ -212,7 +212,7 @@ impl Fault {
             Self::Damage {
                 how: Damage::Misplaced,
                 ..
-            } => "misplaced-write",
+            } => "misdirected-write",
             Self::Damage {
                 how: Damage::Unreadable,
                 ..
@@ -223,26 +223,26 @@ impl Fault {
             Self::Suspend { .. } => "suspend",
             Self::ClockStep { .. } => "clock-step",
             Self::Wipe { .. } => "empty-disk",
-            Self::LoseFront { .. } => "lost-front",
-            Self::SwapFolders { .. } => "swapped-folders",
-            Self::OldDisk { .. } => "old-disk",
+            Self::LoseFront { .. } => "lost-log-head",
+            Self::SwapFolders { .. } => "swapped-directories",
+            Self::OldDisk { .. } => "stale-disk",
         }
     }
 }
 
-/// A fault and when it comes.
+/// A fault of a single-node run, with its delay.
 #[derive(Clone, Debug)]
 pub struct Strike {
     /// The time since the previous fault ended.
     pub after: Duration,
-    /// What happens.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// Bytes that a device may write as one.
+/// The possible sizes of a device's atomic write unit, in bytes.
 pub(super) const UNITS: [u64; 5] = [1, 7, 64, 512, 4_096];
 
-/// A fault of one machine.
+/// Draws a machine fault from `family`.
 pub(super) fn draw_fault(family: &str, rng: &mut ChaCha8Rng) -> Fault {
     let down = pick_ms(rng, 10, 2_000);
     let lasts = pick_ms(rng, 50, 3_000);
@@ -287,10 +287,10 @@ pub(super) fn draw_fault(family: &str, rng: &mut ChaCha8Rng) -> Fault {
             by_ms: [-3_000_000, -700, 700, 3_000_000][pick(rng, 0, 3) as usize],
         },
         "wipe" => Fault::Wipe { down },
-        "damage" => Fault::Damage {
+        "corruption" => Fault::Damage {
             how: [Damage::Bit, Damage::Misplaced][pick(rng, 0, 1) as usize],
             down,
         },
-        other => unreachable!("no family is called {other}"),
+        other => unreachable!("unknown fault family {other}"),
     }
 }

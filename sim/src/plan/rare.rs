@@ -1,5 +1,5 @@
-//! Rare faults. Each draws from a random stream of its own, so that a new one does not change the
-//! draws of the others.
+//! Rare faults. Each uses its own random stream, so that adding one does not change the draws of
+//! the others.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use super::{
 };
 use crate::corruption::{Damage, Files};
 
-/// A kind of fault.
+/// A kind of rare fault.
 struct Rare {
-    /// The name of its stream.
+    /// The name of its random stream.
     name: &'static str,
-    /// In how many of a thousand seeds it strikes.
+    /// The share of seeds that get this fault, in permille.
     permille: u32,
-    /// Whether lone brokers get it, too.
+    /// Whether the fault also applies to single-node runs.
     lone: bool,
     draw: fn(&Plan, &mut ChaCha8Rng) -> Fault,
 }
@@ -43,7 +43,7 @@ const RARE: [Rare; 9] = [
     rare("rare.full-sync", 60, true, |_, rng| Fault::FillSyncs {
         count: pick(rng, 1, 3) as u32,
     }),
-    rare("rare.folder-sync", 60, true, |_, rng| Fault::FailDirSyncs {
+    rare("rare.dir-sync", 60, true, |_, rng| Fault::FailDirSyncs {
         count: pick(rng, 1, 3) as u32,
     }),
     rare("rare.append", 60, true, |_, rng| Fault::FailAppends {
@@ -67,11 +67,11 @@ const RARE: [Rare; 9] = [
     }),
 ];
 
-/// How often one of them strikes in a run, at most.
+/// Maximum number of injections of one rare fault in a run.
 const TIMES_MAX: u64 = 3;
 
 impl Plan {
-    /// Adds rare faults, each to few seeds.
+    /// Adds rare faults to the plan, each with a low probability.
     pub(super) fn add_rare(&mut self) {
         let is_lone = self.brokers == 1;
         for rare in RARE.iter().filter(|rare| rare.lone || !is_lone) {
@@ -94,15 +94,15 @@ impl Plan {
         }
         if !is_lone {
             self.add_rare_net();
-            // After a suspension the old controller believes for a moment that it still leads, and
-            // tells clients outdated things about a topic.
+            // After a suspend, the old controller briefly believes that it is still the leader and
+            // returns stale topic metadata.
             self.recreate &= !self.suspends();
             self.churn &= !self.suspends();
         }
         self.steps.sort_by_key(|step| step.at);
     }
 
-    /// Adds faults on single client messages, a swizzle, and links that are slow in one direction.
+    /// Adds client message faults, a swizzle, and links that are slow in one direction.
     fn add_rare_net(&mut self) {
         let rng = &mut stream(self.seed, "rare.client-messages");
         if chance(rng, 80) {
@@ -130,7 +130,7 @@ impl Plan {
         }
     }
 
-    /// Cuts off all brokers one after the other; they come back in another order. Source:
+    /// Isolates all brokers one after the other and reconnects them in a random order. Source:
     /// FoundationDB's swizzle.
     fn swizzle(&mut self, rng: &mut ChaCha8Rng) {
         let mut at = pick_ms(rng, 1_000, 8_000);
@@ -147,7 +147,7 @@ impl Plan {
         }
     }
 
-    /// Whether a machine is suspended.
+    /// Whether the plan suspends a machine.
     pub fn suspends(&self) -> bool {
         self.steps.iter().any(|step| {
             let Act::Machine { fault, .. } = &step.act else {
@@ -157,7 +157,7 @@ impl Plan {
         })
     }
 
-    /// Whether every disk keeps what it has synced.
+    /// Whether no fault of the plan corrupts or loses fsynced data.
     pub fn disks_keep(&self) -> bool {
         let harms = |step: &Step| match &step.act {
             Act::Machine { fault, .. } => fault.harms_disk(),
@@ -166,7 +166,7 @@ impl Plan {
         !self.steps.iter().any(harms)
     }
 
-    /// Whether a fault sets a wall clock.
+    /// Whether the plan makes a wall clock jump.
     pub fn steps_clocks(&self) -> bool {
         self.steps.iter().any(|step| {
             let fault = match &step.act {
@@ -180,7 +180,7 @@ impl Plan {
 
 fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> Message {
     let (_, api) = REQUESTS[pick(rng, 0, REQUESTS.len() as u64 - 1) as usize];
-    // Half of them hit the most frequent requests, Produce and Fetch.
+    // Half of the faults target the most frequent requests, Produce and Fetch.
     let api = if chance(rng, 500) { api % 2 } else { api };
     let may_double = api != 0 || plan.producers.iter().all(|producer| producer.idempotent);
     let is_answer = chance(rng, 500);
@@ -201,14 +201,14 @@ fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> Message {
     }
 }
 
-/// Shorter and longer than the session, mostly longer.
+/// Draws a suspend that is usually, but not always, longer than the session timeout.
 fn suspend(plan: &Plan, rng: &mut ChaCha8Rng) -> Fault {
     let lasts = plan.pace.session / 2 + pick_ms(rng, 100, 5_000);
     Fault::Suspend { lasts }
 }
 
-/// One to ten hours. Brokers forget a producer's sequences after a day: two clocks must not be that
-/// far apart.
+/// Draws a clock jump of one to ten hours. Producer state expires after a day, so two clocks must
+/// stay closer than that.
 fn step_clock(_: &Plan, rng: &mut ChaCha8Rng) -> Fault {
     let hour = Duration::from_secs(3_600).as_millis() as u64;
     let ms = pick_ms(rng, hour, 10 * hour).as_millis() as i64;

@@ -1,6 +1,6 @@
-//! What a seed draws for a lone broker. A cluster's plan begins with the same draws.
+//! Plan generation for single-node runs. A cluster plan starts with the same draws.
 //!
-//! The order of the draws is part of every seed: a draw that moves changes all that follow it.
+//! The order of the draws determines every seed's plan: moving one draw changes all later ones.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use super::{Durability, Pace, Plan, ProducerPlan, Strike, TopicPlan, draw_clock,
 use crate::runtime::Buggify;
 use crate::workload::CODECS;
 
-/// The families of faults, each on or off in a run.
+/// The fault families. Each is enabled or disabled per run.
 const FAMILIES: [&str; 10] = [
     "kill", "power", "power", "sync", "stall", "slow", "full", "reset", "read", "stop",
 ];
 
 impl Plan {
-    /// Draws a lone broker.
+    /// Generates the plan of a single-node run.
     pub(super) fn draw_lone(seed: u64) -> Self {
         let rng = &mut stream(seed, "plan");
         let all_on = chance(rng, 300);
@@ -115,7 +115,7 @@ impl ProducerPlan {
             pause_max: pick_ms(rng, 50, 1_200),
             window: [1, 1, 2, 3, 5][pick(rng, 0, 4) as usize],
             version,
-            // Brokers refuse zstd in older versions of Produce.
+            // Brokers reject zstd in Produce versions before 7.
             codec: if codec == Compression::Zstd && version < 7 {
                 Compression::None
             } else {

@@ -1,36 +1,36 @@
-//! The faults of a cluster and their targets. A target such as "the leader" is resolved when the
-//! fault strikes.
+//! Cluster faults and their targets. A target such as "the leader" is resolved when the fault is
+//! injected.
 
 use std::time::Duration;
 
 use super::Fault;
 use crate::history::Place;
 
-/// A fault and when it comes, counted from the start of the clients.
+/// A scheduled cluster fault.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// When.
+    /// The injection time, relative to the start of the workload.
     pub at: Duration,
-    /// What happens.
+    /// The fault to inject.
     pub act: Act,
 }
 
-/// One broker, resolved when the fault strikes.
+/// The broker that a fault targets, resolved at injection time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
     /// The broker with this number.
     Node(u8),
     /// The partition's leader.
     Leader(Place),
-    /// The leader before the present one.
+    /// The partition's previous leader.
     OldLeader(Place),
-    /// An in-sync follower of the partition.
+    /// A follower in the partition's ISR.
     Follower(Place),
     /// The leader of the metadata quorum.
     Controller,
 }
 
-/// Machines as seen from a broker.
+/// The remote ends of the links that a network fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// All other brokers.
@@ -43,96 +43,97 @@ pub enum Side {
     One(Who),
 }
 
-/// Which direction of a link.
+/// The direction of a link fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Both.
+    /// Both directions.
     Both,
-    /// What the named broker sends.
+    /// Traffic that the target sends.
     Out,
-    /// What the named broker receives.
+    /// Traffic that the target receives.
     In,
 }
 
-/// Something that happens to a cluster.
+/// A cluster fault.
 #[derive(Clone, Debug)]
 pub enum Act {
-    /// To one machine.
+    /// A fault of one machine.
     Machine {
-        /// Which one.
+        /// The target broker.
         who: Who,
-        /// What.
+        /// The fault.
         fault: Fault,
     },
-    /// A broker's links are cut for a while.
+    /// A broker is isolated: its links are blocked.
     Cut {
-        /// The broker.
+        /// The target broker.
         who: Who,
         /// The other ends of the links.
         from: Side,
-        /// In which direction.
+        /// The affected direction.
         way: Way,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// Brokers are parted in two groups for a while: these, and all others.
+    /// A network partition separates `group` from all other brokers.
     Split {
-        /// One of the groups.
+        /// The brokers on one side.
         group: Vec<Who>,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// All other brokers are parted in two halves that reach this one but not each other.
+    /// A partial network partition: the other brokers form two halves that can reach the target but
+    /// not each other.
     Bridge {
         /// The broker that both halves reach.
         who: Who,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// A broker's links are slow for a while.
+    /// A broker's links are slow.
     SlowLinks {
-        /// The broker.
+        /// The target broker.
         who: Who,
         /// The other ends of the links.
         from: Side,
-        /// In which direction.
+        /// The affected direction.
         way: Way,
-        /// How many times as long everything takes.
+        /// The latency multiplier.
         times: u64,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// New connections to a broker hang for a while; old ones go on.
+    /// New connections to a broker hang. Established connections keep working.
     Hang {
-        /// The broker.
+        /// The target broker.
         who: Who,
-        /// How long.
+        /// The duration of the fault.
         lasts: Duration,
     },
-    /// Single messages go astray.
+    /// Individual messages are delayed, dropped or duplicated.
     Messages(Message),
-    /// Every broker is stopped and started again, one after the other.
+    /// A rolling restart of all brokers.
     Roll {
-        /// How long each is down.
+        /// The downtime of each broker.
         down: Duration,
     },
-    /// All brokers stop cleanly. One gets the copy of its disk that an earlier clean stop left, and
-    /// starts before the others.
+    /// All brokers shut down cleanly. One has its disk restored from a copy taken at an earlier
+    /// clean shutdown, and starts before the others.
     ColdStart {
         /// The broker with the old copy.
         who: Who,
-        /// How long it went on after the copy was made.
+        /// How long the broker kept running after the copy was taken.
         age: Duration,
-        /// How much earlier it starts than the next one, and that one than the one after it.
+        /// The interval between broker startups.
         ahead: Duration,
     },
-    /// All machines lose power. One disk lacks synced records afterwards and shows no sign of it;
-    /// its broker starts before the others.
+    /// All machines lose power. One disk silently loses fsynced records, and its broker starts
+    /// before the others.
     Blackout {
         /// The broker with that disk.
         who: Who,
-        /// It gets a snapshot that was taken so long before, while it ran. `None`: a bit flips
-        /// behind the checkpoint of each log.
+        /// The age of the snapshot, taken from the running broker, that the disk is restored from.
+        /// With `None`, a bit is flipped after the checkpoint of each log instead.
         snapshot: Option<Duration>,
         /// As in [`Act::ColdStart`].
         ahead: Duration,
@@ -146,44 +147,44 @@ pub enum Post {
     Peer(u8),
     /// A client's request with this API key.
     Request(i16),
-    /// The answer to a client's request with this API key.
+    /// The response to a client's request with this API key.
     Answer(i16),
 }
 
-/// Messages that go astray.
+/// A rule that selects messages and applies a fault to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Which ones.
+    /// The kind of message to match.
     pub post: Post,
-    /// The broker that sends them or, for client messages, that is asked or answers; `None` for
-    /// any.
+    /// The sending broker or, for client messages, the broker that receives the request or sends
+    /// the response. `None` matches any broker.
     pub from: Option<Who>,
-    /// How many arrive as usual first.
+    /// Number of matching messages that are delivered normally first.
     pub after: u32,
-    /// How many go astray.
+    /// Number of messages that the fault applies to.
     pub count: u32,
-    /// What becomes of them.
+    /// The fault to apply.
     pub fate: Astray,
 }
 
-/// What becomes of a message that goes astray.
+/// A fault of a single message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Astray {
-    /// It is late. Messages sent after it wait for it, unless it is a reply between brokers.
+    /// The message is delayed. Later messages queue up after it, unless it is a peer reply.
     Late(Duration),
-    /// It never arrives. A client's connection breaks with it.
+    /// The message is dropped. On a client connection this also resets the connection.
     Lost,
-    /// It arrives twice.
+    /// The message is delivered twice.
     Twice,
 }
 
 impl Act {
-    /// The name under which reports count it.
+    /// The fault's name in reports.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Machine { fault, .. } => fault.kind(),
-            Self::Cut { way: Way::Both, .. } => "cut",
-            Self::Cut { .. } => "one-way-cut",
+            Self::Cut { way: Way::Both, .. } => "blocked-link",
+            Self::Cut { .. } => "one-way-blocked-link",
             Self::Split { .. } => "split",
             Self::Bridge { .. } => "bridge",
             Self::SlowLinks { way: Way::Both, .. } => "slow-links",
@@ -192,8 +193,8 @@ impl Act {
             Self::Messages(Message {
                 post: Post::Peer(_),
                 ..
-            }) => "messages-astray",
-            Self::Messages(_) => "client-messages-astray",
+            }) => "message-faults",
+            Self::Messages(_) => "client-message-faults",
             Self::Roll { .. } => "rolling-restart",
             Self::ColdStart { .. } => "cold-start",
             Self::Blackout { .. } => "blackout",
@@ -201,7 +202,7 @@ impl Act {
     }
 }
 
-/// The requests of clients, by name.
+/// The API keys of client requests, by name.
 pub const REQUESTS: [(&str, i16); 14] = [
     ("Produce", 0),
     ("Fetch", 1),
@@ -219,14 +220,14 @@ pub const REQUESTS: [(&str, i16); 14] = [
     ("InitProducerId", 22),
 ];
 
-/// The kinds of messages between brokers, by name.
+/// The kinds of peer messages, by name.
 pub const KINDS: [(&str, u8); 29] = [
     ("ping", 0),
-    ("look", 1),
+    ("discover", 1),
     ("join", 2),
     ("register", 3),
     ("heartbeat", 4),
-    ("alter", 5),
+    ("alter-isr", 5),
     ("producer-ids", 6),
     ("forward", 7),
     ("fetch", 8),
@@ -234,20 +235,20 @@ pub const KINDS: [(&str, u8); 29] = [
     ("segment", 10),
     ("records", 11),
     ("lost", 12),
-    ("unread", 13),
-    ("ends", 14),
+    ("unreadable", 13),
+    ("log-end-offsets", 14),
     ("behind", 15),
-    ("refused", 64),
-    ("seen", 65),
+    ("rejected", 64),
+    ("discovered", 65),
     ("joined", 66),
     ("registered", 67),
-    ("heard", 68),
-    ("altered", 69),
-    ("given-ids", 70),
-    ("answer", 71),
-    ("news", 72),
-    ("piece", 73),
-    ("ended", 74),
+    ("heartbeat-ack", 68),
+    ("isr-altered", 69),
+    ("producer-id-block", 70),
+    ("forwarded", 71),
+    ("fetched", 72),
+    ("chunk", 73),
+    ("log-end-offsets-response", 74),
     ("quorum", 128),
     ("progress", 129),
 ];

@@ -1,11 +1,11 @@
-//! A table of a scenario file in which every key must be known.
+//! Typed access to a TOML table of a scenario file, with rejection of unknown keys.
 
 use std::cell::RefCell;
 use std::time::Duration;
 
 use toml::{Table, Value};
 
-/// A table, and which keys were asked for: the others are unknown.
+/// A TOML table and the keys that the parser has looked up. Any other key is unknown.
 pub(super) struct Fields<'a> {
     place: &'static str,
     table: &'a Table,
@@ -27,16 +27,16 @@ impl<'a> Fields<'a> {
     }
 
     fn wrong(&self, key: &str, expected: &str) -> String {
-        format!("{key} in {} is {expected}", self.place)
+        format!("{key} in {} must be {expected}", self.place)
     }
 
     pub fn text(&self, key: &'static str) -> Result<Option<String>, String> {
         match self.value(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text.clone())),
-            // A broker may be named by its number alone.
+            // A broker may be given as a plain integer.
             Some(Value::Integer(number)) => Ok(Some(number.to_string())),
-            Some(_) => Err(self.wrong(key, "a text")),
+            Some(_) => Err(self.wrong(key, "a string")),
         }
     }
 
@@ -44,7 +44,7 @@ impl<'a> Fields<'a> {
         let Some(value) = self.value(key) else {
             return Ok(Vec::new());
         };
-        let wrong = || self.wrong(key, "a list of texts");
+        let wrong = || self.wrong(key, "a list of strings");
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
             Value::Integer(number) => Ok(number.to_string()),
@@ -65,7 +65,7 @@ impl<'a> Fields<'a> {
         let number = value.as_integer().and_then(|number| number.try_into().ok());
         number
             .map(Some)
-            .ok_or_else(|| self.wrong(key, "a number, 0 or more"))
+            .ok_or_else(|| self.wrong(key, "a non-negative integer"))
     }
 
     pub fn flag(&self, key: &'static str) -> Result<Option<bool>, String> {
@@ -76,7 +76,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// `250ms` or `2.5s`; never negative.
+    /// Parses a non-negative duration such as `250ms` or `2.5s`.
     pub fn time(&self, key: &'static str) -> Result<Option<Duration>, String> {
         let Some(text) = self.text(key)? else {
             return Ok(None);
@@ -89,7 +89,7 @@ impl<'a> Fields<'a> {
             .ok()
             .and_then(|s| Duration::try_from_secs_f64(s).ok());
         time.map(Some)
-            .ok_or_else(|| self.wrong(key, "a time such as \"250ms\" or \"2.5s\""))
+            .ok_or_else(|| self.wrong(key, "a duration such as \"250ms\" or \"2.5s\""))
     }
 
     pub fn table(&self, key: &'static str) -> Result<Option<Self>, String> {
@@ -110,7 +110,7 @@ impl<'a> Fields<'a> {
         tables.collect::<Option<_>>().ok_or_else(wrong)
     }
 
-    /// Refuses keys that the reader did not ask for.
+    /// Rejects keys that the parser did not look up.
     pub fn done(&self) -> Result<(), String> {
         let asked = self.asked.borrow();
         let mut unasked = self
@@ -124,7 +124,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Says that `name` is unknown, and which known one is nearest.
+/// Formats the error for an unknown `name`, suggesting the closest known one.
 pub(super) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
     let nearest = known
         .iter()
@@ -135,7 +135,7 @@ pub(super) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
     format!("{name:?} in {place} is unknown{nearest}")
 }
 
-/// How many letters must be added, dropped or changed.
+/// The Levenshtein distance between two strings.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();

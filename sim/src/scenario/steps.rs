@@ -1,4 +1,4 @@
-//! The `[[at]]` tables of a scenario file: when, what, and to whom.
+//! Parses the `[[at]]` tables of a scenario file: the time, kind and target of each fault.
 
 use std::time::Duration;
 
@@ -9,57 +9,57 @@ use super::{TEAR, place};
 use crate::corruption::{Damage, Files};
 use crate::plan::{Act, Astray, Fault, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who, kind};
 
-/// Everything that `do` can be.
+/// The valid values of `do`.
 const DEEDS: [&str; 38] = [
     "kill",
-    "power",
-    "power-at",
+    "power-loss",
+    "power-loss-at",
     "stop",
     "wipe",
-    "old-disk",
-    "lose-front",
-    "swap-folders",
+    "stale-disk",
+    "lose-log-head",
+    "swap-directories",
     "pause",
     "suspend",
     "clock",
     "fail-syncs",
     "fail-reads",
-    "fill-syncs",
-    "fail-folder-syncs",
+    "fail-syncs-disk-full",
+    "fail-dir-syncs",
     "fail-appends",
     "stall",
     "slow-disk",
-    "full",
+    "disk-full",
     "corrupt-index",
-    "rot",
-    "misplace",
+    "bit-rot",
+    "misdirect-write",
     "unreadable-segment",
     "unreadable-index",
     "unreadable-quorum",
     "stale-read",
     "reset",
     "isolate",
-    "cut",
+    "block-link",
     "split",
     "bridge",
     "slow-links",
     "hang",
     "message",
-    "roll",
-    "full-power",
+    "rolling-restart",
+    "disk-full-power-loss",
     "cold-start",
     "blackout",
 ];
 
-/// Disk steps after which the power may fail.
+/// The disk operations after which a power loss can be triggered.
 const DISK_STEPS: [&str; 8] = [
     "append", "create", "remove", "rename", "rewrite", "sync", "sync_dir", "truncate",
 ];
 
-/// Reads one table.
+/// Parses one `[[at]]` table.
 pub(super) fn step(fields: &Fields<'_>) -> Result<Step, String> {
-    let at = fields.time("t")?.ok_or("a step has a time t")?;
-    let deed = fields.text("do")?.ok_or("a step says what to do")?;
+    let at = fields.time("t")?.ok_or("a step needs the key \"t\"")?;
+    let deed = fields.text("do")?.ok_or("a step needs the key \"do\"")?;
     let act = act(fields, &deed)?;
     fields.done()?;
     Ok(Step { at, act })
@@ -71,9 +71,13 @@ fn act(fields: &Fields<'_>, deed: &str) -> Result<Act, String> {
         Ok::<Duration, String>(time.unwrap_or(Duration::from_millis(default)))
     };
     Ok(match deed {
-        "cut" => Act::Cut {
+        "block-link" => Act::Cut {
             who: who(fields, "a")?,
-            from: side(&fields.text("b")?.ok_or("a cut has two ends a and b")?)?,
+            from: side(
+                &fields
+                    .text("b")?
+                    .ok_or("this fault needs both ends of the link, a and b")?,
+            )?,
             way: match fields.flag("oneway")? {
                 Some(true) => Way::Out,
                 _ => Way::Both,
@@ -110,7 +114,7 @@ fn act(fields: &Fields<'_>, deed: &str) -> Result<Act, String> {
             lasts: lasts(2_000)?,
         },
         "message" => Act::Messages(message(fields)?),
-        "roll" => Act::Roll {
+        "rolling-restart" => Act::Roll {
             down: fields.time("down")?.unwrap_or(Duration::from_millis(100)),
         },
         "cold-start" => Act::ColdStart {
@@ -147,13 +151,13 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         "kill" => Fault::Kill {
             down: time("down", 300)?,
         },
-        "power" => Fault::Power {
+        "power-loss" => Fault::Power {
             down: time("down", 300)?,
             tear: tear()?,
         },
-        "power-at" => Fault::PowerAt {
+        "power-loss-at" => Fault::PowerAt {
             trap: Trap {
-                op: disk_step(&fields.text("step")?.ok_or("power-at has a step")?)?,
+                op: disk_step(&fields.text("step")?.ok_or("power-loss-at needs a step")?)?,
                 file: fields.text("file")?.unwrap_or_default(),
             },
             limit: time("for", 2_000)?,
@@ -166,13 +170,13 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         "wipe" => Fault::Wipe {
             down: time("down", 300)?,
         },
-        "lose-front" => Fault::LoseFront {
+        "lose-log-head" => Fault::LoseFront {
             down: time("down", 300)?,
         },
-        "swap-folders" => Fault::SwapFolders {
+        "swap-directories" => Fault::SwapFolders {
             down: time("down", 300)?,
         },
-        "old-disk" => Fault::OldDisk {
+        "stale-disk" => Fault::OldDisk {
             age: time("age", 2_000)?,
             down: time("down", 300)?,
         },
@@ -191,8 +195,8 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         }
         "fail-syncs" => Fault::FailSyncs { count: count(1)? },
         "fail-reads" => Fault::FailReads { count: count(1)? },
-        "fill-syncs" => Fault::FillSyncs { count: count(1)? },
-        "fail-folder-syncs" => Fault::FailDirSyncs { count: count(1)? },
+        "fail-syncs-disk-full" => Fault::FillSyncs { count: count(1)? },
+        "fail-dir-syncs" => Fault::FailDirSyncs { count: count(1)? },
         "fail-appends" => Fault::FailAppends { count: count(1)? },
         "stall" => Fault::Stall {
             lasts: time("for", 2_000)?,
@@ -201,20 +205,20 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             mean: time("mean", 200)?,
             lasts: time("for", 2_000)?,
         },
-        "full" => Fault::Full {
+        "disk-full" => Fault::Full {
             free: fields.number("free")?.unwrap_or(1_000),
             lasts: time("for", 2_000)?,
         },
-        "full-power" => Fault::FullPower {
+        "disk-full-power-loss" => Fault::FullPower {
             free: fields.number("free")?.unwrap_or(100),
             lasts: time("for", 2_000)?,
             tear: tear()?,
         },
         "corrupt-index" => Fault::CorruptKv,
-        "rot" | "misplace" | "unreadable-segment" | "stale-read" => Fault::Damage {
+        "bit-rot" | "misdirect-write" | "unreadable-segment" | "stale-read" => Fault::Damage {
             how: match deed {
-                "rot" => Damage::Bit,
-                "misplace" => Damage::Misplaced,
+                "bit-rot" => Damage::Bit,
+                "misdirect-write" => Damage::Misplaced,
                 "stale-read" => Damage::Stale,
                 _ => Damage::Unreadable,
             },
@@ -233,7 +237,9 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
 }
 
 fn message(fields: &Fields<'_>) -> Result<Message, String> {
-    let meant = fields.table("match")?.ok_or("a message has a match")?;
+    let meant = fields
+        .table("match")?
+        .ok_or("a message fault needs a match table")?;
     let post = post(&meant)?;
     let from = meant.text("from")?;
     let from = from.map(|text| one(&text)).transpose()?;
@@ -241,15 +247,15 @@ fn message(fields: &Fields<'_>) -> Result<Message, String> {
     let count = meant.number("count")?.unwrap_or(1) as u32;
     meant.done()?;
     let late = fields.time("delay")?;
-    let (lost, twice) = (fields.flag("lost")?, fields.flag("twice")?);
+    let (lost, twice) = (fields.flag("lost")?, fields.flag("duplicate")?);
     let fate = match (late, lost, twice) {
         (Some(late), None, None) => Astray::Late(late),
         (None, Some(true), None) => Astray::Lost,
         (None, None, Some(true)) => Astray::Twice,
-        _ => return Err("a message has a delay, or is lost, or comes twice".to_owned()),
+        _ => return Err("a message fault needs exactly one of delay, lost, duplicate".to_owned()),
     };
     if fate == Astray::Twice && matches!(post, Post::Answer(_)) {
-        return Err("a client takes an answer once".to_owned());
+        return Err("a response to a client cannot be duplicated".to_owned());
     }
     Ok(Message {
         post,
@@ -260,11 +266,11 @@ fn message(fields: &Fields<'_>) -> Result<Message, String> {
     })
 }
 
-/// A message between brokers has a `kind`, a client's request an `api`, and the answer to one an
-/// `api` and `answer = true`.
+/// Parses the message kind of a `match` table: `kind` for a peer message, or `api` for a client
+/// request or its response.
 fn post(meant: &Fields<'_>) -> Result<Post, String> {
     let (name, api) = (meant.text("kind")?, meant.text("api")?);
-    let is_answer = meant.flag("answer")?.unwrap_or(false);
+    let is_answer = meant.flag("response")?.unwrap_or(false);
     match (name, api) {
         (Some(name), None) if !is_answer => {
             let names = KINDS.map(|(name, _)| name);
@@ -280,7 +286,7 @@ fn post(meant: &Fields<'_>) -> Result<Post, String> {
                 false => Post::Request(*key),
             })
         }
-        _ => Err("a match has a kind, or an api and perhaps answer = true".to_owned()),
+        _ => Err("a match needs either kind, or api and optionally response = true".to_owned()),
     }
 }
 
@@ -292,20 +298,20 @@ fn disk_step(name: &str) -> Result<String, String> {
 }
 
 fn way(fields: &Fields<'_>) -> Result<Way, String> {
-    match fields.text("way")?.as_deref() {
+    match fields.text("direction")?.as_deref() {
         None | Some("both") => Ok(Way::Both),
         Some("out") => Ok(Way::Out),
         Some("in") => Ok(Way::In),
-        Some(other) => Err(unknown("way", other, &["both", "out", "in"])),
+        Some(other) => Err(unknown("direction", other, &["both", "out", "in"])),
     }
 }
 
 fn who(fields: &Fields<'_>, key: &'static str) -> Result<Who, String> {
     let text = fields.text(key)?;
-    one(&text.ok_or_else(|| format!("{key} says to whom"))?)
+    one(&text.ok_or_else(|| format!("the key {key:?} must name the target broker"))?)
 }
 
-/// A broker: its number, or its role at the time of the fault.
+/// Parses a target: a broker number, or a role that is resolved at injection time.
 fn one(text: &str) -> Result<Who, String> {
     if text == "controller" {
         return Ok(Who::Controller);
@@ -331,7 +337,7 @@ fn side(text: &str) -> Result<Side, String> {
     match text {
         "others" => Ok(Side::Others),
         "clients" => Ok(Side::Clients),
-        "everybody" => Ok(Side::Everybody),
+        "all" => Ok(Side::Everybody),
         text => one(text).map(Side::One),
     }
 }

@@ -1,4 +1,4 @@
-//! One replica of the story's partition, as text for a snapshot.
+//! A text dump of one replica of the scripted failover, for snapshot tests.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,11 +10,11 @@ use super::{PLACE, key};
 use crate::watch::{Cursor, read_batches};
 use crate::workload::Workload;
 
-/// What a replica has on its disk, and what it takes for synced and for committed.
+/// A replica's records on disk, with its fsynced offset and watermarks.
 pub(super) struct Replica {
     offsets: Offsets,
     synced: Offset,
-    /// By the controller's metadata, which a broker that is cut off does not know.
+    /// ISR membership according to the controller. An isolated broker may have a stale view.
     is_in_sync: bool,
     records: Vec<Record>,
 }
@@ -26,7 +26,7 @@ struct Record {
 }
 
 impl Replica {
-    /// The replica on `node`; `None` while that broker does not serve it.
+    /// Reads the replica on `node`. Returns `None` if that broker is down or does not host it.
     pub(super) fn read(workload: &Workload, node: u8) -> Option<Self> {
         let machine = workload.world.node(node);
         let catalog = machine.broker()?.catalog();
@@ -56,8 +56,8 @@ impl Replica {
         self.records.iter().map(|record| record.epoch)
     }
 
-    /// Leader epochs differ between schedules, their order does not: the text shows their rank in
-    /// `epochs`, which has those of all replicas.
+    /// Formats the replica. Leader epochs differ between schedules but their order does not, so the
+    /// text shows each epoch's rank in `epochs`, the epochs of all replicas.
     pub(super) fn text(&self, epochs: &BTreeSet<u32>) -> String {
         let offsets = self.offsets;
         let mut text = format!(
@@ -79,10 +79,7 @@ impl Replica {
                 true => "synced",
                 false => "in memory",
             };
-            let _ = writeln!(
-                text,
-                "  {offset}, leadership {leadership}, {place}: {value}"
-            );
+            let _ = writeln!(text, "  {offset}, epoch #{leadership}, {place}: {value}");
         }
         text
     }

@@ -1,5 +1,4 @@
-//! Metadata has one history: brokers that have applied the same number of commits have the same
-//! state.
+//! State machine safety for the metadata: brokers at the same applied index have the same state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,22 +7,22 @@ use highwater_metadata::MetadataState;
 
 use crate::history::Failure;
 
-/// How far a broker has applied the metadata at one moment.
+/// A broker's applied metadata index at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Applied {
-    /// Its machine.
+    /// The broker's number.
     pub node: u8,
-    /// Which start of its broker.
+    /// The broker's incarnation.
     pub start: u64,
-    /// The last commit that it has applied.
+    /// The index of the last applied entry.
     pub index: u64,
 }
 
-/// Every state that was seen, by the commit that led to it, with the broker that had it first.
+/// Every observed metadata state by applied index, with the broker on which it was first seen.
 #[derive(Default)]
 pub struct Canon {
     states: BTreeMap<u64, (u8, Arc<MetadataState>)>,
-    /// How far each broker was at the last check.
+    /// Each broker's applied index at the previous check.
     last: BTreeMap<u8, Applied>,
 }
 
@@ -31,8 +30,8 @@ impl Canon {
     /// Compares the state of a broker with those seen before.
     ///
     /// # Errors
-    /// Another broker had a different state after the same commit, or this broker had applied more
-    /// before.
+    /// Another broker had a different state at the same index, or this broker's applied index
+    /// decreased without a restart.
     pub fn look(
         &mut self,
         now: Applied,
@@ -45,7 +44,7 @@ impl Canon {
         let Applied { node, start, index } = now;
         if before.is_some_and(|before| before.start == start && before.index > index) {
             return Err(Failure::safety(
-                "metadata never goes back on a broker that is up",
+                "metadata monotonicity: the applied index never decreases within an incarnation",
                 format!("{now:?} after {before:?}"),
             ));
         }
@@ -58,9 +57,9 @@ impl Canon {
             return Ok(());
         }
         Err(Failure::safety(
-            "who has applied the same commits has the same metadata",
+            "state machine safety: brokers at the same applied index have the same metadata",
             format!(
-                "after commit {index} broker {first} had {}",
+                "at index {index} broker {first} had {}",
                 difference(known, &state, node)
             ),
         ))
@@ -91,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn two_histories_are_seen_also_by_one_that_comes_late() {
+    fn divergent_metadata_is_detected_on_a_lagging_broker() {
         let at = |node, start, index| Applied { node, start, index };
         let mut canon = Canon::default();
         assert_eq!(canon.look(at(1, 1, 4), || state("a")), Ok(()));
@@ -101,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_another_start_may_have_applied_less() {
+    fn the_applied_index_may_decrease_only_across_incarnations() {
         let at = |start, index| Applied {
             node: 1,
             start,

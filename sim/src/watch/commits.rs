@@ -1,5 +1,5 @@
-//! Below the highest high watermark that any broker ever had, an offset has one leader epoch and
-//! one content on all brokers.
+//! Log matching: below the highest high watermark ever observed, each offset has the same leader
+//! epoch and content on all brokers.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +10,27 @@ use crate::history::Failure;
 
 type Key = (TopicId, u32);
 
-/// Every committed batch, as the first broker that showed it had it.
+/// Every committed batch, as it was first observed.
 #[derive(Default)]
 pub struct Commits {
-    /// Batches by the offset after their last record, each with the broker that had it first.
+    /// Batches by end offset (exclusive), each with the broker on which it was first seen.
     known: BTreeMap<Key, BTreeMap<u64, (Batch, u8)>>,
-    /// How far each replica was read, in each start of its broker.
+    /// The read position in each replica, with the broker incarnation that it belongs to.
     cursors: BTreeMap<(u8, Key), (u64, Cursor)>,
 }
 
 impl Commits {
-    /// Compares the batches that `replica` has committed since the last check with those known;
-    /// returns them in order.
+    /// Compares the batches that `replica` has committed since the last check with the known ones,
+    /// and returns them in order.
     ///
     /// # Errors
-    /// Two contents of one offset.
+    /// A committed batch differs from the one observed earlier at that offset.
     pub fn look(&mut self, replica: &Replica<'_>) -> Result<Vec<Batch>, Failure> {
         let (node, key) = (replica.node.number(), replica.key);
         let start = replica.node.disk().incarnation();
         let cursor = self.cursors.entry((node, key)).or_default();
         if cursor.0 != start {
-            // After a restart the broker may have written its files anew.
+            // The broker may have rewritten its files after a restart.
             *cursor = (start, Cursor::default());
         }
         let cursor = &mut cursor.1;
@@ -60,18 +60,18 @@ impl Commits {
             return Ok(batches);
         };
         Err(Failure::safety(
-            "a committed offset has one epoch and one content on every broker",
+            "log matching: a committed offset has the same epoch and content on every replica",
             format!("{folder}: broker {node} has {batch:?}, broker {whose} had {other:?}"),
         ))
     }
 
-    /// The end of everything that was ever committed.
+    /// The highest committed end offset observed for the partition.
     pub fn end(&self, key: Key) -> u64 {
         let known = self.known.get(&key).and_then(|all| all.keys().next_back());
         known.copied().unwrap_or(0)
     }
 
-    /// Forgets what the partition committed: a fault may have taken it.
+    /// Discards the partition's committed batches, because a fault may legitimately have lost them.
     pub fn forget(&mut self, key: Key) {
         self.known.remove(&key);
         self.cursors.retain(|(_, other), _| *other != key);

@@ -1,4 +1,5 @@
-//! A leader commits nothing without every replica that metadata calls in sync. Source: KIP-497.
+//! Maximal ISR: a leader commits a record only once every member of the controller's ISR has it.
+//! Source: KIP-497.
 
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_types::BrokerId;
@@ -7,10 +8,10 @@ use super::Replica;
 use crate::history::Failure;
 use crate::world::id_of;
 
-/// If `replica` leads, compares the replicas that it waits for with the newest metadata.
+/// If `replica` is the leader, checks that its maximal ISR includes the ISR in the newest metadata.
 ///
 /// # Errors
-/// The leader does not wait for an in-sync replica.
+/// The leader does not wait for a member of the ISR.
 pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure> {
     let (topic, partition) = replica.key;
     let Some(led) = &replica.led else {
@@ -29,7 +30,7 @@ pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure
         return Ok(());
     };
     Err(Failure::safety(
-        "a leader waits for everybody who is in sync",
+        "maximal ISR: the leader waits for every member of the ISR",
         format!(
             "{} on broker {me} in epoch {} does not wait for broker {member}: {state:?}",
             replica.partition.name(),
@@ -38,7 +39,7 @@ pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure
     ))
 }
 
-/// An in-sync replica that the leader does not wait for.
+/// Finds an ISR member that the leader does not wait for.
 fn left_out(in_sync: &[BrokerId], counts: &[BrokerId]) -> Option<BrokerId> {
     let mut members = in_sync.iter().copied();
     members.find(|member| !counts.contains(member))
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_may_wait_for_more_than_who_is_in_sync_and_never_for_fewer() {
+    fn the_maximal_isr_must_be_a_superset_of_the_isr() {
         let [one, two, three] = [1, 2, 3].map(BrokerId);
         assert_eq!(left_out(&[one, two], &[one, two, three]), None);
         assert_eq!(left_out(&[one, two, three], &[one, three]), Some(two));

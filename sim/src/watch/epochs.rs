@@ -1,8 +1,8 @@
-//! Leader epochs only rise: in metadata, on every broker while it is up, and from batch to batch in
-//! every log, whose own list of epochs says the same.
+//! Leader epoch monotonicity: epochs never decrease in the metadata, within a broker incarnation,
+//! or along a log. Each log's epoch cache must match its batches.
 //!
-//! It follows that two replicas agree on where epochs begin: below the high watermark their batches
-//! are equal, and each batch contains its epoch.
+//! It follows that replicas agree on epoch start offsets: their batches are identical below the
+//! high watermark, and each batch contains its epoch.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use crate::history::Failure;
 
 type Key = (TopicId, u32);
 
-/// The newest epochs that were seen.
+/// The newest observed epochs.
 #[derive(Default)]
 pub struct Epochs {
-    /// By replica: the start of its broker, and the leader epoch that it knew.
+    /// By replica: the broker's incarnation and the leader epoch that it knew.
     known: BTreeMap<(u8, Key), (u64, LeaderEpoch)>,
     /// By partition: its leader epoch and its partition epoch in metadata.
     said: BTreeMap<Key, (LeaderEpoch, u32)>,
@@ -26,7 +26,7 @@ pub struct Epochs {
 }
 
 impl Epochs {
-    /// Notes the leader epoch that `replica` knows.
+    /// Checks and records the leader epoch that `replica` knows.
     ///
     /// # Errors
     /// The replica knew a newer epoch before, and its broker did not restart since.
@@ -35,38 +35,38 @@ impl Epochs {
         let (key, now) = (replica.key, replica.epoch);
         match self.known.insert((node, key), (start, now)) {
             Some((same, before)) if same == start && now < before => Err(Failure::safety(
-                "the epoch that a broker knows never goes back while it is up",
+                "leader epoch monotonicity: the epoch never decreases within an incarnation",
                 format!("{replica} after {before}"),
             )),
             _ => Ok(()),
         }
     }
 
-    /// Notes the batches that `replica` has committed since the last check, in order.
+    /// Checks the batches that `replica` has committed since the last check, in order.
     ///
     /// # Errors
-    /// A batch has an older epoch than the one before it, or another epoch than the log's own list
-    /// says.
+    /// A batch has an older epoch than its predecessor, or does not match the log's epoch cache.
     pub fn wrote(&mut self, replica: &Replica<'_>, batches: &[Batch]) -> Result<(), Failure> {
         for batch in batches {
-            // By its last offset: the first records may be deleted, and the list begins at the log
-            // start.
+            // Look up the last offset: the first records may be deleted, and the epoch cache begins
+            // at the log start offset.
             let last = Offset(batch.end - 1);
             let listed = replica.partition.with_log(|log| log.epoch_at(last));
             let place = (replica.node.number(), replica.key);
             let before = self.written.insert(place, *batch);
             if let Some(why) = contradiction(before, *batch, listed) {
-                let property = "epochs rise from batch to batch, and the log lists them so";
+                let property =
+                    "epoch cache consistency: batch epochs never decrease and match the cache";
                 return Err(Failure::safety(property, format!("{replica}: {why}")));
             }
         }
         Ok(())
     }
 
-    /// Notes the newest metadata.
+    /// Checks and records the epochs in the newest metadata.
     ///
     /// # Errors
-    /// An epoch went back.
+    /// A leader epoch or partition epoch decreased.
     pub fn said(&mut self, truth: &MetadataState) -> Result<(), Failure> {
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
@@ -74,7 +74,7 @@ impl Epochs {
                 let before = self.said.insert((topic.id, partition), now);
                 if before.is_some_and(|before| now.0 < before.0 || now.1 < before.1) {
                     return Err(Failure::safety(
-                        "the epochs of a partition never go back in metadata",
+                        "epoch monotonicity: the epochs in the metadata never decrease",
                         format!("{}-{partition}: {before:?}, then {state:?}", topic.name),
                     ));
                 }
@@ -83,27 +83,27 @@ impl Epochs {
         Ok(())
     }
 
-    /// Forgets the batches of the partition: a fault may have taken them, and others may follow.
+    /// Discards the partition's last batches, because a fault may legitimately have lost them and
+    /// others may replace them.
     pub fn forget(&mut self, key: Key) {
         self.written.retain(|(_, other), _| *other != key);
     }
 }
 
-/// What is wrong with `batch`, which was read after `before` and has the epoch `listed` in the
-/// log's own list.
+/// Describes the inconsistency of `batch`, if any. `before` is the batch read before it, and
+/// `listed` its epoch in the log's epoch cache.
 fn contradiction(
     before: Option<Batch>,
     batch: Batch,
     listed: Option<LeaderEpoch>,
 ) -> Option<String> {
-    // After each start of its broker a log is read from its start again: then an older batch
-    // follows.
+    // After a broker restart the log is reread from its start, so an older batch may follow.
     let before = before.filter(|before| before.end <= batch.base && batch.epoch < before.epoch);
     if let Some(before) = before {
-        return Some(format!("{batch:?} stands behind {before:?}"));
+        return Some(format!("{batch:?} follows {before:?}"));
     }
     let is_listed = listed == Some(LeaderEpoch(batch.epoch));
-    (!is_listed).then(|| format!("{batch:?} is listed under epoch {listed:?}"))
+    (!is_listed).then(|| format!("{batch:?} has epoch {listed:?} in the epoch cache"))
 }
 
 #[cfg(test)]
@@ -123,19 +123,19 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_an_older_epoch_or_of_another_than_the_list_says_is_seen() {
+    fn a_decreasing_batch_epoch_or_an_epoch_cache_mismatch_is_detected() {
         let listed = |epoch| Some(LeaderEpoch(epoch));
         let wrong = |before, batch, listed| contradiction(Some(before), batch, listed).is_some();
         assert!(!wrong(batch(0, 2), batch(5, 2), listed(2)));
         assert!(!wrong(batch(0, 2), batch(5, 4), listed(4)));
-        assert!(!wrong(batch(20, 2), batch(0, 1), listed(1)), "read anew");
+        assert!(!wrong(batch(20, 2), batch(0, 1), listed(1)), "reread");
         assert!(wrong(batch(0, 2), batch(5, 1), listed(1)));
         assert!(wrong(batch(0, 2), batch(5, 3), listed(2)));
         assert!(wrong(batch(0, 2), batch(5, 3), None));
     }
 
     #[test]
-    fn an_epoch_that_goes_back_in_metadata_is_seen() {
+    fn a_decreasing_epoch_in_metadata_is_detected() {
         let said = |leader_epoch, partition_epoch| {
             let partition = PartitionState {
                 leader_epoch: LeaderEpoch(leader_epoch),
@@ -159,7 +159,7 @@ mod tests {
         let mut epochs = Epochs::default();
         assert_eq!(epochs.said(&said(1, 4)), Ok(()));
         assert_eq!(epochs.said(&said(2, 5)), Ok(()));
-        assert!(epochs.said(&said(1, 6)).is_err(), "another leadership");
-        assert!(epochs.said(&said(1, 5)).is_err(), "another state");
+        assert!(epochs.said(&said(1, 6)).is_err(), "lower leader epoch");
+        assert!(epochs.said(&said(1, 5)).is_err(), "lower partition epoch");
     }
 }

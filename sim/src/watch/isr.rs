@@ -1,5 +1,5 @@
-//! Every replica that is in sync or eligible holds everything that was ever committed, and has
-//! synced it unless the topic has `durability=replicated`.
+//! ISR completeness: every replica in the ISR or ELR holds all committed records, fsynced unless
+//! the topic has `durability=replicated`.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,23 @@ use crate::history::{Failure, Place};
 use crate::plan::Durability;
 use crate::workload::Workload;
 
-/// How far one replica has come.
+/// The progress of one replica.
 #[derive(Clone, Copy)]
 struct Reached {
     incarnation: u64,
     end: u64,
     synced: u64,
-    /// It was seen with everything synced since its broker started. Before that its synced offset
-    /// may be too low: recovery cannot prove that all records it found are on the platter.
+    /// Whether the replica was seen fully fsynced in this incarnation. Until then its fsynced
+    /// offset may be too low, because recovery cannot prove that all recovered records are durable.
     is_proven: bool,
     is_online: bool,
-    /// It leads, as far as it knows.
+    /// Whether the replica considers itself the leader.
     leads: bool,
-    /// The check that saw it last: of a broker that is down nothing is known.
+    /// The round in which the replica was last observed. A broker that is down is not observed.
     look: u64,
 }
 
-/// How far every replica has come.
+/// The progress of every replica.
 #[derive(Default)]
 pub struct InSync {
     reached: BTreeMap<(u8, TopicId, u32), Reached>,
@@ -36,7 +36,7 @@ pub struct InSync {
 }
 
 impl InSync {
-    /// Notes how far `replica` has come.
+    /// Records the progress of `replica`.
     pub fn look(&mut self, replica: &Replica<'_>) {
         let (topic, partition) = replica.key;
         let incarnation = replica.node.disk().incarnation();
@@ -59,7 +59,7 @@ impl InSync {
     /// Compares all replicas with the newest metadata.
     ///
     /// # Errors
-    /// A replica that is in sync or eligible lacks something committed.
+    /// A replica in the ISR or ELR is missing committed records.
     pub fn check(
         &mut self,
         workload: &Workload,
@@ -89,8 +89,8 @@ impl InSync {
                     };
                     let has_resigned = state.leader == Some(*member) && !reached.leads;
                     if from_memory && (has_resigned || workload.is_ailing(member.0 as u8)) {
-                        // The replica reports what its disk lost as soon as there is a controller.
-                        // Until then it counts among the replicas that may fail.
+                        // The replica reports its data loss as soon as there is a controller. Until
+                        // then it counts as one of the tolerated failures.
                         continue;
                     }
                     let lacks_sync =
@@ -99,7 +99,7 @@ impl InSync {
                         let Reached { end, synced, .. } = *reached;
                         let BrokerId(member) = *member;
                         return Err(Failure::safety(
-                            "who is in sync, or eligible, holds everything committed",
+                            "ISR completeness: ISR and ELR members hold all committed records",
                             format!(
                                 "{}-{partition}: broker {member} ends at {end}, synced to {synced}; \
                                  committed up to {committed}; {state:?}",

@@ -1,5 +1,5 @@
-//! A leader epoch has one leader, whose high watermark never goes back and whose log lists the
-//! epoch.
+//! Election safety and high watermark monotonicity: each leader epoch has one leader, whose high
+//! watermark never decreases and whose epoch cache ends with that epoch.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use super::Replica;
 use crate::history::Failure;
 use crate::workload::Workload;
 
-/// What is known of a leadership.
+/// The observed leader of one epoch.
 struct Leadership {
     node: u8,
-    /// The start of the broker: after a restart it must never lead in the same epoch.
+    /// The broker's incarnation. A restarted broker must never lead in the same epoch.
     incarnation: u64,
     high_watermark: u64,
 }
 
-/// Every leadership that was seen.
+/// The leader of every observed epoch, by topic, partition and epoch.
 #[derive(Default)]
 pub struct Leaders(BTreeMap<(TopicId, u32, u32), Leadership>);
 
 impl Leaders {
-    /// Checks `replica` if it leads.
+    /// Checks `replica` if it is the leader.
     ///
     /// # Errors
-    /// See the file's first line.
+    /// One of the invariants in the module documentation is violated.
     pub fn look(&mut self, workload: &Workload, replica: &Replica<'_>) -> Result<(), Failure> {
         let Some(led) = &replica.led else {
             return Ok(());
@@ -51,16 +51,17 @@ impl Leaders {
         if (known.node, known.incarnation) != (node, incarnation) {
             let (other, start) = (known.node, known.incarnation);
             return Err(Failure::safety(
-                "an epoch of a partition has one leader, and that one start of its broker",
+                "election safety: a leader epoch has at most one leader, in one incarnation",
                 format!(
-                    "{name} in epoch {epoch}: broker {other} (start {start}), and broker {node} (start {incarnation})"
+                    "{name} in epoch {epoch}: broker {other} (incarnation {start}) and \
+                     broker {node} (incarnation {incarnation})"
                 ),
             ));
         }
         if high_watermark < known.high_watermark {
             let (before, now) = (known.high_watermark, high_watermark);
             return Err(Failure::safety(
-                "a leader's high watermark never goes back",
+                "high watermark monotonicity: it never decreases on a leader within an epoch",
                 format!("{name} on broker {node} in epoch {epoch}: {now} after {before}"),
             ));
         }
@@ -68,8 +69,8 @@ impl Leaders {
         let newest = replica.partition.with_log(|log| log.epoch_newest());
         if newest != Some(epoch) && replica.is_online {
             return Err(Failure::safety(
-                "the newest epoch in a leader's log is its own",
-                format!("{name} on broker {node} leads in epoch {epoch}, its log knows {newest:?}"),
+                "epoch cache consistency: a leader's latest cached epoch is its leader epoch",
+                format!("{name} on broker {node} leads in epoch {epoch}, cached epoch {newest:?}"),
             ));
         }
         Ok(())

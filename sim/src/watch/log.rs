@@ -1,21 +1,21 @@
-//! A replica's batches as they lie on its disk, each read once.
+//! Incremental reading of a replica's batches directly from its simulated disk.
 
 use highwater_log::SegmentInfo;
 use highwater_record::{BatchKind, SegmentHeader, StoredBatch};
 use highwater_sim_disk::SimDisk;
 use highwater_types::Position;
 
-/// How far a log was read.
+/// A read position in a log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
-    /// Everything below was read.
+    /// The next offset to read.
     pub offset: u64,
     segment: Option<u64>,
     position: u64,
 }
 
 impl Cursor {
-    /// Begins at `offset`.
+    /// Creates a cursor at `offset`.
     pub fn at(offset: u64) -> Self {
         Self {
             offset,
@@ -24,21 +24,21 @@ impl Cursor {
     }
 }
 
-/// A stored batch: where it is and what is in it.
+/// A summary of a stored batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Its first offset.
+    /// The base offset.
     pub base: u64,
-    /// The offset after its last record.
+    /// The offset after the last record.
     pub end: u64,
-    /// Its leader epoch.
+    /// The leader epoch.
     pub epoch: u32,
-    /// A checksum of every byte.
+    /// A checksum of the whole batch.
     pub crc: u32,
 }
 
-/// Passes `take` every whole batch from `cursor` on that ends at or below `to`. Stops before a
-/// batch that cannot be read; the next call begins there.
+/// Calls `take` for every complete batch from `cursor` on that ends at or below `to`. Stops before
+/// an unreadable batch; the next call resumes there.
 pub fn read_batches(
     disk: &SimDisk,
     folder: &str,
@@ -50,7 +50,7 @@ pub fn read_batches(
     while cursor.offset < to {
         let after = segments.partition_point(|segment| segment.start.0 <= cursor.offset);
         let segment = after.checked_sub(1).map(|at| &segments[at]);
-        // Brokers serve nothing from a broken segment either: it is read once it is repaired.
+        // Brokers do not serve a corrupt segment either. It is read after its repair.
         let Some(segment) = segment.filter(|segment| !segment.broken) else {
             return;
         };
@@ -61,7 +61,7 @@ pub fn read_batches(
         }
         let before = cursor.offset;
         let path = format!("{folder}/{}.msg", segment.no);
-        // A file may be longer than its segment: the rest was cut from the log.
+        // A file may be longer than its segment if the log was truncated.
         let to = to.min(segment.end.0);
         disk.peek(&path, |bytes| read_segment(bytes, cursor, to, &mut take));
         if cursor.offset == before {
@@ -81,7 +81,7 @@ fn read_segment(
         let Ok(Some(stored)) = StoredBatch::parse(rest, Position(cursor.position)) else {
             return;
         };
-        // Brokers do not serve a damaged batch either: it is read once it is repaired.
+        // Brokers do not serve a corrupt batch either. It is read after its repair.
         if stored.verify().is_err() {
             return;
         }

@@ -1,12 +1,12 @@
-//! On every replica: log start <= high watermark <= log end.
+//! Offset ordering on every replica: log start offset <= high watermark <= log end offset.
 
 use super::Replica;
 use crate::history::Failure;
 
-/// The offsets of a replica at one moment, in the order in which they must rise.
+/// A snapshot of a replica's offsets. The fields must be in non-decreasing order.
 #[derive(Clone, Copy, Debug)]
 pub struct Stand {
-    /// Where the log starts, as the log has it.
+    /// The log start offset according to the log.
     pub log_start: u64,
     /// The first offset that is served.
     pub start: u64,
@@ -14,7 +14,7 @@ pub struct Stand {
     pub last_stable: u64,
     /// The high watermark, as far as this replica knows.
     pub high_watermark: u64,
-    /// Where the log ends, as the log has it.
+    /// The log end offset according to the log.
     pub end: u64,
 }
 
@@ -34,14 +34,14 @@ impl Stand {
 /// Checks one replica.
 ///
 /// # Errors
-/// See the file's first line.
+/// The replica's offsets are out of order.
 pub fn check(replica: &Replica<'_>) -> Result<(), Failure> {
     if replica.stand.rises() {
         return Ok(());
     }
     let (name, node) = (replica.partition.name(), replica.node.number());
     Err(Failure::safety(
-        "a log starts at or before its high watermark, and that is at or before its end",
+        "offset ordering: log start offset <= high watermark <= log end offset",
         format!("{name} on broker {node}: {:?}", replica.stand),
     ))
 }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn watermarks_outside_of_the_log_are_seen() {
+    fn watermarks_outside_the_log_are_detected() {
         let stand = Stand {
             log_start: 3,
             start: 3,

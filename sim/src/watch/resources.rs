@@ -1,7 +1,8 @@
-//! What a broker holds grows with the number of clients and partitions, never with time.
+//! No resource leaks: a broker's resource usage grows with the number of clients and partitions,
+//! never with time.
 //!
-//! The bounds are several times what a healthy run needs: whatever grows with every request or tick
-//! exceeds them within seconds.
+//! The limits are several times what a healthy run needs. A leak per request or per tick exceeds
+//! them within seconds.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +14,25 @@ use crate::node::{Node, SimBroker};
 use crate::plan::Plan;
 use crate::runtime::SimRuntime;
 
-/// What a broker may hold in a run.
+/// The resource limits of a broker in one run.
 #[derive(Clone, Debug)]
 pub struct Limits {
     usage: Usage,
-    /// Views of files.
+    /// Limit on file views (memory maps).
     views: usize,
-    /// Files, and open handles, beside those of segments.
+    /// Limit on files and on open handles, excluding those of segments.
     files: usize,
-    /// The most segments that each node had at once: the files of deleted ones stay for a while.
+    /// The peak segment count of each node. Files of deleted segments remain for a while.
     segments: BTreeMap<u8, usize>,
 }
 
 impl Limits {
-    /// For the clients and topics of `plan`.
+    /// Computes the limits for the clients and topics of `plan`.
     pub fn of(plan: &Plan) -> Self {
         let clients = plan.producers.len() + usize::from(plan.consumers + plan.members) + 10;
         let partitions = plan.places().count() + 20;
-        // A batch waits at its partition even after its producer gave up the connection that it
-        // came over.
+        // A delayed produce stays at its partition even after the producer has closed the
+        // connection.
         let windows = plan.producers.iter().map(|one| one.window);
         let batches = windows.sum::<usize>() * plan.places().count();
         Self {
@@ -46,10 +47,10 @@ impl Limits {
         }
     }
 
-    /// Compares what `broker` on `node` holds with the limits.
+    /// Compares the resource usage of `broker` on `node` with the limits.
     ///
     /// # Errors
-    /// It holds more of something than it may.
+    /// A limit is exceeded.
     pub fn check(&mut self, node: &Node, broker: &SimBroker) -> Result<(), Failure> {
         let (usage, disk) = (broker.usage(), node.disk().usage());
         let catalog = broker.catalog();
@@ -62,17 +63,17 @@ impl Limits {
             ("connections", usage.connections, self.usage.connections),
             ("waiting requests", usage.requests, self.usage.requests),
             (
-                "waiters for metadata",
+                "metadata waiters",
                 usage.metadata_waiters,
                 self.usage.metadata_waiters,
             ),
             ("open files", disk.open, files),
-            ("views of files", disk.views, self.views),
+            ("file views", disk.views, self.views),
             ("files", disk.files, files),
         ];
         let over = pairs.iter().find(|(_, count, limit)| count > limit);
         over.map_or(Ok(()), |(what, count, limit)| {
-            let property = "what a broker holds is bounded by who is there";
+            let property = "no resource leaks: usage is bounded by clients and partitions";
             let place = format!("broker {}: {count} {what}, limit {limit}", node.number());
             Err(Failure::safety(property, place))
         })

@@ -1,5 +1,5 @@
-//! A leader begins without committed records only where the topic allows it or faults may have
-//! taken them, and metadata says so.
+//! No unclean election: a leader may lack committed records only if the topic allows it or faults
+//! may have lost them, and the metadata must record it.
 
 use highwater_metadata::state::MetadataState;
 use highwater_types::LeaderEpoch;
@@ -7,11 +7,11 @@ use highwater_types::LeaderEpoch;
 use crate::history::Failure;
 use crate::workload::Workload;
 
-/// Checks every loss that metadata declares against the topic's settings and the faults so far, and
-/// notes it: the checkers forgive only losses that were declared.
+/// Checks every unclean election in the metadata against the topic's settings and the faults so
+/// far, and records it in the history. The checkers tolerate only recorded losses.
 ///
 /// # Errors
-/// See the file's first line.
+/// Neither the topic's settings nor a fault justifies an unclean election.
 pub fn look(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
     for place in workload.places() {
         let topic = truth.topic(&place.topic_name());
@@ -23,7 +23,7 @@ pub fn look(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
             || workload.history.borrow().doubted.contains(&place);
         if !is_allowed && !workload.may_lose(place) {
             return Err(Failure::safety(
-                "a leader has everything committed, unless the topic allows another one",
+                "no unclean election: a leader has all committed records unless the topic opts out",
                 format!("{place}: {state:?}"),
             ));
         }

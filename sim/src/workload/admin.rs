@@ -1,4 +1,5 @@
-//! Topics: the plan's, made before the faults, and others that come and go.
+//! The admin client: creates the plan's topics before the faults, and creates and deletes other
+//! topics during them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use crate::plan::Durability;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
-/// Makes the plan's topics.
+/// Creates the plan's topics.
 ///
 /// # Errors
-/// A liveness failure when the broker does not do it within 30 seconds.
+/// A liveness failure if they are not created within 30 seconds.
 pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(), Failure> {
     let began = exec::now();
     let mut route = Route::new(workload, "admin");
@@ -54,9 +55,9 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
                 Err(ref error) => workload.note("admin", error),
             }
             if exec::now() - began > Duration::from_secs(30) {
-                let what = format!("{name}, last answer {told:?}");
+                let what = format!("{name}, last response {told:?}");
                 return Err(Failure::liveness(
-                    "a broker without faults creates topics",
+                    "availability: CreateTopics succeeds in the absence of faults",
                     what,
                 ));
             }
@@ -107,12 +108,12 @@ async fn apply(
     workload.tell("admin", format!("{change:?} {name}, error {code}"));
     if code == 0 || code == already {
         let mut history = workload.history.borrow_mut();
-        let all = history.topics.get_mut(name).expect("made above");
+        let all = history.topics.get_mut(name).expect("inserted above");
         all[at].1 = Outcome::Acked(exec::now());
     } else if !is_retriable(code) {
         let what = format!("{change:?} {name}, error {code}");
         workload.fail(Failure::safety(
-            "a change of a topic gets an error that fits",
+            "error codes: CreateTopics and DeleteTopics return only expected errors",
             what,
         ));
     }
@@ -141,7 +142,7 @@ pub(super) async fn create(
         .with_timeout_ms(5_000);
     let response = route.ask(6, &request).await?;
     let topic = response.topics.first();
-    let left_out = || ClientError::Malformed("CreateTopics left out the topic".to_owned());
+    let left_out = || ClientError::Malformed("CreateTopics response omits the topic".to_owned());
     topic.map(|topic| topic.error_code).ok_or_else(left_out)
 }
 
@@ -153,6 +154,6 @@ pub(super) async fn delete(route: &mut Route, name: &str) -> Result<i16, ClientE
         .with_timeout_ms(5_000);
     let response = route.ask(5, &request).await?;
     let topic = response.responses.first();
-    let left_out = || ClientError::Malformed("DeleteTopics left out the topic".to_owned());
+    let left_out = || ClientError::Malformed("DeleteTopics response omits the topic".to_owned());
     topic.map(|topic| topic.error_code).ok_or_else(left_out)
 }

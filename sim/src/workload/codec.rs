@@ -1,10 +1,10 @@
-//! Compression as clients do it: each codec's own crate, nothing of the engine.
+//! Client-side compression. It uses each codec's crate directly and shares no code with the engine.
 
 use std::io::{Error, Read, Write};
 
 use kafka_protocol::records::Compression;
 
-/// What producers may use.
+/// The codecs that producers may use.
 pub(crate) const CODECS: [Compression; 5] = [
     Compression::None,
     Compression::Gzip,
@@ -13,10 +13,10 @@ pub(crate) const CODECS: [Compression; 5] = [
     Compression::Zstd,
 ];
 
-/// Packs the records of a batch.
+/// Compresses the records of a batch.
 ///
 /// # Errors
-/// What the codec says.
+/// The codec's error.
 pub(crate) fn pack(raw: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
     match codec {
         Compression::None => Ok(raw.to_vec()),
@@ -37,10 +37,10 @@ pub(crate) fn pack(raw: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// Unpacks the records of a batch.
+/// Decompresses the records of a batch.
 ///
 /// # Errors
-/// What the codec says.
+/// The codec's error.
 pub(crate) fn unpack(packed: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
     let mut raw = Vec::new();
     match codec {

@@ -1,4 +1,4 @@
-//! A client that commits offsets for a group of its own, one after the other.
+//! A standalone client that commits offsets sequentially for its own group.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::mutant::Mutant;
 /// The group's name.
 pub(super) const GROUP: &str = "simple";
 
-/// Commits growing offsets until the faults are over.
+/// Commits increasing offsets until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "commits");
     let places = workload.places();
@@ -55,7 +55,7 @@ async fn commit(
     let request = commit_request(GROUP, place, offset);
     if workload.plan.mutant == Some(Mutant::CommitLost) && offset % 5 == 0 {
         let mut history = workload.history.borrow_mut();
-        history.commits.get_mut(&key).expect("made above")[at].1 = Outcome::Acked(exec::now());
+        history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
         return Ok(());
     }
     let response = route.ask_coordinator(GROUP, 8, &request).await?;
@@ -65,25 +65,25 @@ async fn commit(
         .and_then(|topic| topic.partitions.first());
     let Some(code) = code.map(|part| part.error_code) else {
         return Err(ClientError::Malformed(
-            "OffsetCommit left out the partition".to_owned(),
+            "OffsetCommit response omits the partition".to_owned(),
         ));
     };
     workload.tell("commits", format!("{place} := {offset}, error {code}"));
     route.coordinator_refused(GROUP, code);
     if code == 0 {
         let mut history = workload.history.borrow_mut();
-        history.commits.get_mut(&key).expect("made above")[at].1 = Outcome::Acked(exec::now());
+        history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
     } else if !is_retriable(code) {
         let what = format!("{place} := {offset}, error {code}");
         workload.fail(Failure::safety(
-            "an offset commit gets an error that fits",
+            "error codes: OffsetCommit returns only expected errors",
             what,
         ));
     }
     Ok(())
 }
 
-/// An offset commit without a member id and a generation.
+/// Builds an OffsetCommit request without a member id or generation.
 pub(super) fn commit_request(
     group: &'static str,
     place: Place,
@@ -104,8 +104,8 @@ pub(super) fn commit_request(
         .with_topics(vec![topic])
 }
 
-/// The offset that `group` committed in `place`, -1 for none; `None` when the broker cannot say
-/// now.
+/// Fetches the committed offset of `group` for `place`, which is -1 if there is none. Returns
+/// `None` if the response has an error code.
 ///
 /// # Errors
 /// See [`ClientError`].
@@ -129,7 +129,7 @@ pub(super) async fn committed(
     let code = code.max(response.error_code);
     route.coordinator_refused(group, code);
     if code != 0 {
-        route.tell(format!("no offset of {group} in {place}: error {code}"));
+        route.tell(format!("OffsetFetch of {group} for {place}: error {code}"));
     }
     match part {
         Some(part) if response.error_code == 0 && part.error_code == 0 => {
@@ -138,7 +138,7 @@ pub(super) async fn committed(
         Some(_) => Ok(None),
         None if response.error_code != 0 => Ok(None),
         None => Err(ClientError::Malformed(
-            "OffsetFetch left out the partition".to_owned(),
+            "OffsetFetch response omits the partition".to_owned(),
         )),
     }
 }

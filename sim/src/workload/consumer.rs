@@ -1,4 +1,4 @@
-//! A consumer: reads its partitions from the start, forever forward.
+//! A consumer that reads all partitions from the beginning and validates every Fetch response.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -21,31 +21,31 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, Place};
 
-/// How long a consumer reads from the replica that it was sent to before it asks the leader again.
+/// How long a consumer uses a preferred read replica before it returns to the leader.
 const NEAR_LIMIT: Duration = Duration::from_secs(3);
 
 /// A consumer's position in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     next: i64,
-    /// The replica that the leader has sent the consumer to, and when (KIP-392).
+    /// The preferred read replica, and when the leader returned it (KIP-392).
     near: Option<(u8, Duration)>,
-    /// The broker that was asked last.
+    /// The broker that the last fetch was sent to.
     source: u8,
-    /// The leader epoch in which the fields below were learned: a new leader may know less at
-    /// first.
+    /// The leader epoch in which the fields below were observed. A new leader may report lower
+    /// values at first.
     epoch: i32,
     high_watermark: i64,
-    /// The last log start that this consumer was told, and when.
+    /// The last log start offset that this consumer received, and when.
     log_start: (i64, Duration),
 }
 
-/// One partition of a fetch.
+/// One partition of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Asked {
     pub place: Place,
     pub offset: i64,
-    /// The leader epoch that the fetch names; -1 for none.
+    /// The current leader epoch to send; -1 for none.
     pub epoch: i32,
 }
 
@@ -57,11 +57,11 @@ pub(super) struct Consumer {
     rng: ChaCha8Rng,
     cursors: BTreeMap<Place, Cursor>,
     bytes_max: i32,
-    /// A session with each broker; `None` when the consumer uses none.
+    /// The fetch session with each broker; `None` if the consumer does not use sessions.
     sessions: Option<BTreeMap<u8, FetchSession>>,
-    /// Partitions whose leader has nothing at this consumer's offset.
+    /// Partitions whose leader returned OFFSET_OUT_OF_RANGE.
     out_of_range: Vec<Place>,
-    /// The consumer's rack; each broker has one of its own.
+    /// The consumer's rack. Each broker is in a rack of its own.
     rack: Option<String>,
 }
 
@@ -92,7 +92,7 @@ impl Consumer {
         }
     }
 
-    /// Reads until the faults are over and everything acknowledged was read.
+    /// Consumes until the faults have ended and all acknowledged records are read.
     pub async fn run(mut self) {
         while !self.is_done() {
             let pause = match self.round().await {
@@ -107,7 +107,7 @@ impl Consumer {
         match self.workload.phase.get() {
             Phase::Faults => false,
             Phase::Drain => {
-                // Reads the rest in large steps.
+                // Use large fetches for the remaining records.
                 self.bytes_max = 1_000_000;
                 self.cursors.keys().all(|place| self.has_read(*place))
             }
@@ -115,18 +115,18 @@ impl Consumer {
         }
     }
 
-    /// Whether everything that `place` acknowledged so far was read, or may be lost.
+    /// Whether all acknowledged records of `place` were read, or may legitimately be lost.
     fn has_read(&self, place: Place) -> bool {
         self.workload.may_lose(place)
             || self.cursors[&place].next >= acknowledged_end(&self.workload, place)
     }
 
-    /// Fetches every partition from its leader, or from the replica that the leader named. Returns
-    /// whether all went well.
+    /// Fetches each partition from its leader or preferred read replica. Returns whether there was
+    /// no error.
     async fn round(&mut self) -> bool {
         let version = self.workload.plan.fetch_version;
         let (mut asked, mut went_well) = self.wanted().await;
-        // Every request is sent before the first answer is waited for.
+        // Send all requests before awaiting the first response.
         let mut open = Vec::new();
         while let Some((broker, parts)) = asked.pop_first() {
             let wait_ms = if self.workload.world.is_lone() {
@@ -169,7 +169,7 @@ impl Consumer {
         went_well
     }
 
-    /// What to fetch from which broker, and whether every partition has a known leader.
+    /// Returns the partitions to fetch, by broker, and whether every partition has a known leader.
     async fn wanted(&mut self) -> (BTreeMap<u8, Vec<Asked>>, bool) {
         let (mut asked, mut went_well) = (BTreeMap::<u8, Vec<Asked>>::new(), true);
         let places: Vec<Place> = self.cursors.keys().copied().collect();
@@ -177,8 +177,8 @@ impl Consumer {
             let left_out = !chance(&mut self.rng, 800);
             let left_out = match self.workload.phase.get() {
                 Phase::Faults => left_out,
-                // An answer has one segment at most, which may be a few records. A broker with
-                // nothing left to give would make every round wait.
+                // A response covers at most one segment, which may hold only a few records. A long
+                // poll on a fully read partition would delay every round.
                 Phase::Drain | Phase::Done => self.has_read(place),
             };
             if left_out {
@@ -186,7 +186,10 @@ impl Consumer {
             }
             match self.route.leader(place).await {
                 Ok(Leader { broker, epoch }) => {
-                    let cursor = self.cursors.get_mut(&place).expect("one of ours");
+                    let cursor = self
+                        .cursors
+                        .get_mut(&place)
+                        .expect("every partition has a cursor");
                     let is_faulty = matches!(self.workload.phase.get(), Phase::Faults);
                     let stays = |at: Duration| is_faulty && exec::now() < at + NEAR_LIMIT;
                     cursor.near = cursor.near.filter(|(_, at)| stays(*at));
@@ -212,7 +215,7 @@ impl Consumer {
         (asked, went_well)
     }
 
-    /// The connection to `broker` is gone. Returns false: the round did not go well.
+    /// Handles a lost connection to `broker`. Always returns false, the result of the round.
     fn lost(&mut self, broker: u8, error: &ClientError) -> bool {
         self.workload.note(&self.name, error);
         if let Some(sessions) = &mut self.sessions {
@@ -224,7 +227,7 @@ impl Consumer {
         false
     }
 
-    /// Takes an answer; returns whether no partition was refused.
+    /// Handles a Fetch response. Returns whether no partition had an error.
     async fn take(
         &mut self,
         broker: u8,
@@ -235,12 +238,13 @@ impl Consumer {
             match response.error_code {
                 0 => session.answered(response.session_id),
                 code => {
-                    // FETCH_SESSION_ID_NOT_FOUND and INVALID_FETCH_SESSION_EPOCH: begin anew.
+                    // FETCH_SESSION_ID_NOT_FOUND or INVALID_FETCH_SESSION_EPOCH: start a new
+                    // session.
                     session.reset();
-                    let what = format!("fetch session refused: {code}");
+                    let what = format!("fetch session rejected: error {code}");
                     self.workload.tell(&self.name, what.clone());
                     if ![70, 71].contains(&code) && !is_retriable(code) {
-                        let property = "a fetch request gets an error that fits";
+                        let property = "error codes: Fetch returns only expected errors";
                         self.workload.fail(Failure::safety(property, what));
                     }
                     return Ok(true);
@@ -255,19 +259,25 @@ impl Consumer {
                         && part.partition_index == place.partition
                 });
                 let Some(place) = place else {
-                    let why = format!("Fetch answered {}-{}", &*topic.topic, part.partition_index);
+                    let why = format!(
+                        "Fetch returned unrequested {}-{}",
+                        &*topic.topic, part.partition_index
+                    );
                     return Err(ClientError::Malformed(why));
                 };
-                let cursor = self.cursors.get_mut(&place).expect("one of ours");
+                let cursor = self
+                    .cursors
+                    .get_mut(&place)
+                    .expect("every partition has a cursor");
                 if part.error_code == 1 {
-                    // OFFSET_OUT_OF_RANGE: counts only if the leader says so.
+                    // OFFSET_OUT_OF_RANGE is authoritative only if it comes from the leader.
                     if cursor.near.take().is_none() {
                         self.out_of_range.push(place);
                     }
                     continue;
                 }
                 if let Ok(near) = u8::try_from(part.preferred_read_replica.0) {
-                    self.workload.marks.add("workload.sent-near");
+                    self.workload.marks.add("workload.preferred-replica");
                     cursor.near = Some((near, exec::now()));
                 }
                 if part.error_code != 0 {
@@ -277,11 +287,14 @@ impl Consumer {
                 }
                 let records = part.records.clone().unwrap_or_default();
                 if part.high_watermark < self.cursors[&place].high_watermark {
-                    let what = format!("broker {broker}: {place} to {}", part.high_watermark);
+                    let what = format!(
+                        "broker {broker}: {place} high watermark fell to {}",
+                        part.high_watermark
+                    );
                     self.workload.tell(&self.name, what);
                 }
                 self.got(place, part.high_watermark, records)?;
-                // Versions before 5 have no log start.
+                // Versions before 5 have no log start offset.
                 if part.log_start_offset >= 0 {
                     self.starts_at(place, part.log_start_offset);
                 }
@@ -290,9 +303,9 @@ impl Consumer {
         Ok(went_well)
     }
 
-    /// Asks for the log start where a log has nothing at this consumer's offset. Only after every
-    /// answer was taken: the leader may be a broker whose answer is still due. Returns whether all
-    /// went well.
+    /// Resets out-of-range positions to the log start offset. Must run after all Fetch responses
+    /// were received, because it may use a connection on which one is pending. Returns whether
+    /// there was no error.
     async fn begin_anew(&mut self) -> bool {
         let mut went_well = true;
         for place in std::mem::take(&mut self.out_of_range) {
@@ -310,12 +323,15 @@ impl Consumer {
 
     fn refused(&mut self, place: Place, code: i16) {
         self.route.refused(place, code);
-        let cursor = self.cursors.get_mut(&place).expect("one of ours");
+        let cursor = self
+            .cursors
+            .get_mut(&place)
+            .expect("every partition has a cursor");
         cursor.near = None;
         let cursor = *cursor;
         self.workload.tell(
             &self.name,
-            format!("refused {place} at {}: {code}", cursor.next),
+            format!("fetch of {place} at {} rejected: error {code}", cursor.next),
         );
         if is_retriable(code) {
             return;
@@ -324,44 +340,51 @@ impl Consumer {
             "{}, {place} at offset {}, error {code}",
             self.name, cursor.next
         );
-        let property = "a fetch request gets an error that fits";
+        let property = "error codes: Fetch returns only expected errors";
         self.workload.fail(Failure::safety(property, place));
     }
 
-    /// The broker has nothing at this consumer's offset, and says that the log starts at `start`.
+    /// Handles OFFSET_OUT_OF_RANGE, given the leader's log start offset `start`.
     fn on_out_of_range(&mut self, place: Place, start: i64) {
         let name = &self.name;
-        let cursor = self.cursors.get_mut(&place).expect("one of ours");
+        let cursor = self
+            .cursors
+            .get_mut(&place)
+            .expect("every partition has a cursor");
         let what = format!("{name}, {place}: offset {}, log start {start}", cursor.next);
         self.workload.tell(name, format!("out of range: {what}"));
         self.workload.marks.add("workload.consumer-out-of-range");
         if !self.workload.is_durable(place) {
-            // A fault may have taken records that this consumer has read: begin anew.
+            // A fault may have lost records that this consumer has read: restart from the log
+            // start.
             *cursor = Cursor::default();
             cursor.next = start;
             return;
         }
         let topic = &self.workload.plan.topics[usize::from(place.topic)];
         let expires = topic.retention_ms.is_some() || topic.retention_bytes.is_some();
-        // Records that no client asked to delete must still be there.
+        // Records that no DeleteRecords request covers must still exist.
         let may_start = expires || start <= self.workload.history.borrow().start_max(place);
         if !self.workload.shortens(place) || start <= cursor.next || !may_start {
-            let property = "an offset that was below the high watermark stays readable";
+            let property = "readability: a committed offset stays readable until it is deleted";
             self.workload.fail(Failure::safety(property, what));
         }
         cursor.next = start;
     }
 
-    /// The broker said where the log starts.
+    /// Checks the log start offset of a Fetch response.
     fn starts_at(&mut self, place: Place, start: i64) {
-        let cursor = self.cursors.get_mut(&place).expect("one of ours");
+        let cursor = self
+            .cursors
+            .get_mut(&place)
+            .expect("every partition has a cursor");
         let (before, at) = std::mem::replace(&mut cursor.log_start, (start, exec::now()));
-        // Fetches show a log start before it is durable, so a crash may take it back. Only the
-        // answer to a deletion waits until it is durable.
+        // Fetch exposes a log start offset before it is durable, so a crash may revert it. Only the
+        // DeleteRecords response waits for durability.
         let died = self.workload.history.borrow().died_since(at);
         if start < before && !died && self.workload.is_durable(place) {
             self.workload.fail(Failure::safety(
-                "the log start that a consumer sees never goes back",
+                "log start offset monotonicity: a consumer never sees it decrease",
                 format!("{}, {place}: {start} after {before}", self.name),
             ));
         }
@@ -374,19 +397,22 @@ impl Consumer {
         records: bytes::Bytes,
     ) -> Result<(), ClientError> {
         let durable = self.workload.is_durable(place);
-        let cursor = self.cursors.get_mut(&place).expect("one of ours");
+        let cursor = self
+            .cursors
+            .get_mut(&place)
+            .expect("every partition has a cursor");
         let name = &self.name;
-        // Before version 9 a fetch names no leader epoch, and a newer leader may answer: its high
+        // Before version 9 a Fetch has no leader epoch, so a newer leader may respond, whose high
         // watermark is lower at first.
         let is_fenced = self.workload.world.is_lone() || self.workload.plan.fetch_version >= 9;
-        // The high watermark of a restarted follower is lower, too, until its leader has told it.
+        // A restarted follower also has a lower high watermark until it hears from its leader.
         let world = &self.workload.world;
         let leads = world.leads(cursor.source, &place.topic_name(), place.partition);
         let is_told = is_fenced && leads;
         if durable && is_told && high_watermark < cursor.high_watermark {
             let before = cursor.high_watermark;
             self.workload.fail(Failure::safety(
-                "the high watermark that a consumer sees never goes back",
+                "high watermark monotonicity: a consumer never sees it decrease",
                 format!(
                     "{name}, {place} in epoch {}: {high_watermark} after {before}",
                     cursor.epoch
@@ -403,15 +429,15 @@ impl Consumer {
         })?;
         let mut count = 0;
         for read in reads {
-            // A fetch inside a batch is answered from the start of the batch.
+            // A fetch from the middle of a batch returns the whole batch.
             if read.offset < cursor.next {
                 continue;
             }
             if read.offset != cursor.next || (durable && read.offset >= high_watermark) {
                 self.workload.fail(Failure::safety(
-                    "a consumer reads every offset below the high watermark once, in order",
+                    "consumer ordering: committed offsets are delivered once and in order",
                     format!(
-                        "{name}, {place}: offset {} came where {} was due, high watermark {}",
+                        "{name}, {place}: got offset {}, expected {}, high watermark {}",
                         read.offset, cursor.next, high_watermark
                     ),
                 ));
@@ -429,7 +455,7 @@ impl Consumer {
     }
 }
 
-/// A fetch without a session.
+/// Builds a sessionless Fetch request.
 pub(super) fn fetch_request(parts: &[Asked], bytes_max: i32, wait_ms: i32) -> FetchRequest {
     let mut topics: BTreeMap<u16, Vec<Asked>> = BTreeMap::new();
     for part in parts {
@@ -441,7 +467,7 @@ pub(super) fn fetch_request(parts: &[Asked], bytes_max: i32, wait_ms: i32) -> Fe
     of_topics(topics.collect(), bytes_max, wait_ms)
 }
 
-/// A fetch of one partition of a topic without a session.
+/// Builds a sessionless Fetch request for one partition of `topic`.
 pub(super) fn fetch_topic(topic: &str, part: Asked, bytes_max: i32, wait_ms: i32) -> FetchRequest {
     let topic = topic_to_fetch(topic, &[part], bytes_max);
     of_topics(vec![topic], bytes_max, wait_ms)

@@ -1,4 +1,4 @@
-//! Deletes records at the start of logs, and asks where logs start.
+//! A client that calls DeleteRecords, and a helper that looks up log start offsets.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -39,11 +39,11 @@ pub(super) async fn run(workload: Rc<Workload>) {
     }
 }
 
-/// The offset after the last acknowledged record; the high watermark is there, or further.
+/// The offset after the last acknowledged record, a lower bound of the high watermark.
 pub(super) fn acknowledged_end(workload: &Workload, place: Place) -> i64 {
     let history = workload.history.borrow();
     let sent = history.sent.get(&place).into_iter().flatten();
-    // A record that the leader alone acknowledged may never be committed.
+    // An acks=1 record may never be committed.
     let is_lone = workload.world.is_lone();
     let acked = sent.filter(|sent| sent.outcome != Outcome::Unknown && (sent.acks_all || is_lone));
     acked
@@ -73,15 +73,15 @@ async fn trim(
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
-    let left_out = || ClientError::Malformed(format!("DeleteRecords left out {place}"));
+    let left_out = || ClientError::Malformed(format!("DeleteRecords response omits {place}"));
     let part = part.ok_or_else(left_out)?;
     let (code, low) = (part.error_code, part.low_watermark);
     workload.tell(
         "trim",
-        format!("{place} to {to}: starts at {low}, error {code}"),
+        format!("{place} to {to}: low watermark {low}, error {code}"),
     );
     route.refused(place, code);
-    // A deposed leader, and one that lost records, may lack what was acknowledged.
+    // A deposed leader, or one that lost data, may lack acknowledged records.
     let is_leader = workload
         .world
         .leads(broker, &place.topic_name(), place.partition);
@@ -89,7 +89,7 @@ async fn trim(
     if code == 0 {
         if low < to {
             workload.fail(Failure::safety(
-                "a log starts where records were deleted to, or behind",
+                "DeleteRecords: the low watermark is at least the requested offset",
                 format!("{place}: {low} after deleting to {to}"),
             ));
         }
@@ -100,21 +100,21 @@ async fn trim(
         }
     } else if !(is_retriable(code) || code == 1 && may_be_behind) {
         workload.fail(Failure::safety(
-            "a deletion of records gets an error that fits",
+            "error codes: DeleteRecords returns only expected errors",
             format!("{place} to {to}, error {code}"),
         ));
     }
     Ok(())
 }
 
-/// Where the log of `place` starts; `None` when the broker cannot say now.
+/// Looks up the log start offset of `place`. Returns `None` if the response has an error code.
 ///
 /// # Errors
 /// See [`ClientError`].
 pub(super) async fn log_start(route: &mut Route, place: Place) -> Result<Option<i64>, ClientError> {
     let (_, code, start) = list_offset(route, place, EARLIEST).await?;
     if code != 0 {
-        route.tell(format!("no start of {place}: error {code}"));
+        route.tell(format!("ListOffsets (earliest) for {place}: error {code}"));
     }
     Ok((code == 0).then_some(start))
 }

@@ -1,5 +1,5 @@
-//! A broker refuses a fetch that names an older leader epoch than it knows (kafka rule 33), also
-//! when only the first fetch of the session named it.
+//! Epoch fencing: a broker rejects a Fetch with a stale leader epoch (KIP-320; kafka rule 33), even
+//! if only the first request of the fetch session carried the epoch.
 
 use kafka_protocol::messages::FetchResponse;
 
@@ -7,9 +7,9 @@ use super::Workload;
 use super::consumer::Asked;
 use crate::history::{Failure, Place};
 
-/// The partitions of `asked`, which are about to be sent to `broker`, for which it knows a newer
-/// leader epoch. It must refuse them: it forgets an epoch only with a restart, which ends the
-/// connection.
+/// Returns the partitions of `asked` for which `broker` knows a newer leader epoch, before the
+/// request is sent. The broker must reject them: it forgets an epoch only on a restart, which
+/// closes the connection.
 pub(super) fn over(workload: &Workload, broker: u8, asked: &[Asked]) -> Vec<Place> {
     let names_epoch = workload.plan.fetch_version >= 9;
     let Some(broker) = workload.world.node(broker).broker().filter(|_| names_epoch) else {
@@ -26,7 +26,7 @@ pub(super) fn over(workload: &Workload, broker: u8, asked: &[Asked]) -> Vec<Plac
     named.filter(is_over).map(|asked| asked.place).collect()
 }
 
-/// Fails the run when one of `over` was served.
+/// Fails the run if the broker served one of the stale partitions `over`.
 pub(super) fn check(workload: &Workload, broker: u8, over: &[Place], response: &FetchResponse) {
     for topic in &response.responses {
         for part in &topic.partitions {
@@ -38,8 +38,8 @@ pub(super) fn check(workload: &Workload, broker: u8, over: &[Place], response: &
                 && part.error_code == 0
             {
                 workload.fail(Failure::safety(
-                    "a fetch in a leadership that is over is refused",
-                    format!("{place}: broker {broker} knew a newer one, and answered"),
+                    "epoch fencing: a Fetch with a stale leader epoch is rejected",
+                    format!("{place}: broker {broker} knew a newer epoch but served the fetch"),
                 ));
             }
         }

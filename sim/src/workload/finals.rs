@@ -1,4 +1,4 @@
-//! Everything read back by fresh clients after the faults: what the checkers compare with.
+//! Reads the final state of the cluster with new clients after the faults, for the checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,13 +16,13 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, Place, Read};
 
-/// Longest time for reading everything back.
+/// Timeout for reading the final state.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// One partition's log at the end.
+/// The final content of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct FinalLog {
-    /// Where the log starts.
+    /// The log start offset.
     pub log_start: i64,
     /// Every record below the high watermark, in order of reading.
     pub records: Vec<Read>,
@@ -30,7 +30,7 @@ pub struct FinalLog {
     pub high_watermark: i64,
 }
 
-/// What is there at the end.
+/// The final state of the cluster, as clients see it.
 #[derive(Clone, Debug, Default)]
 pub struct Finals {
     /// Every partition of the plan.
@@ -39,14 +39,14 @@ pub struct Finals {
     pub commits: BTreeMap<(String, Place), i64>,
     /// The names of all topics.
     pub topics: BTreeSet<String>,
-    /// When all of it was read, in virtual milliseconds.
+    /// When the read finished, in milliseconds of virtual time.
     pub read_at_ms: i64,
 }
 
-/// Reads everything back, trying again until the limit.
+/// Reads the final state, retrying until the timeout.
 ///
 /// # Errors
-/// A liveness failure that says what could not be read.
+/// A liveness failure with the last error.
 pub(super) async fn read(workload: &Rc<Workload>) -> Result<Finals, Failure> {
     let began = exec::now();
     let mut finals = Finals::default();
@@ -61,7 +61,7 @@ pub(super) async fn read(workload: &Rc<Workload>) -> Result<Finals, Failure> {
         if exec::now() - began > LIMIT {
             let what = format!("after {LIMIT:?} without faults: {error:?}");
             return Err(Failure::liveness(
-                "everything can be read once the faults are over",
+                "availability: all data is readable after the faults end",
                 what,
             ));
         }
@@ -135,12 +135,13 @@ async fn read_log(
             .responses
             .first()
             .and_then(|topic| topic.partitions.first());
-        let part = part.ok_or_else(|| ClientError::Malformed(format!("Fetch left out {place}")))?;
+        let part =
+            part.ok_or_else(|| ClientError::Malformed(format!("Fetch response omits {place}")))?;
         if part.error_code != 0 {
             let code = part.error_code;
             route.refused(place, code);
             if code == 1 && workload.shortens(place) {
-                // The log was shortened meanwhile: begin anew.
+                // The log start offset advanced meanwhile: start over.
                 *log = FinalLog::default();
             }
             workload.tell("reader", format!("{place} at offset {next}: error {code}"));
@@ -160,7 +161,7 @@ async fn read_log(
             return Ok(());
         }
         if log.records.len() == before {
-            workload.tell("reader", format!("{place}: nothing at offset {next}"));
+            workload.tell("reader", format!("{place}: no records at offset {next}"));
             return Err(ClientError::TimedOut);
         }
     }

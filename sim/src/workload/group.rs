@@ -1,5 +1,5 @@
-//! Members of one group by the classic protocol: they join, share the partitions, commit, look at
-//! what is committed, leave, and now and then sleep longer than the group waits for them.
+//! Members of one consumer group, using the classic protocol. They join, sync, commit and fetch
+//! offsets, leave, and occasionally exceed their session timeout.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::history::{Failure, GroupCommit, GroupRead, Outcome, Place};
 /// The group's name.
 pub(super) const GROUP: &str = "team";
 
-/// How long the group waits for a silent member.
+/// The session timeout, also used as the rebalance timeout.
 const SESSION: Duration = Duration::from_millis(1_500);
 
 const ILLEGAL_GENERATION: i16 = 22;
@@ -41,11 +41,11 @@ pub(super) struct Member {
     route: Route,
     name: String,
     rng: ChaCha8Rng,
-    /// Given by the broker; empty while it is no member.
+    /// The member id that the coordinator assigned; empty while not a member.
     id: StrBytes,
 }
 
-/// The partitions that a member has in one generation.
+/// A member's assignment in one generation.
 struct Share {
     generation: i32,
     places: Vec<Place>,
@@ -64,7 +64,7 @@ impl Member {
         }
     }
 
-    /// Takes part until the faults are over.
+    /// Participates in the group until the faults end.
     pub async fn run(mut self) {
         while self.is_working() {
             if let Err(error) = self.generation().await {
@@ -82,8 +82,8 @@ impl Member {
         exec::sleep(Duration::from_millis(self.rng.next_u64() % (ms_max + 1))).await;
     }
 
-    /// Joins and works until the generation ends. Some members stop earlier: they join again,
-    /// leave, or sleep past their session.
+    /// Joins the group and works until the generation ends. A member may stop earlier, and then
+    /// rejoins, leaves, or sleeps past its session timeout.
     async fn generation(&mut self) -> Result<(), ClientError> {
         let Some(joined) = self.join().await? else {
             self.pause(100).await;
@@ -104,7 +104,7 @@ impl Member {
             return self.leave().await;
         }
         if chance(&mut self.rng, 300) {
-            // The group goes on without this member: what it does then must be refused.
+            // The group rebalances without this member, whose next commit must be rejected.
             exec::sleep(SESSION * 2).await;
             self.work(&share).await?;
         }
@@ -134,7 +134,7 @@ impl Member {
                 return Ok(Some(joined));
             }
             MEMBER_ID_REQUIRED => self.id = joined.member_id,
-            code => self.refused("a join", code),
+            code => self.refused("JoinGroup", code),
         }
         Ok(None)
     }
@@ -162,7 +162,7 @@ impl Member {
         self.workload
             .tell(&self.name, format!("synced {text:?}, error {code}"));
         if code != 0 {
-            self.refused("a sync", code);
+            self.refused("SyncGroup", code);
             return Ok(None);
         }
         let parts: Vec<&str> = text.split('|').collect();
@@ -170,7 +170,7 @@ impl Member {
             parts.len() == 4 && parts[0] == generation.to_string() && parts[2] == self.id.as_str();
         if !fits {
             self.workload.fail(Failure::safety(
-                "a member gets its own share of its own generation",
+                "group assignment: a member gets its own assignment for its generation",
                 format!("{} in generation {generation}: {text:?}", self.id),
             ));
             return Ok(None);
@@ -184,8 +184,8 @@ impl Member {
             .synced(generation, leader);
         if let Err(other) = told {
             self.workload.fail(Failure::safety(
-                "a generation has one division of partitions",
-                format!("generation {generation}: divisions {other} and {leader}"),
+                "group assignment: each generation has exactly one assignment",
+                format!("generation {generation}: assignments {other} and {leader}"),
             ));
         }
         let places = self.workload.places().into_iter();
@@ -207,12 +207,12 @@ impl Member {
             .await?
             .error_code;
         if code != 0 {
-            self.refused("a heartbeat", code);
+            self.refused("Heartbeat", code);
         }
         Ok(code == 0)
     }
 
-    /// Commits, or looks at what is committed, in one partition of its share.
+    /// Commits or fetches the offset of one assigned partition.
     async fn work(&mut self, share: &Share) -> Result<(), ClientError> {
         if share.places.is_empty() {
             return Ok(());
@@ -243,13 +243,18 @@ impl Member {
             .topics
             .first()
             .and_then(|topic| topic.partitions.first());
-        let left_out = || ClientError::Malformed("OffsetCommit left out the partition".to_owned());
+        let left_out =
+            || ClientError::Malformed("OffsetCommit response omits the partition".to_owned());
         let code = part.ok_or_else(left_out)?.error_code;
         let what = format!("{place} := {offset} in {}, error {code}", share.generation);
         self.workload.tell(&self.name, what.clone());
         {
             let mut history = self.workload.history.borrow_mut();
-            let commits = history.group.commits.get_mut(&place).expect("made above");
+            let commits = history
+                .group
+                .commits
+                .get_mut(&place)
+                .expect("inserted above");
             match code {
                 0 => commits[at].outcome = Outcome::Acked(exec::now()),
                 ILLEGAL_GENERATION | UNKNOWN_MEMBER_ID | REBALANCE_IN_PROGRESS => {
@@ -260,11 +265,11 @@ impl Member {
             }
         }
         if code != 0 {
-            self.refused("an offset commit", code);
+            self.refused("OffsetCommit", code);
         } else if newest > share.generation {
             self.workload.fail(Failure::safety(
-                "a member of an older generation commits nothing",
-                format!("{what}, generation {newest} was there"),
+                "generation fencing: a commit from a stale generation is rejected",
+                format!("{what}, generation {newest} already existed"),
             ));
         }
         Ok(())
@@ -294,15 +299,15 @@ impl Member {
             ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS => {}
             code if is_retriable(code) => {}
             code => self.workload.fail(Failure::safety(
-                "a request of a group member gets an error that fits",
-                format!("{} and {what}: error {code}", self.name),
+                "error codes: group requests return only expected errors",
+                format!("{}, {what}: error {code}", self.name),
             )),
         }
     }
 }
 
-/// Reads the group's committed offset in `place` and notes it; `None` when the broker cannot say
-/// now.
+/// Fetches the group's committed offset for `place` and records it in the history. Returns `None`
+/// if the response has an error code.
 ///
 /// # Errors
 /// See [`ClientError`].
@@ -316,7 +321,7 @@ pub(super) async fn look(
         return Ok(None);
     };
     if !route.has_true_coordinator(GROUP) {
-        // A deposed coordinator may answer with an outdated offset.
+        // A deposed coordinator may return a stale offset.
         return Ok(Some(offset));
     }
     let read = GroupRead {
@@ -324,7 +329,7 @@ pub(super) async fn look(
         began,
         ended: exec::now(),
     };
-    workload.tell("group", format!("{place} is {offset}"));
+    workload.tell("group", format!("committed offset of {place} is {offset}"));
     let mut history = workload.history.borrow_mut();
     history.group.reads.entry(place).or_default().push(read);
     Ok(Some(offset))

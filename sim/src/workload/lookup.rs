@@ -1,4 +1,5 @@
-//! Offsets looked up by time, compared with what consumers have read.
+//! A client that looks up offsets by timestamp (ListOffsets) and checks them against the consumed
+//! records.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, Place};
 
-/// The special timestamp that asks for the log start.
+/// The special ListOffsets timestamp that selects the log start offset.
 pub(super) const EARLIEST: i64 = -2;
 
-/// Looks up until the faults are over.
+/// Performs lookups until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "lookup");
     let mut route = Route::new(&workload, "lookup");
@@ -32,7 +33,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
     }
 }
 
-/// Asks for the time of a record that some consumer has read.
+/// Looks up the timestamp of a random consumed record and checks the result.
 async fn round(
     workload: &Workload,
     route: &mut Route,
@@ -52,7 +53,10 @@ async fn round(
     if code != 0 {
         if !is_retriable(code) {
             let what = format!("{place} at {}: error {code}", known.timestamp);
-            workload.fail(Failure::safety("a lookup gets an error that fits", what));
+            workload.fail(Failure::safety(
+                "error codes: ListOffsets returns only expected errors",
+                what,
+            ));
         }
         return Ok(());
     }
@@ -63,7 +67,7 @@ async fn round(
     if !is_leader || !workload.is_durable(place) {
         return Ok(());
     }
-    // Records that were deleted since do not count.
+    // Ignore records that have been deleted since.
     let Some(start) = workload.world.log_start(broker, place) else {
         return Ok(());
     };
@@ -72,24 +76,25 @@ async fn round(
     let time = known.timestamp;
     let what = format!("{place}, time {time}: offset {offset}");
     let wrong = if offset < 0 {
-        // There is no record that young: then the known record must be deleted.
-        (known.offset >= start).then(|| format!("{what}, and {} has it", known.offset))
+        // No record has this or a later timestamp, so the known record must have been deleted.
+        (known.offset >= start)
+            .then(|| format!("{what}, but offset {} has that timestamp", known.offset))
     } else if read.get(&offset).is_some_and(|at| at.timestamp < time) {
-        Some(format!("{what} is older"))
+        Some(format!("{what} has an earlier timestamp"))
     } else {
         let mut there = read.range(start.min(offset)..offset);
         let earlier = there.find(|(_, at)| at.timestamp >= time);
-        earlier.map(|(earlier, _)| format!("{what}, and {earlier} is young enough"))
+        earlier.map(|(earlier, _)| format!("{what}, but offset {earlier} already matches"))
     };
     drop(history);
     if let Some(wrong) = wrong {
-        let property = "a lookup by time finds the first record that is not older";
+        let property = "timestamp lookup: ListOffsets finds the first record at or after the time";
         workload.fail(Failure::safety(property, wrong));
     }
     Ok(())
 }
 
-/// Asks for the offset of a time; returns the broker that answered, the error code and the offset.
+/// Sends ListOffsets for `timestamp`. Returns the responding broker, the error code and the offset.
 ///
 /// # Errors
 /// See [`ClientError`].
@@ -113,7 +118,7 @@ pub(super) async fn list_offset(
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
-    let left_out = || ClientError::Malformed(format!("ListOffsets left out {place}"));
+    let left_out = || ClientError::Malformed(format!("ListOffsets response omits {place}"));
     let part = part.ok_or_else(left_out)?;
     route.refused(place, part.error_code);
     Ok((broker, part.error_code, part.offset))

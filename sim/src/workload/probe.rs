@@ -1,4 +1,4 @@
-//! One record for every partition, soon after the last fault: writing must work again.
+//! The availability probe: writes one record to every partition shortly after the last fault.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use super::single::{Asks, Single};
 use crate::exec;
 use crate::history::Failure;
 
-/// How long it may take once every broker serves: a follower whose fetch got lost fetches again
+/// Timeout for the probe, from when all brokers are up. A follower whose fetch was lost retries
 /// after 5.5 s.
 const LIMIT: Duration = Duration::from_secs(7);
 
-/// The number of this producer; others are small.
+/// The probe's producer number, chosen above those of the other producers.
 const PRODUCER: u16 = 999;
 
 /// Writes until every partition has acknowledged one record.
@@ -34,7 +34,7 @@ pub(super) async fn run(workload: &Rc<Workload>) -> Result<(), Failure> {
             workload.tell("probe", format!("{place}: {told:?}"));
             if exec::now() >= until {
                 let what = format!("{place}: {told:?} after {LIMIT:?}");
-                let property = "every partition takes records again soon after the last fault";
+                let property = "availability: every partition accepts writes after the faults end";
                 return Err(Failure::liveness(property, what));
             }
             exec::sleep(Duration::from_millis(50)).await;

@@ -1,4 +1,4 @@
-//! A producer: pipelined batches; an idempotent one sends again what was not acknowledged.
+//! A pipelining producer. If it is idempotent, it retries unacknowledged batches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -28,38 +28,38 @@ const NONE: i16 = 0;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
-/// A broker recognises only the last five batches of a producer when they come again. So a producer
-/// sends no more than that from its oldest unacknowledged batch on (kafka rule 73).
+/// A broker deduplicates only the last five batches of a producer, so a producer sends at most
+/// five, counted from its oldest unacknowledged batch (kafka rule 73).
 const REMEMBERED: u64 = 5;
 
 /// A batch that is not acknowledged yet.
 struct Batch {
-    /// Its first record's index in the history.
+    /// The history index of the batch's first record.
     index: usize,
     count: usize,
     bytes: Bytes,
-    /// How many batches were made before it.
+    /// Number of batches created before this one.
     nth: u64,
-    /// The broker that got it and has not answered.
+    /// The broker to which the batch is in flight.
     under_way: Option<u8>,
 }
 
-/// A request that waits for its answer.
+/// An in-flight Produce request.
 struct Asked {
     broker: u8,
     correlation: i32,
-    /// Its batches, each by the index of its first record.
+    /// The request's batches, each identified by the history index of its first record.
     batches: Vec<(Place, usize)>,
 }
 
-/// What a producer sends to one partition.
+/// A producer's state for one partition.
 #[derive(Default)]
 struct Lane {
     next_number: u64,
     next_sequence: i32,
-    /// Batches made so far.
+    /// Number of batches created so far.
     made: u64,
-    /// The offset after the last record that was acknowledged with all before it, if it is known.
+    /// The end offset of the contiguous prefix of acknowledged records, if known.
     acknowledged: Option<i64>,
     /// A later batch was acknowledged before the first one.
     overtaken: bool,
@@ -74,7 +74,7 @@ pub(super) struct Producer {
     number: u16,
     plan: ProducerPlan,
     rng: ChaCha8Rng,
-    /// Given by the broker; kept over reconnects and restarts.
+    /// The producer id and epoch from InitProducerId, kept across reconnects and broker restarts.
     id: Option<(i64, i16)>,
     lanes: BTreeMap<Place, Lane>,
 }
@@ -85,8 +85,8 @@ impl Producer {
         let mut rng = stream(workload.plan.seed, &name);
         let all = workload.places();
         let first = all[(rng.next_u64() % all.len() as u64) as usize];
-        // All topics of a producer have the same durability. Otherwise a power loss that takes
-        // records of one topic makes the producer begin anew in another that lost nothing.
+        // All topics of a producer have the same durability. Otherwise data loss in one topic would
+        // make the producer reset its id in another topic that lost nothing.
         let durability = workload.durability(first);
         let mut places = all;
         places.retain(|place| workload.durability(*place) == durability);
@@ -107,7 +107,7 @@ impl Producer {
         }
     }
 
-    /// Works until the faults are over and, if idempotent, everything is acknowledged.
+    /// Produces until the faults have ended and, if idempotent, every batch is acknowledged.
     pub async fn run(mut self) {
         while !self.is_done() {
             if self.plan.idempotent && self.id.is_none() {
@@ -126,7 +126,8 @@ impl Producer {
         }
     }
 
-    /// The connection to `broker` is gone: the fate of the batches in flight there is unknown.
+    /// Handles a lost connection to `broker`. The outcome of the batches in flight to it is
+    /// unknown.
     fn lost(&mut self, broker: u8, error: &ClientError, asked: &mut VecDeque<Asked>) {
         self.workload.note(&self.name, error);
         asked.retain(|one| one.broker != broker);
@@ -145,7 +146,7 @@ impl Producer {
         exec::sleep(Duration::from_micros(us)).await;
     }
 
-    /// Fills the lanes, sends everything that waits, takes every answer.
+    /// Creates batches, sends the queued ones and handles all responses.
     async fn round(&mut self) {
         let mut asked = VecDeque::new();
         let mut refused = false;
@@ -180,8 +181,8 @@ impl Producer {
         self.pause(pause).await;
     }
 
-    /// Sends the next batch of each partition that has one to its leader. Returns whether all went
-    /// well.
+    /// Sends the next queued batch of each partition to its leader. Returns whether there was no
+    /// error.
     async fn send_next(&mut self, asked: &mut VecDeque<Asked>) -> bool {
         let mut parts: BTreeMap<u8, Vec<(Place, usize, Bytes)>> = BTreeMap::new();
         let mut went_well = true;
@@ -226,12 +227,12 @@ impl Producer {
         went_well
     }
 
-    /// How long a broker may wait for acknowledgements.
+    /// The `timeout_ms` of Produce requests.
     fn timeout_ms(&self) -> i32 {
         (self.workload.patience().1 * 5 / 8).as_millis() as i32
     }
 
-    /// Takes the answer to a request. Returns whether every batch was accepted.
+    /// Handles a Produce response. Returns whether every batch was accepted.
     fn take(&mut self, asked: &Asked, response: &ProduceResponse) -> Result<bool, ClientError> {
         let mut accepted = true;
         for (place, index) in &asked.batches {
@@ -246,13 +247,13 @@ impl Producer {
                 .flat_map(|topic| &topic.partition_responses)
                 .find(|part| part.index == place.partition);
             let Some(answer) = answer else {
-                let why = format!("Produce left out {place}");
+                let why = format!("Produce response omits {place}");
                 return Err(ClientError::Malformed(why));
             };
             let (code, base_offset) = (answer.error_code, answer.base_offset);
             if let Some(why) = &answer.error_message {
                 let broker = asked.broker;
-                let what = format!("broker {broker} says of {place}: {}", why.as_str());
+                let what = format!("error from broker {broker} for {place}: {}", why.as_str());
                 self.workload.tell(&self.name, what);
             }
             accepted &= self.answered(asked.broker, (*place, *index), code, base_offset);
@@ -260,7 +261,7 @@ impl Producer {
         Ok(accepted)
     }
 
-    /// Adds a batch of new records to a lane that has room.
+    /// Queues a batch of new records for `place`, if the window has room.
     fn fill(&mut self, place: Place) {
         let lane = self.lanes.get_mut(&place).expect("the caller listed it");
         let oldest = lane.batches.front().map_or(lane.made, |batch| batch.nth);
@@ -272,7 +273,7 @@ impl Producer {
         let mut history = self.workload.history.borrow_mut();
         let mut records = Vec::new();
         let mut index = usize::MAX;
-        // A batch larger than a segment is refused, as Kafka does.
+        // As in Kafka, a batch larger than a segment is rejected.
         let room = self.workload.plan.topics[usize::from(place.topic)].segment_bytes as usize / 3;
         let mut bytes = 0;
         for _ in 0..count {
@@ -326,8 +327,8 @@ impl Producer {
         lane.made += 1;
     }
 
-    /// Takes the answer of `broker` to the batch whose first record is `index`. Returns whether the
-    /// batch was accepted.
+    /// Handles the result from `broker` for the batch whose first record is `index`. Returns
+    /// whether the batch was accepted.
     fn answered(
         &mut self,
         broker: u8,
@@ -338,7 +339,7 @@ impl Producer {
         self.route.refused(place, code);
         let lane = self.lanes.get_mut(&place).expect("the batch came from it");
         let at = lane.batches.iter().position(|batch| batch.index == index);
-        let at = at.expect("a batch is answered once a round");
+        let at = at.expect("a batch gets one response per round");
         let count = lane.batches[at].count;
         let off = self.workload.plan.mutant == Some(Mutant::OffsetOff) && index % 97 == 96;
         let base_offset = base_offset + i64::from(off);
@@ -364,18 +365,18 @@ impl Producer {
         }
         self.workload.tell(
             &self.name,
-            format!("refused {place} {index}+{count}: error {code}"),
+            format!("rejected {place} {index}+{count}: error {code}"),
         );
         let place_of = || format!("{}, {place}, record {index}, error {code}", self.name);
         if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
             if at > 0 {
-                // Kafka's answer, but librdkafka may double records after it.
+                // Kafka returns this error too, but librdkafka may duplicate records after it.
                 self.workload.marks.add("workload.out-of-order-in-flight");
             }
             if at == 0 && self.plan.idempotent {
-                // A replica that copied its log from the log start does not know producers whose
-                // records were deleted. As the leader it may take a later batch first, and then
-                // this one is out of order (KIP-360).
+                // A replica that replicated from the log start offset has no state for producers
+                // whose records were deleted. As the leader it may accept a later batch first,
+                // which makes this one out of order (KIP-360).
                 let log_start = self.workload.world.log_start(broker, place);
                 let is_there = |end: i64| log_start.is_some_and(|start| start < end);
                 let nodes = self.workload.world.nodes();
@@ -386,8 +387,7 @@ impl Producer {
                     && !self.workload.world.is_lone()
                     && self.workload.shortens(place)
                     && !lane.acknowledged.is_some_and(is_there);
-                // A broker whose machine was suspended believes that it leads until its next
-                // heartbeat.
+                // After a suspend, a broker considers itself the leader until its next heartbeat.
                 let is_old = self.workload.plan.suspends()
                     && !self
                         .workload
@@ -402,13 +402,16 @@ impl Producer {
                     return false;
                 }
                 let failure = Failure::safety(
-                    "a producer's next batch after its last acknowledged one is in order",
+                    "producer state: the batch after the last acknowledged one is in sequence",
                     place_of(),
                 );
                 self.workload.fail(failure);
             }
         } else if !is_retriable(code) {
-            let failure = Failure::safety("a produce request gets an error that fits", place_of());
+            let failure = Failure::safety(
+                "error codes: Produce returns only expected errors",
+                place_of(),
+            );
             self.workload.fail(failure);
         }
         if self.plan.idempotent {
@@ -419,10 +422,11 @@ impl Producer {
         false
     }
 
-    /// The broker lost acknowledged records or forgot this producer, as it may here. Gives up the
-    /// batches that wait, and takes a new producer id for those that follow.
+    /// Abandons the queued batches and drops the producer id, so that a new one is requested.
+    /// Called when the broker has legitimately lost acknowledged records or this producer's state.
     fn begin_anew(&mut self) {
-        self.workload.tell(&self.name, "begins anew".to_owned());
+        self.workload
+            .tell(&self.name, "resets its producer id".to_owned());
         self.id = None;
         let mut history = self.workload.history.borrow_mut();
         for (place, lane) in &mut self.lanes {
@@ -446,16 +450,17 @@ impl Producer {
                 let is_new = self.workload.history.borrow_mut().producer_ids.insert(id);
                 if !is_new {
                     let what = format!("{} got {id}", self.name);
-                    let property = "no two producers get the same id";
+                    let property = "producer id uniqueness: no id is allocated twice";
                     self.workload.fail(Failure::safety(property, what));
                 }
-                self.workload.tell(&self.name, format!("is producer {id}"));
+                self.workload
+                    .tell(&self.name, format!("got producer id {id}"));
                 return;
             }
-            Ok(response) => format!("no producer id: {}", response.error_code),
+            Ok(response) => format!("InitProducerId failed: error {}", response.error_code),
             Err(error) => {
                 self.workload.note(&self.name, &error);
-                "no producer id".to_owned()
+                "InitProducerId failed".to_owned()
             }
         };
         self.workload.tell(&self.name, what);

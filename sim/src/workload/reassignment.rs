@@ -1,4 +1,4 @@
-//! Moves replicas from broker to broker, and cancels some of the moves.
+//! A client that starts partition reassignments and cancels some of them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::plan::Durability;
 
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 
-/// Moves replicas until the faults are over.
+/// Reassigns partitions until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "moves");
     let mut route = Route::new(&workload, "moves");
@@ -40,14 +40,15 @@ pub(super) async fn run(workload: Rc<Workload>) {
     }
 }
 
-/// Random brokers for the replicas of `place`: enough that no fault of the plan takes its records.
+/// Draws a target replica set for `place`, large enough that no fault of the plan loses its
+/// records.
 fn target(workload: &Workload, place: Place, rng: &mut ChaCha8Rng) -> Vec<i32> {
     let topic = &workload.plan.topics[usize::from(place.topic)];
     let mut brokers: Vec<i32> = (1..=i32::from(workload.plan.brokers)).collect();
     for at in (1..brokers.len()).rev() {
         brokers.swap(at, (rng.next_u64() % (at as u64 + 1)) as usize);
     }
-    // One replica is enough where every disk keeps what it has synced.
+    // One replica is enough if no fault affects fsynced data.
     let is_safe = topic.durability == Durability::Fsync && workload.plan.disks_keep();
     let least = match is_safe {
         true => 1,
@@ -85,11 +86,11 @@ async fn reassign(
     let fits =
         code == 0 || is_retriable(code) || code == NO_REASSIGNMENT_IN_PROGRESS && target.is_none();
     if code == 0 {
-        workload.marks.add("workload.replicas-moved");
+        workload.marks.add("workload.reassigned");
     }
     if !fits {
         let what = format!("{place} to {target:?}, error {code}");
-        let property = "a move of replicas gets an error that fits";
+        let property = "error codes: AlterPartitionReassignments returns only expected errors";
         workload.fail(Failure::safety(property, what));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Records as batches of bytes, and back: by the `kafka-protocol` crate, not by the engine.
+//! Encodes and decodes record batches with the `kafka-protocol` crate, independently of the engine.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;
@@ -10,7 +10,7 @@ use kafka_protocol::records::{
 use super::codec::{pack, unpack};
 use crate::history::{Read, Sent};
 
-/// The producer of a batch, and the sequence of its first record.
+/// The producer id, producer epoch and base sequence of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp {
     pub producer_id: i64,
@@ -19,7 +19,7 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    /// A producer without an id.
+    /// The values for a non-idempotent producer.
     pub const NONE: Self = Self {
         producer_id: -1,
         producer_epoch: -1,
@@ -46,8 +46,8 @@ pub(crate) fn encode(records: &[Sent], stamp: Stamp, compression: Compression) -
                 producer_epoch: stamp.producer_epoch,
                 timestamp_type: TimestampType::Creation,
                 offset: at as i64,
-                // The encoder starts a new batch where sequences do not follow each other, so the
-                // records of a producer without an id count from -1.
+                // The encoder starts a new batch at a sequence gap, so the records of a
+                // non-idempotent producer count up from -1.
                 sequence: stamp.sequence + at as i32,
                 timestamp: sent.timestamp,
                 key: sent.key.clone(),
@@ -71,14 +71,14 @@ pub(crate) fn encode(records: &[Sent], stamp: Stamp, compression: Compression) -
         &options,
         Some(packer),
     )
-    .expect("our records encode");
+    .expect("the records are valid");
     batch.freeze()
 }
 
-/// The records of all whole batches; a batch that is cut off at the end is left out.
+/// Decodes the records of all complete batches, ignoring a partial batch at the end.
 ///
 /// # Errors
-/// What the decoder says, which checks each CRC.
+/// The decoder's error, for example a CRC mismatch.
 pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<Read>, String> {
     let mut reads = Vec::new();
     while let Some(len) = batch_len(&batches) {
@@ -107,7 +107,7 @@ pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<Read>, String> {
     Ok(reads)
 }
 
-/// How long the first batch is, if all of it is there.
+/// The length of the first batch, if it is complete.
 fn batch_len(batches: &Bytes) -> Option<usize> {
     let len = batches.get(8..12)?;
     let len = 12 + u32::from_be_bytes([len[0], len[1], len[2], len[3]]) as usize;

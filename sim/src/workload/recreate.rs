@@ -1,8 +1,8 @@
-//! A topic that is deleted and created again while a producer writes to it by name.
+//! A topic that is repeatedly deleted and recreated while a producer writes to it by name.
 //!
-//! One client creates and deletes the topic in turn; another one produces to it all the time.
-//! Records that were sent after a creation was answered, and acknowledged, are in the topic until
-//! it is deleted. Records that were acknowledged before that creation was sent are not.
+//! One client alternately creates and deletes the topic; another produces to it continuously.
+//! Acknowledged records that were sent after the CreateTopics response must be in the topic until
+//! it is deleted. Records that were acknowledged before that CreateTopics request must not be.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,23 +27,22 @@ use crate::history::{Failure, Outcome, Place, Sent};
 /// The topic's name.
 const TOPIC: &str = "again";
 
-/// What is known of the topic.
+/// The clients' knowledge of the recreated topic.
 #[derive(Debug, Default)]
 pub struct Recreated {
-    /// When an answer confirmed that the topic exists; `None` while it is being created or deleted,
-    /// or gone.
+    /// When a response confirmed that the topic exists; `None` while it is being created or
+    /// deleted, or does not exist.
     pub stands_since: Option<Duration>,
-    /// When the creation of the present topic was first sent.
+    /// When the first CreateTopics request for the current topic was sent.
     pub made_from: Duration,
-    /// A change got no answer in a cluster: it may reach the controller at any time, so nothing is
-    /// checked any more.
+    /// Set when a request to a cluster got no response. It may reach the controller at any time, so
+    /// all further checks are disabled.
     pub is_doubtful: bool,
-    /// Values that were acknowledged: when they were sent, when the answer came.
+    /// Acknowledged values, each with its send time and its acknowledgement time.
     pub acked: Vec<(Vec<u8>, Duration, Duration)>,
 }
 
-/// Creates the topic, waits, checks its records and deletes it, again and again, until the faults
-/// are over.
+/// Repeatedly creates the topic, waits, checks its records and deletes it, until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "recreate");
     let mut route = Route::new(&workload, "again");
@@ -54,7 +53,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
             return;
         }
         if !std::mem::take(&mut first) {
-            workload.marks.add("workload.topic-made-again");
+            workload.marks.add("workload.topic-recreated");
         }
         workload.recreated.borrow_mut().stands_since = Some(exec::now());
         exec::sleep(Duration::from_millis(rng.next_u64() % 4_000)).await;
@@ -75,8 +74,8 @@ pub(super) async fn run(workload: Rc<Workload>) {
     }
 }
 
-/// Creates or deletes the topic, and tries again until an answer confirms it. Returns false when
-/// the run ends before.
+/// Creates (`make`) or deletes the topic, retrying until a response confirms it. Returns false if
+/// the run ends first.
 async fn until_done(workload: &Workload, route: &mut Route, make: bool) -> bool {
     while workload.phase.get() != Phase::Done {
         let told = match make {
@@ -84,11 +83,12 @@ async fn until_done(workload: &Workload, route: &mut Route, make: bool) -> bool 
             false => delete(route, TOPIC).await,
         };
         match told {
-            // TOPIC_ALREADY_EXISTS and UNKNOWN_TOPIC_OR_PARTITION: an earlier try worked.
+            // TOPIC_ALREADY_EXISTS and UNKNOWN_TOPIC_OR_PARTITION mean that an earlier attempt
+            // succeeded.
             Ok(0) => return true,
             Ok(36) if make => return true,
             Ok(3) if !make => return true,
-            Ok(code) => workload.tell("again", format!("make {make}: error {code}")),
+            Ok(code) => workload.tell("again", format!("create={make}: error {code}")),
             Err(ref error) => {
                 workload.note("again", error);
                 let was_sent = !matches!(error, ClientError::Net(NetError::Refused));
@@ -101,7 +101,7 @@ async fn until_done(workload: &Workload, route: &mut Route, make: bool) -> bool 
     false
 }
 
-/// Sends numbered records to the topic, whatever becomes of them, until the faults are over.
+/// Produces numbered records to the topic, without retries, until the faults end.
 pub(super) async fn produce(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "recreate.produce");
     let mut route = Route::new(&workload, "rprod");
@@ -148,19 +148,20 @@ async fn send(workload: &Workload, route: &mut Route, number: u64) -> Result<(),
         .responses
         .first()
         .and_then(|topic| topic.partition_responses.first());
-    let left_out = || ClientError::Malformed("Produce left out the topic".to_owned());
+    let left_out = || ClientError::Malformed("Produce response omits the topic".to_owned());
     let code = part.ok_or_else(left_out)?.error_code;
     workload.tell("rprod", format!("record {number}, error {code}"));
     route.refused(Place::AGAIN, code);
     if code == 0 {
-        // A broker that is cut off may still lead the deleted topic: the record is gone with that.
+        // An isolated broker may still lead the deleted topic, in which case the record is deleted
+        // with it.
         if workload.world.leads(broker, TOPIC, 0) {
             let acked = (value, sent, exec::now());
             workload.recreated.borrow_mut().acked.push(acked);
         }
     } else if !is_retriable(code) {
         let what = format!("record {number}, error {code}");
-        let property = "a produce request gets an error that fits";
+        let property = "error codes: Produce returns only expected errors";
         workload.fail(Failure::safety(property, what));
     }
     Ok(())
@@ -188,24 +189,24 @@ async fn look(workload: &Workload, route: &mut Route) {
             Err(error) => workload.note("again", &error),
         }
         if workload.phase.get() == Phase::Faults {
-            // While there are faults, go on with the next topic rather than wait for a broker that
-            // is down. A difference is no bug yet: a broker that is cut off may still lead the
-            // deleted topic, and answers a client that asks by name.
+            // During the faults, continue with the next topic rather than wait for a broker that is
+            // down. A mismatch is not yet a bug: an isolated broker may still lead the deleted
+            // topic and serve clients that fetch by name.
             return;
         }
         exec::sleep(Duration::from_millis(200)).await;
     }
     if let Some(wrong) = wrong {
-        let property = "a topic that was made again holds its own records and no others";
+        let property = "topic recreation: a recreated topic holds exactly its own records";
         workload.fail(Failure::safety(property, wrong));
     } else if workload.phase.get() != Phase::Done {
-        let property = "a topic that was made again can be read once the faults are over";
+        let property = "availability: a recreated topic is readable after the faults end";
         let state = workload.world.partition(TOPIC, 0);
         workload.fail(Failure::liveness(property, format!("{TOPIC}: {state:?}")));
     }
 }
 
-/// Every value, with the time at which reading began; `None` when a fetch is refused.
+/// Returns the time at which reading began and all values, or `None` if a fetch is rejected.
 async fn read_all(route: &mut Route) -> Result<Option<(Duration, Vec<Vec<u8>>)>, ClientError> {
     let began = exec::now();
     let mut values = Vec::new();
@@ -229,7 +230,7 @@ async fn read_all(route: &mut Route) -> Result<Option<(Duration, Vec<Vec<u8>>)>,
         let reads = decode(part.records.clone().unwrap_or_default())
             .map_err(|why| ClientError::Malformed(format!("{TOPIC} at offset {next}: {why}")))?;
         for read in reads {
-            // A fetch inside a batch is answered from the start of the batch.
+            // A fetch from the middle of a batch returns the whole batch.
             if read.offset >= next {
                 next = read.offset + 1;
                 values.push(read.value.unwrap_or_default().to_vec());
@@ -241,7 +242,7 @@ async fn read_all(route: &mut Route) -> Result<Option<(Duration, Vec<Vec<u8>>)>,
     }
 }
 
-/// What is wrong with the values that were read, if anything is.
+/// Describes a lost or resurrected record among `values`, if there is one.
 fn compare(workload: &Workload, began: Duration, values: &[Vec<u8>]) -> Option<String> {
     let recreated = workload.recreated.borrow();
     let since = recreated.stands_since.filter(|_| !recreated.is_doubtful)?;
@@ -257,9 +258,9 @@ fn compare(workload: &Workload, began: Duration, values: &[Vec<u8>]) -> Option<S
         .find(|(value, _, acked)| *acked < recreated.made_from && values.contains(value));
     let wrong = match (lost, old) {
         (Some(lost), _) => format!("{} is lost: {lost:?}", text(&lost.0)),
-        (_, Some(old)) => format!("{} came back: {old:?}", text(&old.0)),
+        (_, Some(old)) => format!("{} reappeared: {old:?}", text(&old.0)),
         (None, None) => return None,
     };
     let made = (recreated.made_from, since);
-    Some(format!("{wrong}, the topic was made in {made:?}"))
+    Some(format!("{wrong}, the topic was created during {made:?}"))
 }

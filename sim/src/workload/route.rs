@@ -1,7 +1,7 @@
-//! A client's connections to the brokers, and what it knows of leaders and coordinators.
+//! A client's broker connections and its cache of leaders and coordinators.
 //!
-//! In a cluster any broker tells who leads. An answer with an older leader epoch than the client
-//! knows comes from a broker that is behind, and is ignored (KIP-320).
+//! In a cluster, Metadata requests go to any broker. A response with an older leader epoch than the
+//! cached one is stale and is ignored (KIP-320).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,10 +20,10 @@ use crate::exec;
 use crate::history::Place;
 use crate::process::PORT;
 
-/// The topic of committed offsets, and how many partitions it has.
+/// The name and partition count of the offsets topic.
 const OFFSETS_TOPIC: (&str, u32) = ("__consumer_offsets", 2);
 
-/// The pause before the brokers are asked again who leads.
+/// The minimum interval between metadata refreshes.
 const ASK_PAUSE: Duration = Duration::from_millis(40);
 
 /// A partition's leader, as a client knows it.
@@ -34,21 +34,21 @@ pub(super) struct Leader {
     pub epoch: i32,
 }
 
-/// One client's connections and what it knows.
+/// One client's connections and metadata cache.
 pub(super) struct Route {
     workload: Rc<Workload>,
     name: String,
     rng: ChaCha8Rng,
     clients: BTreeMap<u8, Client>,
-    /// Connections for questions about leaders and coordinators: those in `clients` may be waiting
-    /// for answers.
+    /// Separate connections for Metadata and FindCoordinator, because those in `clients` may have
+    /// requests in flight.
     guides: BTreeMap<u8, Client>,
     leaders: BTreeMap<Place, Leader>,
     /// The newest leader epoch that the client has learned.
     epochs: BTreeMap<Place, i32>,
     coordinators: BTreeMap<&'static str, u8>,
     asked_at: Duration,
-    /// The broker that gets all writes and passes them on to the leaders.
+    /// The broker that receives all writes and forwards them to the leaders.
     door: Option<u8>,
 }
 
@@ -68,10 +68,10 @@ impl Route {
         }
     }
 
-    /// The leader of `place`.
+    /// Returns the leader of `place`, refreshing the metadata if it is unknown.
     ///
     /// # Errors
-    /// [`ClientError::Nobody`], or why no broker answers.
+    /// [`ClientError::Nobody`] if there is no known leader, or the error of the Metadata request.
     pub async fn leader(&mut self, place: Place) -> Result<Leader, ClientError> {
         if self.workload.world.is_lone() {
             return Ok(Leader {
@@ -111,7 +111,7 @@ impl Route {
                     continue;
                 };
                 let known = self.epochs.entry(place).or_insert(-1);
-                // The epochs of a topic that was created again begin anew.
+                // The epochs of a recreated topic start over.
                 let is_old = part.leader_epoch < *known && place != Place::AGAIN;
                 let Ok(leader) = u8::try_from(part.leader_id.0) else {
                     continue;
@@ -128,13 +128,13 @@ impl Route {
             }
         }
         if !self.leaders.contains_key(&wanted) {
-            // This broker does not know the leader: ask another one next time.
+            // This broker does not know the leader: try another one next time.
             self.guides.clear();
         }
         Ok(())
     }
 
-    /// Asks any broker about the cluster.
+    /// Sends `request` to any broker over a metadata connection.
     async fn ask_guide<R: Request>(
         &mut self,
         version: i16,
@@ -147,7 +147,7 @@ impl Route {
             let guide = Client::connect(&self.workload.net, &address, &self.name, connects);
             self.guides.insert(broker, guide.await?);
         }
-        let guide = self.guides.get_mut(&broker).expect("just seen to");
+        let guide = self.guides.get_mut(&broker).expect("inserted above");
         let answer = guide.call(version, request, answers).await;
         if answer.is_err() {
             self.guides.remove(&broker);
@@ -155,7 +155,7 @@ impl Route {
         answer
     }
 
-    /// Any broker, mostly the same one for as long as its connection lasts.
+    /// Picks a random broker, preferring one that already has a metadata connection.
     fn somebody(&mut self) -> u8 {
         let count = self.workload.world.nodes().len() as u64;
         if count == 1 {
@@ -168,7 +168,7 @@ impl Route {
         }
     }
 
-    /// A broker that passes writes on to the leader: the same one until it fails.
+    /// The broker that forwards this client's writes. It stays the same until it fails.
     pub fn door(&mut self) -> u8 {
         let count = self.workload.world.nodes().len() as u64;
         let rng = &mut self.rng;
@@ -177,25 +177,25 @@ impl Route {
             .get_or_insert_with(|| (rng.next_u64() % count) as u8 + 1)
     }
 
-    /// Adds what the client learned to the trace.
+    /// Adds a line from this client to the trace.
     pub fn tell(&self, what: String) {
         self.workload.tell(&self.name, what);
     }
 
-    /// The partition's leader refused with `code`: it may lead no more.
+    /// Invalidates the cached leader of `place` if the error `code` indicates a leader change.
     pub fn refused(&mut self, place: Place, code: i16) {
         // UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER,
         // KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
         if [3, 5, 6, 56, 74, 75].contains(&code) {
             self.leaders.remove(&place);
-            // The broker that named this leader may be behind: ask any broker next, as real clients
-            // do.
+            // The broker that returned this leader may have stale metadata. Try any broker next, as
+            // real clients do.
             self.guides.clear();
             self.door = None;
         }
     }
 
-    /// The group's coordinator refused with `code`: it may have moved.
+    /// Invalidates the cached coordinator of `group` if the error `code` indicates that it moved.
     pub fn coordinator_refused(&mut self, group: &'static str, code: i16) {
         // COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
         if [15, 16].contains(&code) {
@@ -203,7 +203,7 @@ impl Route {
         }
     }
 
-    /// The connection to `broker` is of no more use.
+    /// Drops the connection to `broker` and all cache entries that point to it.
     pub fn lost(&mut self, broker: u8) {
         self.clients.remove(&broker);
         self.door = self.door.filter(|door| *door != broker);
@@ -224,13 +224,13 @@ impl Route {
                 }
             }
         }
-        Ok(self.clients.get_mut(&broker).expect("just seen to"))
+        Ok(self.clients.get_mut(&broker).expect("inserted above"))
     }
 
-    /// Sends a request to `broker`; returns the correlation id of its answer.
+    /// Sends a request to `broker` and returns its correlation id.
     ///
     /// # Errors
-    /// See [`ClientError`]; the connection is gone.
+    /// See [`ClientError`]. The connection is dropped.
     pub async fn send<R: Request>(
         &mut self,
         broker: u8,
@@ -246,10 +246,10 @@ impl Route {
         sent
     }
 
-    /// Receives the next answer of `broker`, whose correlation id must be `correlation`.
+    /// Receives the next response from `broker`, whose correlation id must be `correlation`.
     ///
     /// # Errors
-    /// See [`ClientError`]; the connection is gone.
+    /// See [`ClientError`]. The connection is dropped.
     pub async fn receive<R: Request>(
         &mut self,
         broker: u8,
@@ -275,7 +275,7 @@ impl Route {
         self.receive::<R>(broker, version, correlation).await
     }
 
-    /// Asks any broker.
+    /// Sends `request` to any broker and returns the response.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -288,7 +288,7 @@ impl Route {
         self.call(broker, version, request).await
     }
 
-    /// Asks the leader of `place`; returns its number, too.
+    /// Sends `request` to the leader of `place`. Returns the broker's number and the response.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -303,7 +303,7 @@ impl Route {
         Ok((broker, response))
     }
 
-    /// Asks the coordinator of `group`.
+    /// Sends `request` to the coordinator of `group` and returns the response.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -334,8 +334,8 @@ impl Route {
         }
     }
 
-    /// Whether the broker that was asked last coordinates `group` by the newest metadata: a deposed
-    /// coordinator may give outdated answers.
+    /// Whether the cached coordinator of `group` is current according to the newest metadata. A
+    /// deposed coordinator may return stale data.
     pub fn has_true_coordinator(&self, group: &'static str) -> bool {
         let hash = group.bytes().fold(0_u32, |hash, byte| {
             hash.wrapping_mul(31).wrapping_add(byte.into())

@@ -1,4 +1,5 @@
-//! A client that keeps changing `min.insync.replicas`: which replicas may lead depends on it.
+//! A client that keeps changing `min.insync.replicas`, which affects the replicas that can be
+//! elected leader.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use crate::plan::Durability;
 
 const TOPIC: i8 = 2;
 
-/// Changes `min.insync.replicas` until the faults are over, and puts it back then.
+/// Changes `min.insync.replicas` until the faults end, then restores it.
 ///
-/// Leaves topics with `durability=replicated` alone: the checkers work out what those may lose from
-/// the plan's value.
+/// Skips topics with `durability=replicated`, because the checkers derive their tolerated data loss
+/// from the value in the plan.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "rules");
     let mut route = Route::new(&workload, "rules");
@@ -42,16 +43,19 @@ pub(super) async fn run(workload: Rc<Workload>) {
     }
 }
 
-/// Returns whether the change was accepted.
+/// Sets `min.insync.replicas` of `topic` and returns whether the change was accepted.
 async fn set(workload: &Workload, route: &mut Route, topic: u16, wanted: u8) -> bool {
     match alter(route, topic, wanted).await {
         Ok(code) => {
-            workload.tell("rules", format!("t{topic} needs {wanted}: error {code}"));
+            workload.tell(
+                "rules",
+                format!("t{topic} min.insync.replicas={wanted}: error {code}"),
+            );
             if code == 0 {
-                workload.marks.add("workload.rule-changed");
+                workload.marks.add("workload.min-isr-changed");
             } else if !is_retriable(code) {
-                let what = format!("t{topic} needs {wanted}, error {code}");
-                let property = "a change of a setting gets an error that fits";
+                let what = format!("t{topic} min.insync.replicas={wanted}, error {code}");
+                let property = "error codes: IncrementalAlterConfigs returns only expected errors";
                 workload.fail(Failure::safety(property, what));
             }
             if code != 0 {

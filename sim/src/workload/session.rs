@@ -1,4 +1,5 @@
-//! A fetch session (KIP-227): only what changed is sent, only what changed is answered.
+//! The client side of an incremental fetch session (KIP-227), in which requests and responses list
+//! only changed partitions.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,11 @@ use crate::history::Place;
 /// The client's side of a session.
 #[derive(Debug, Default)]
 pub(super) struct FetchSession {
-    /// Given by the broker; 0 while there is none.
+    /// The session id that the broker assigned; 0 while there is no session.
     id: i32,
-    /// The epoch of the next request; 0 asks for a session.
+    /// The epoch of the next request; 0 requests a new session.
     epoch: i32,
-    /// What the broker holds for this session.
+    /// The partitions that the broker has cached for this session.
     held: BTreeMap<Place, Asked>,
 }
 
@@ -26,7 +27,7 @@ impl FetchSession {
         *self = Self::default();
     }
 
-    /// A request for exactly `parts`.
+    /// Builds the incremental request that makes the session fetch exactly `parts`.
     pub fn request(&mut self, parts: &[Asked], bytes_max: i32, wait: i32) -> FetchRequest {
         let changed: Vec<Asked> = parts
             .iter()
@@ -53,7 +54,8 @@ impl FetchSession {
             .with_forgotten_topics_data(forgotten.collect())
     }
 
-    /// The broker answered with session `id`; 0 says that it keeps none.
+    /// Advances the session after a response with session `id`; 0 means that the broker created no
+    /// session.
     pub fn answered(&mut self, id: i32) {
         if id == 0 {
             return self.reset();

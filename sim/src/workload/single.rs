@@ -1,5 +1,4 @@
-//! A producer that sends one record per request, for callers that must know the fate of each
-//! record.
+//! A producer that sends one record per request, for callers that need the outcome of each record.
 
 use std::rc::Rc;
 
@@ -16,12 +15,12 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Outcome, Place, Sent};
 
-/// Which replicas must have a record before it is acknowledged.
+/// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asks {
-    /// Every in-sync replica (acks=all).
+    /// acks=all: the whole ISR must have the record.
     All,
-    /// The broker that is asked, alone (acks=1).
+    /// acks=1: only the leader must have the record.
     Leader,
 }
 
@@ -35,7 +34,7 @@ pub(crate) struct Single {
 }
 
 impl Single {
-    /// The producer `number`, called `name`.
+    /// Creates the producer `number` with the client id `name`.
     pub fn new(workload: &Rc<Workload>, name: &str, number: u16) -> Self {
         Self {
             workload: Rc::clone(workload),
@@ -49,7 +48,7 @@ impl Single {
     /// the error code.
     ///
     /// # Errors
-    /// What became of the record is unknown.
+    /// See [`ClientError`]. Whether the record was written is unknown.
     pub async fn write(
         &mut self,
         place: Place,
@@ -93,7 +92,7 @@ impl Single {
         let response = response.await?;
         let topic = response.responses.first();
         let part = topic.and_then(|topic| topic.partition_responses.first());
-        let left_out = || ClientError::Malformed(format!("Produce left out {place}"));
+        let left_out = || ClientError::Malformed(format!("Produce response omits {place}"));
         let part = part.ok_or_else(left_out)?;
         self.route.refused(place, part.error_code);
         if part.error_code == 0 {

@@ -1,1 +1,1 @@
-"""The cases of the real-client suite: one module per client, and the claims they share."""
+"""Test cases of the real-client suite: one module per client, plus the shared tests."""

@@ -1,4 +1,4 @@
-"""Claims about the admin operations, as each client sends them."""
+"""Tests of the admin operations, run with each client."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""aiokafka behind the interface that the shared claims use: each object owns an event loop."""
+"""aiokafka behind the interface that the shared tests use: each object owns an event loop."""
 
 import asyncio
 import time
@@ -17,7 +17,7 @@ FEATURES = {"idempotence", "static", "describe_groups", "null_header", "binary_h
 
 
 class Client:
-    """One bootstrap address; every method opens what it needs and closes it."""
+    """A client for one bootstrap address; each method opens and closes its own connections."""
 
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
@@ -26,7 +26,7 @@ class Client:
 
     def produce(self, topic, records, codec="none", acks="all", idempotent=False, linger_ms=20,
                 large=False):
-        """Sends all and waits; returns (partition, offset) in the order of `records`."""
+        """Sends all records and waits; returns (partition, offset) in the order of `records`."""
         settings = {"acks": acks, "linger_ms": linger_ms, "enable_idempotence": idempotent,
                     "compression_type": None if codec == "none" else codec}
         if large:
@@ -222,7 +222,7 @@ class Member:
         self.consumer = self.loop.run_until_complete(start())
 
     def poll(self):
-        """What has arrived, waiting at most 0.2 s."""
+        """Returns the available records, waiting at most 0.2 s."""
         return stored(self.loop.run_until_complete(self.consumer.getmany(timeout_ms=200)))
 
     def assignment(self):

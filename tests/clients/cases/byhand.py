@@ -1,5 +1,5 @@
-"""Well-formed requests that no installed client sends: offsets by topic id, and requests that ask for the same
-thing again and again, where the answer or the work must not grow with the repetitions."""
+"""Well-formed requests that no installed client sends: offsets by topic id, and requests with many duplicate
+entries, for which neither the response size nor the work may grow with the duplicates."""
 
 import struct
 import time
@@ -15,7 +15,7 @@ MANY = 400_000
 
 
 def compact(items):
-    """An array of flexible versions; a string when `items` is bytes."""
+    """Encodes a compact array, or a compact string if `items` is bytes."""
     count, out = len(items) + 1, bytearray()
     while count > 0x7F:
         out.append((count & 0x7F) | 0x80)
@@ -43,7 +43,7 @@ def offsets_are_committed_and_fetched_by_topic_id(bootstrap):
         body = b"\0" + compact(group) + struct.pack(">i", -1) + compact(b"") + b"\0" + topics + b"\0"
         with Connection(bootstrap) as connection:
             answer = connection.ask(OFFSET_COMMIT, 10, body)
-        equal(answer[6:22], of, "the id in the answer")
+        equal(answer[6:22], of, "the id in the response")
         return struct.unpack_from(">h", answer, 27)[0]
 
     def fetch(of):
@@ -86,7 +86,7 @@ def a_member_whose_client_id_is_no_text_joins_a_group(bootstrap):
 
 
 def cheaply(bootstrap, what, key, version, body, answer_bytes_max, within_s=10):
-    """Asks, and checks that the answer is small and comes soon, and that others are served meanwhile."""
+    """Sends a request and checks that the response is small and prompt, and that other clients are still served."""
     memory = Memory(bootstrap, 256)
     begun = time.monotonic()
     with Connection(bootstrap, 50) as connection:

@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka) behind the interface that the shared claims use."""
+"""confluent-kafka (librdkafka) behind the interface that the shared tests use."""
 
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
@@ -7,7 +7,7 @@ from .model import Refused, Stored
 
 NAME = "confluent-kafka"
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-# What this client can do beyond the common interface.
+# Features this client supports beyond the common interface.
 FEATURES = {"idempotence", "static", "list_offsets_max_timestamp", "delete_groups", "describe_groups",
             "incremental_alter", "null_header", "cluster_id", "binary_header"}
 
@@ -19,7 +19,7 @@ def wanted(error):
 
 
 class Client:
-    """One bootstrap address; every method opens what it needs and closes it."""
+    """A client for one bootstrap address; each method opens and closes its own connections."""
 
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
@@ -33,7 +33,7 @@ class Client:
 
     def produce(self, topic, records, codec="none", acks="all", idempotent=False, linger_ms=20,
                 large=False):
-        """Sends all and waits; returns (partition, offset) in the order of `records`."""
+        """Sends all records and waits; returns (partition, offset) in the order of `records`."""
         settings = self.base(acks=acks, linger_ms=linger_ms, compression_type=codec,
                              message_timeout_ms=30_000)
         if idempotent:
@@ -209,7 +209,7 @@ class Member:
         self.consumer.subscribe([topic])
 
     def poll(self):
-        """What has arrived, waiting at most 0.2 s."""
+        """Returns the available records, waiting at most 0.2 s."""
         got = self.consumer.consume(500, 0.2)
         return [stored(message) for message in got if checked(message)]
 
@@ -255,7 +255,7 @@ def take(consumer, count, timeout_s):
 
 
 def result(futures, key):
-    """The answer for one key of an admin call, or `Refused`."""
+    """Returns the result for one key of an admin call, or raises `Refused`."""
     try:
         return futures[key].result(timeout=30)
     except ck.KafkaException as error:

@@ -1,4 +1,4 @@
-"""Kafka's console tools, as scripts and habits use them."""
+"""Tests of typical uses of Kafka's console tools."""
 
 import re
 

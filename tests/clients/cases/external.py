@@ -16,11 +16,11 @@ JVM = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xsha
 
 
 class Failed(Exception):
-    """A program that ended with another code than the case demands."""
+    """A program exited with an unexpected code."""
 
 
 def program(arguments, stdin=None, timeout_s=50, code=0, environment=None, binary=False):
-    """Runs to its end and returns what it printed; anything else than `code` is a failure."""
+    """Runs a program and returns its output; fails unless it exits with `code`."""
     got = subprocess.run(arguments, input=stdin, capture_output=True, timeout=timeout_s, check=False,
                          env={**os.environ, **(environment or {})})
     if got.returncode != code:
@@ -30,7 +30,7 @@ def program(arguments, stdin=None, timeout_s=50, code=0, environment=None, binar
 
 
 def register_all(client, pattern, files, command, timeout_s, needs_cluster=False):
-    """One case for each claim that `pattern` finds in the sources."""
+    """Registers a case for each test that `pattern` matches in the source files."""
     for file in files:
         for claim in re.findall(pattern, file.read_text(), re.MULTILINE):
             CASES.append(Case(client, claim, runner(command, claim, timeout_s), timeout_s, needs_cluster))

@@ -1,4 +1,4 @@
-"""Claims about consumer groups: every record once per group, commits exact, members come and go."""
+"""Consumer group tests: each record is delivered once per group, commits are exact, members join and leave."""
 
 import threading
 import time
@@ -63,7 +63,7 @@ class Crowd:
         one["assignment"] = set()
 
     def settled(self, count, timeout_s=40):
-        """Waits until `count` members share all partitions and none twice."""
+        """Waits until all partitions are assigned among `count` members, each exactly once."""
 
         def shared():
             if self.errors:

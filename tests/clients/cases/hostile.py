@@ -1,7 +1,7 @@
 """Hostile input: every frame ends in a typed error or a closed connection, in bounded memory.
 
-Apache Kafka 4.3.1 does not pass all of them (bombs, offset deltas, half frames of a claimed size,
-absurd metadata): they say where this broker must be stricter.
+Apache Kafka 4.3.1 does not pass all of these tests (decompression bombs, offset deltas, partial frames, absurd
+metadata); they define where this broker must be stricter.
 """
 
 import gzip
@@ -29,7 +29,7 @@ def claim(timeout_s=60):
 
 
 def serves(bootstrap, within_s=5):
-    """A new connection is answered in time."""
+    """Checks that the broker responds in time on a new connection."""
     begun = time.monotonic()
     with Connection(bootstrap, within_s) as connection:
         answer = connection.ask(wire.API_VERSIONS, 0)
@@ -48,7 +48,7 @@ def topic_of(bootstrap, prefix, **configs):
 
 
 def survives(bootstrap, frame, memory_mib=32):
-    """Sends one frame. Whatever the broker does with it, it needs little memory and goes on."""
+    """Sends one frame and checks that the broker uses little memory and keeps serving."""
     memory = Memory(bootstrap, memory_mib)
     with Connection(bootstrap) as connection:
         connection.socket.settimeout(1)
@@ -185,7 +185,7 @@ def compressed_garbage_and_false_lengths_are_refused(bootstrap):
     good = wire.record()
     wrong = {"gzip garbage": (1, chance.randbytes(200)), "snappy garbage": (2, chance.randbytes(200)),
              "lz4 garbage": (3, chance.randbytes(200)), "zstd garbage": (4, chance.randbytes(200)),
-             "an empty gzip": (1, b""), "a cut gzip": (1, gzip.compress(good * 50)[:-12]),
+             "an empty gzip": (1, b""), "a truncated gzip": (1, gzip.compress(good * 50)[:-12]),
              "codec 5": (5, good), "codec 6": (6, good), "codec 7": (7, good),
              "snappy that claims 4 GB": (2, b"\xff\xff\xff\xff\x0f" + b"\0" * 20),
              "zstd that claims 2^63 bytes": (4, b"\x28\xb5\x2f\xfd\xe0" + struct.pack("<Q", 2**63 - 1) + b"\1\0\0"),
@@ -392,7 +392,7 @@ def ten_thousand_idle_connections_are_cheap(bootstrap):
         grown = memory.check()
         print(f"     10,000 idle connections: {grown / 10_000:.1f} KiB each", flush=True)
         with idle[5_000] as one:
-            equal(struct.unpack_from(">h", one.ask(wire.API_VERSIONS, 0))[0], 0, "an idle one is answered")
+            equal(struct.unpack_from(">h", one.ask(wire.API_VERSIONS, 0))[0], 0, "an idle connection gets a response")
     finally:
         for connection in idle:
             connection.socket.close()

@@ -1,4 +1,4 @@
-"""kafka-python behind the interface that the shared claims use."""
+"""kafka-python behind the interface that the shared tests use."""
 
 import re
 import time
@@ -18,7 +18,7 @@ FEATURES = {"idempotence", "static", "list_offsets_max_timestamp", "delete_group
 
 
 class Client:
-    """One bootstrap address; every method opens what it needs and closes it."""
+    """A client for one bootstrap address; each method opens and closes its own connections."""
 
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
@@ -27,7 +27,7 @@ class Client:
 
     def produce(self, topic, records, codec="none", acks="all", idempotent=False, linger_ms=20,
                 large=False):
-        """Sends all and waits; returns (partition, offset) in the order of `records`."""
+        """Sends all records and waits; returns (partition, offset) in the order of `records`."""
         settings = {"acks": acks, "linger_ms": linger_ms, "enable_idempotence": idempotent,
                     "compression_type": None if codec == "none" else codec}
         if large:
@@ -208,7 +208,7 @@ class Member:
         self.consumer.subscribe([topic])
 
     def poll(self):
-        """What has arrived, waiting at most 0.2 s."""
+        """Returns the available records, waiting at most 0.2 s."""
         return stored(self.consumer.poll(timeout_ms=200))
 
     def assignment(self):
@@ -222,7 +222,7 @@ class Member:
 
 
 def assigned_of(assignment):
-    """The partition lists of one member's assignment, whichever shape the client gives it."""
+    """Returns the partition lists of a member's assignment, in any of the client's representations."""
     if isinstance(assignment, dict):
         assignment = assignment.get("assigned_partitions", assignment.get("assignment", []))
     return [one["partitions"] if isinstance(one, dict) else one[1] for one in assignment]
@@ -233,7 +233,7 @@ def at(topic, offsets):
 
 
 def answer(function, *arguments):
-    """Calls and turns the client's error classes into `Refused`."""
+    """Calls `function` and converts the client's exceptions to `Refused`."""
     try:
         return function(*arguments)
     except kafka.errors.KafkaError as error:

@@ -115,7 +115,7 @@ def an_idempotent_producer_is_served(bootstrap):
 @claim
 def three_group_members_read_each_record_once(bootstrap):
     topic, group = fresh("kcat-group"), fresh("kcat-g")
-    # An admin client makes the nine partitions: kcat only makes topics with the default count.
+    # An admin client creates the nine partitions: kcat only auto-creates topics with the default count.
     from .confluent import Client
 
     Client(bootstrap).create_topic(topic, partitions=9)

@@ -1,4 +1,4 @@
-"""What every case works with: records as a client sees them, the registry of cases, waiting."""
+"""Shared test support: record types, the case registry and polling helpers."""
 
 import dataclasses
 import itertools
@@ -22,7 +22,7 @@ class Record:
 
 @dataclasses.dataclass
 class Stored:
-    """A record as a consumer got it."""
+    """A record as received by a consumer."""
 
     partition: int
     offset: int
@@ -34,7 +34,7 @@ class Stored:
 
 
 class Refused(Exception):
-    """The broker answered a request with an error; `code` is Kafka's number."""
+    """The broker rejected a request; `code` is the Kafka error code."""
 
     def __init__(self, code, text=""):
         super().__init__(f"error {code} {text}")
@@ -43,7 +43,7 @@ class Refused(Exception):
 
 @dataclasses.dataclass
 class Case:
-    """One claim about one client. `run` takes the bootstrap address."""
+    """One test of one client. `run` takes the bootstrap address."""
 
     client: str
     claim: str
@@ -60,7 +60,7 @@ CASES = []
 
 
 def case(client, timeout_s=60):
-    """Registers the decorated function as a case; its name is the claim."""
+    """Registers the decorated function as a case; its name states the expected behaviour."""
 
     def register(function):
         CASES.append(Case(client, function.__name__, function, timeout_s))
@@ -90,13 +90,13 @@ def eventually(check, what, timeout_s=20, pause_s=0.1):
 
 
 def equal(got, want, what):
-    """Fails with both values when they differ; long values are cut."""
+    """Fails with both values if they differ; long values are truncated."""
     if got != want:
         raise AssertionError(f"{what}: got {short(got)}, want {short(want)}")
 
 
 def refused(action, codes, what):
-    """Runs `action` and checks that the broker refuses it with one of `codes`."""
+    """Runs `action` and checks that the broker rejects it with one of `codes`."""
     try:
         got = action()
     except Refused as error:
@@ -107,13 +107,13 @@ def refused(action, codes, what):
 
 
 def short(value, limit=300):
-    """`repr`, cut to `limit` characters."""
+    """Returns `repr(value)`, truncated to `limit` characters."""
     text = repr(value)
     return text if len(text) <= limit else f"{text[:limit]}... ({len(text)} characters)"
 
 
 def in_threads(functions, timeout_s=50):
-    """Runs the functions at once; the first exception of any is raised here."""
+    """Runs the functions concurrently and re-raises the first exception."""
     errors = []
 
     def guarded(function):

@@ -1,4 +1,4 @@
-"""Claims about records: what was produced is what every consumer gets, at the acknowledged offset."""
+"""Record tests: every consumer receives exactly what was produced, at the acknowledged offset."""
 
 import os
 import time
@@ -20,7 +20,7 @@ def payload(index, size=200):
 
 
 def same(got, sent, offsets):
-    """Each sent record stands at its acknowledged offset, whole."""
+    """Checks that each sent record is stored intact at its acknowledged offset."""
     by_place = {(one.partition, one.offset): one for one in got}
     equal(len(by_place), len(got), "records with one offset each")
     for record, place in zip(sent, offsets):
@@ -201,7 +201,7 @@ def seek_and_offsets_for_times_find_the_first_record_at_or_after(client):
 @claim()
 def a_topic_is_created_by_the_first_produce(client):
     topic = fresh("auto")
-    equal(client.produce(topic, [Record(b"v")]), [(0, 0)], "offset in a topic nobody created")
+    equal(client.produce(topic, [Record(b"v")]), [(0, 0)], "offset in an auto-created topic")
     equal(client.read(topic, 1)[0].value, b"v", "value")
 
 

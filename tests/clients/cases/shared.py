@@ -1,4 +1,4 @@
-"""Registers one claim for each of the Python clients."""
+"""Registers a test once for each Python client."""
 
 from . import aio, confluent, kafkapy
 from .model import CASES, Case

@@ -1,4 +1,4 @@
-"""Kafka's bytes by hand, for frames that no client would send, and a look at the broker's memory."""
+"""Hand-written Kafka encoding for frames that no client would send, and a check of broker memory usage."""
 
 import os
 import socket
@@ -56,7 +56,7 @@ def record(offset_delta=0, key=None, value=b"v", headers=(), timestamp_delta=0):
 
 def batch(records=None, count=None, base_offset=0, magic=2, attributes=0, last_delta=None, crc=None,
           length=None, producer=(-1, -1, -1), timestamp=1_700_000_000_000, raw=None):
-    """A v2 batch; every field can be made wrong. `raw` replaces the (compressed) records."""
+    """Encodes a v2 batch; any field can be set to an invalid value. `raw` replaces the (compressed) records."""
     records = [record()] if records is None else records
     count = len(records) if count is None else count
     last_delta = count - 1 if last_delta is None else last_delta
@@ -81,11 +81,11 @@ def fetch(topic, offset=0, max_bytes=50_000_000, wait=0, version=4):
 
 
 class Closed(Exception):
-    """The broker closed the connection instead of answering."""
+    """The broker closed the connection instead of responding."""
 
 
 class Connection:
-    """A socket to the broker that speaks in frames."""
+    """A broker connection that sends and receives length-prefixed frames."""
 
     def __init__(self, bootstrap, timeout_s=10):
         host, port = bootstrap.rsplit(":", 1)
@@ -129,7 +129,7 @@ class Connection:
         return self.receive()
 
     def closes(self, within_s=10):
-        """True when the broker closes within the time."""
+        """Returns True if the broker closes the connection within `within_s` seconds."""
         self.socket.settimeout(within_s)
         try:
             while self.socket.recv(65536):
@@ -142,7 +142,7 @@ class Connection:
 
 
 class Fields:
-    """Reads the fields of an answer one after the other."""
+    """Reads the fields of a response sequentially."""
 
     def __init__(self, raw):
         self.raw, self.at = raw, 0
@@ -188,7 +188,7 @@ def metadata(bootstrap, topics=()):
 
 
 def leader_of(bootstrap, topic, partition=0):
-    """Where the partition's leader is."""
+    """Returns the address of the partition's leader."""
     brokers, leaders = metadata(bootstrap, [topic])
     return brokers[leaders[topic, partition]]
 

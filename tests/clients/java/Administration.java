@@ -1,4 +1,4 @@
-// Claims about the Java admin client.
+// Tests of the Java admin client.
 
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -142,7 +142,7 @@ class Administration {
             .get(where).get().lowWatermark(), 40L, "low watermark");
         World.equal(offset(world, where, OffsetSpec.earliest()), 40L, "earliest");
         World.equal(offset(world, where, OffsetSpec.latest()), 100L, "latest");
-        // (i * 37) % 100 is 99 for i = 27, deleted by now or not: 27 stands in the stored batches.
+        // (i * 37) % 100 is 99 for i = 27, which is still in the stored batches even if it was deleted.
         long largest = offset(world, where, OffsetSpec.maxTimestamp());
         World.check(largest >= 40 || largest == 27, "offset of the largest timestamp is " + largest);
         World.equal(offset(world, where, OffsetSpec.earliestLocal()), 40L, "earliest local");

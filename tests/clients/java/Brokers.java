@@ -1,4 +1,4 @@
-// Claims about the brokers of a cluster and their quorum, as Kafka's tools show and change them.
+// Tests of broker and quorum administration with Kafka's tools.
 
 import java.util.List;
 import java.util.Map;
@@ -33,7 +33,7 @@ class Brokers {
             World.equal(rows.get(0)[6], "Leader", "role of the first row");
             World.equal(rows.stream().filter(row -> row[6].equals("Follower")).count(), 2L, "followers");
             return rows.stream().allMatch(row -> Long.parseLong(row[3]) <= 2);
-        }, "nobody lags");
+        }, "no replica lags");
     }
 
     static String quorum(Cluster cluster, String what) throws Exception {
@@ -79,7 +79,7 @@ class Brokers {
         return cluster.tool(kafka.admin.ConfigCommand::main, both);
     }
 
-    /** Kafka refuses this where a file sets its voters. Highwater's nodes have no directory ids. */
+    /** Kafka rejects this with a static voter configuration. Highwater's nodes have no directory ids. */
     static void a_vote_is_taken_away_and_given_back(Cluster cluster) throws Exception {
         int leader = cluster.admin.describeMetadataQuorum().quorumInfo().get().leaderId();
         int id = leader == 3 ? 2 : 3;
@@ -91,7 +91,7 @@ class Brokers {
             try {
                 cluster.admin.addRaftVoter(id, Uuid.ZERO_UUID, endpoint).all().get();
             } catch (ExecutionException tooEarly) {
-                // The leader has not found the learner yet, or the node got its vote by itself.
+                // The leader has not discovered the learner yet, or the node already became a voter automatically.
             }
             return voters(cluster).equals(Set.of(1, 2, 3));
         }, "three votes");

@@ -1,4 +1,4 @@
-// What the claims about three brokers work with: Kafka's own tools in this process, placed topics, a kill.
+// Support for three-broker tests: runs Kafka's tools in-process, assigns replicas and kills brokers.
 
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
@@ -29,28 +29,28 @@ class Cluster extends World {
         void main(String[] arguments) throws Exception;
     }
 
-    /** Thrown where a tool would end this process. */
+    /** Thrown when a tool tries to exit the process. */
     static class Ended extends RuntimeException {
     }
 
-    /** The code with which the running tool ended; null while it runs. */
+    /** The tool's exit code; null while it is running. */
     private static Integer ended;
 
     Cluster(String bootstrap) {
         super(bootstrap);
         Exit.setExitProcedure((code, message) -> {
-            // Some tools catch this, and end once more: the first end counts.
+            // Some tools catch this and exit again; the first exit code counts.
             ended = ended == null ? code : ended;
             throw new Ended();
         });
     }
 
-    /** What the tool prints when it is asked about this cluster; it must succeed. */
+    /** Runs the tool against this cluster and returns its output; the tool must succeed. */
     String tool(Tool tool, String... arguments) throws Exception {
         return run(0, tool, told(arguments));
     }
 
-    /** What the tool prints when the cluster refuses. */
+    /** Runs the tool, expecting the cluster to reject the request, and returns its output. */
     String refusedTool(Tool tool, String... arguments) throws Exception {
         return run(1, tool, told(arguments));
     }
@@ -76,14 +76,14 @@ class Cluster extends World {
         return printed.toString().strip();
     }
 
-    /** The path of a new file with {@code text}, for a tool that reads its input from one. */
+    /** Writes {@code text} to a new file for use as tool input, and returns its path. */
     static String file(String text) throws IOException {
         Path path = Files.createTempFile("highwater-", ".json");
         path.toFile().deleteOnExit();
         return Files.writeString(path, text).toString();
     }
 
-    /** A topic whose partition {@code i} has the replicas {@code replicas[i]}, the first of them its leader. */
+    /** Creates a topic whose partition {@code i} has the replicas {@code replicas[i]}; the first is the leader. */
     @SafeVarargs
     final String placed(String prefix, List<Integer>... replicas) throws Exception {
         String name = fresh(prefix);
@@ -98,7 +98,7 @@ class Cluster extends World {
         return name;
     }
 
-    /** The partition as the cluster describes it; nothing while a broker does not know the topic yet. */
+    /** Describes the partition; empty while the broker does not know the topic yet. */
     Optional<TopicPartitionInfo> partition(String topic, int index) {
         try {
             var described = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic);
@@ -126,7 +126,7 @@ class Cluster extends World {
         admin.alterPartitionReassignments(Map.of(new TopicPartition(topic, index), target)).all().get();
     }
 
-    /** Makes {@code to} lead partition 0, which has three replicas: puts it first and elects it. */
+    /** Makes {@code to} the preferred leader of partition 0, which has three replicas, and elects it. */
     void lead(String topic, int to) throws Exception {
         List<Integer> order = new ArrayList<>(List.of(1, 2, 3));
         order.sort(Comparator.comparing(id -> id != to));
@@ -139,7 +139,7 @@ class Cluster extends World {
         }, "broker " + to + " leads");
     }
 
-    /** SIGKILL for a broker on this machine; returns when the others have noticed. */
+    /** Sends SIGKILL to a local broker and waits until the other brokers detect the failure. */
     void kill(int id) throws Exception {
         Node node = admin.describeCluster().nodes().get().stream().filter(one -> one.id() == id).findFirst().get();
         ProcessHandle.of(processAt(node.port())).get().destroyForcibly();

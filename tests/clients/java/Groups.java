@@ -1,4 +1,4 @@
-// Claims about consumer groups of the Java client, eager and cooperative, dynamic and static.
+// Tests of consumer groups of the Java client, eager and cooperative, dynamic and static.
 
 import java.time.Duration;
 import java.util.ArrayList;
@@ -143,7 +143,7 @@ class Groups {
         settled(members, 2);
         var before = members.get(0).assignment;
         members.get(0).end();
-        // Nobody takes over while the session of the static member lasts.
+        // The static member's partitions are not reassigned until its session expires.
         World.equal(members.get(1).assignment.size(), PARTITIONS - before.size(), "partitions of the other");
         members.set(0, new Member(world, group, topic, seen, Map.of("group.instance.id", "one")));
         settled(members, 2);

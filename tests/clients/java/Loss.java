@@ -1,4 +1,4 @@
-// The claim about a broker that is gone for good. It kills broker 3, so it comes last.
+// Tests the permanent loss of a broker. It kills broker 3, so it runs last.
 
 import java.util.HashMap;
 import java.util.List;
@@ -15,26 +15,26 @@ import org.apache.kafka.tools.reassign.ReassignPartitionsCommand;
 
 class Loss {
     static void a_lost_broker_is_replaced_and_forgotten(Cluster cluster) throws Exception {
-        String lone = cluster.placed("lone", List.of(3));
+        String singleReplica = cluster.placed("single", List.of(3));
         String pair = cluster.placed("pair", List.of(1, 2));
         var producer = cluster.producer(Map.of("acks", "all"));
-        producer.send(new ProducerRecord<>(lone, 0, null, new byte[1])).get();
+        producer.send(new ProducerRecord<>(singleReplica, 0, null, new byte[1])).get();
         cluster.kill(3);
-        String leaderless = "Topic: " + lone + "\tPartition: 0\tLeader: none\tReplicas: 3\t";
+        String leaderless = "Topic: " + singleReplica + "\tPartition: 0\tLeader: none\tReplicas: 3\t";
         World.eventually(() -> cluster.tool(TopicCommand::main, "--describe", "--unavailable-partitions")
             .contains(leaderless), "a partition without a leader");
         cancelled(cluster, pair);
-        rescued(cluster, lone);
+        rescued(cluster, singleReplica);
         moved(cluster, 3);
         World.equal(cluster.tool(ClusterTool::main, "unregister", "--id", "3"), "Broker 3 is no longer registered.",
-            "its answer");
+            "the tool's output");
         World.eventually(() -> !cluster.tool(ClusterTool::main, "list-endpoints", "--include-fenced-brokers").lines()
             .anyMatch(line -> line.startsWith("3 ")), "broker 3 is forgotten");
         producer.send(new ProducerRecord<>(pair, 0, null, new byte[1])).get();
         World.equal(cluster.read(pair, 1).size(), 1, "records read with two brokers");
     }
 
-    /** A move to a broker that is not there does not end; it can be taken back. */
+    /** A reassignment to an unavailable broker never completes, but can be cancelled. */
     static void cancelled(Cluster cluster, String topic) throws Exception {
         cluster.reassign(topic, 0, List.of(1, 3));
         World.equal(cluster.tool(ReassignPartitionsCommand::main, "--list"), "Current partition reassignments:\n"
@@ -50,7 +50,7 @@ class Loss {
         World.eventually(() -> Set.copyOf(cluster.replicas(topic, 0)).equals(Set.of(1, 2)), "the old replicas");
     }
 
-    /** What only the lost broker had is lost; an unclean election gives the partition to a new replica. */
+    /** Data held only by the lost broker is gone; an unclean election makes a new replica the leader. */
     static void rescued(Cluster cluster, String topic) throws Exception {
         cluster.reassign(topic, 0, List.of(1));
         World.eventually(() -> cluster.replicas(topic, 0).contains(1), "a new replica");
@@ -60,7 +60,7 @@ class Loss {
         World.equal(Traffic.offsets(cluster, topic, "latest"), List.of(topic + ":0:0"), "the log's end");
     }
 
-    /** Moves every partition with a replica on {@code from} to brokers 1 and 2, or to 1 alone. */
+    /** Reassigns every partition with a replica on {@code from} to brokers 1 and 2, or to broker 1 only. */
     static void moved(Cluster cluster, int from) throws Exception {
         var names = cluster.admin.listTopics(new ListTopicsOptions().listInternal(true)).names().get();
         Map<TopicPartition, Optional<NewPartitionReassignment>> moves = new HashMap<>();

@@ -1,11 +1,11 @@
-// Runs one claim about the Java client: `Main BOOTSTRAP CLAIM`; exit code 1 and a line when it does not hold.
+// Runs one Java client test: `Main BOOTSTRAP CLAIM`. On failure, prints one line and exits with code 1.
 
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.util.List;
 
 class Main {
-    /** The classes that hold claims: static methods that take a World, or a Cluster where one broker is too few. */
+    /** The test classes. A test is a static method that takes a World, or a Cluster if it needs several brokers. */
     static final List<Class<?>> CLAIMS = List.of(Records.class, Groups.class, Administration.class,
         Moves.class, Brokers.class, Traffic.class, Loss.class);
 

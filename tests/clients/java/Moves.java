@@ -1,4 +1,4 @@
-// Claims about where replicas and leaders are, as Kafka's tools place and move them.
+// Tests of replica placement, reassignment and leader election with Kafka's tools.
 
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -23,7 +23,7 @@ class Moves {
     static void kafka_topics_spreads_replicas_and_leaders(Cluster cluster) throws Exception {
         String topic = World.fresh("spread");
         World.equal(cluster.tool(TopicCommand::main, "--create", "--topic", topic, "--partitions", "3",
-            "--replication-factor", "3"), "Created topic " + topic + ".", "its answer");
+            "--replication-factor", "3"), "Created topic " + topic + ".", "the tool's output");
         String described = cluster.tool(TopicCommand::main, "--describe", "--topic", topic);
         World.check(described.contains("\tPartitionCount: 3\tReplicationFactor: 3\t"), described);
         List<MatchResult> rows = ROW.matcher(described).results().toList();
@@ -73,13 +73,13 @@ class Moves {
         World.equal(cluster.read(topic, 2, 200, Map.of()).size(), 200, "records");
     }
 
-    /** What kafka-reassign-partitions says when it does {@code what} with the moves in {@code file}. */
+    /** Runs kafka-reassign-partitions with the action {@code what} on {@code file} and returns its output. */
     static String reassign(Cluster cluster, String what, String file, String... more) throws Exception {
         var told = Stream.concat(Stream.of(what, "--reassignment-json-file", file), Stream.of(more));
         return cluster.tool(ReassignPartitionsCommand::main, told.toArray(String[]::new));
     }
 
-    /** Waits until the tool says that both moves are done; the brokers learn it one by one. */
+    /** Waits until the tool reports both reassignments as complete; brokers learn this at different times. */
     static void awaitMoves(Cluster cluster, String file, String topic) throws Exception {
         World.eventually(() -> {
             String verified = reassign(cluster, "--verify", file);
@@ -88,7 +88,7 @@ class Moves {
         }, "the end of the moves");
     }
 
-    /** The brokers that have files of the topic, as kafka-log-dirs tells it. */
+    /** Returns the brokers that store files of the topic, according to kafka-log-dirs. */
     static Set<Integer> holders(Cluster cluster, String topic) throws Exception {
         String told = cluster.tool(LogDirsCommand::main, "--describe", "--broker-list", "1,2,3", "--topic-list", topic);
         Set<Integer> holders = new TreeSet<>();

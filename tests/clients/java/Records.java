@@ -1,4 +1,4 @@
-// Claims about records: the consumer gets what the producer sent, at the acknowledged offset.
+// Record tests: the consumer receives what the producer sent, at the acknowledged offset.
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;

@@ -1,4 +1,4 @@
-// Claims about records and groups of a cluster, wherever their leaders are and go.
+// Tests of records and groups in a cluster, across leader placements and leader changes.
 
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -39,7 +39,7 @@ class Traffic {
         }
     }
 
-    /** Bytes that came from a broker over the consumer's connection for records and metadata. */
+    /** Returns the bytes the consumer received from a broker on its fetch and metadata connection. */
     static long received(KafkaConsumer<?, ?> consumer, int id) {
         return consumer.metrics().values().stream()
             .filter(one -> one.metricName().name().equals("incoming-byte-total"))
@@ -50,7 +50,7 @@ class Traffic {
     static void an_idempotent_producer_keeps_its_order_while_leaders_move(Cluster cluster) throws Exception {
         String topic = cluster.placed("wander", List.of(1, 2, 3));
         List<Future<RecordMetadata>> sent = new ArrayList<>();
-        // Small batches, so that five of them are on their way at every move.
+        // Small batches, so that five are in flight at every leader change.
         var producer = cluster.producer(
             Map.of("acks", "all", "enable.idempotence", true, "batch.size", 200, "linger.ms", 0));
         for (int to : new int[] {2, 3, 1, 3, 2, 1}) {
@@ -87,9 +87,9 @@ class Traffic {
             producer.send(new ProducerRecord<>(topic, i % 3, null, new byte[1]));
         }
         producer.flush();
-        String wishes = "{\"version\":1,\"partitions\":[" + wish(topic, 0, 7) + "," + wish(topic, 1, -1) + ","
-            + wish(topic, 2, 21) + "]}";
-        String file = Cluster.file(wishes);
+        String offsetsJson = "{\"version\":1,\"partitions\":[" + entry(topic, 0, 7) + "," + entry(topic, 1, -1) + ","
+            + entry(topic, 2, 21) + "]}";
+        String file = Cluster.file(offsetsJson);
         List<String> deleted = cluster.tool(DeleteRecordsCommand::main, "--offset-json-file", file).lines().toList();
         World.check(deleted.contains("partition: " + topic + "-0\tlow_watermark: 7"), "partition 0: " + deleted);
         World.check(deleted.contains("partition: " + topic + "-1\tlow_watermark: 20"), "partition 1: " + deleted);
@@ -104,7 +104,7 @@ class Traffic {
         }
     }
 
-    static String wish(String topic, int partition, long offset) {
+    static String entry(String topic, int partition, long offset) {
         return "{\"topic\":\"" + topic + "\",\"partition\":" + partition + ",\"offset\":" + offset + "}";
     }
 

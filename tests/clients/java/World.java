@@ -1,4 +1,4 @@
-// What the claims work with: clients with short timeouts, fresh names, waiting; everything is closed at the end.
+// Test fixture: clients with short timeouts, unique names and polling helpers. Closes all clients at the end.
 
 import java.time.Duration;
 import java.util.ArrayList;
@@ -34,7 +34,7 @@ class World implements AutoCloseable {
             try {
                 one.close();
             } catch (Exception ignored) {
-                // The claim is decided.
+                // The test result is already known.
             }
         }
         admin.close(Duration.ofSeconds(1));
@@ -117,7 +117,7 @@ class World implements AutoCloseable {
         }
     }
 
-    /** The exception of the given type with which the broker refuses the action. */
+    /** Checks that the broker rejects the action with an exception of the given type. */
     static void refused(Callable<?> action, Class<? extends Exception> type, String what) throws Exception {
         try {
             action.call();

@@ -1,4 +1,4 @@
-// Claims about kafkajs's admin operations.
+// Tests of kafkajs's admin operations.
 'use strict'
 const { assert, claim, eventually, fresh, refused } = require('./world')
 
@@ -29,7 +29,7 @@ claim('configs_are_described_and_altered', async world => {
   assert.strictEqual((await described())['retention.ms'], '1234567')
   await admin.alterConfigs({ validateOnly: false, resources: [{ type: 2, name: topic, configEntries: [{ name: 'max.message.bytes', value: '70000' }] }] })
   await eventually(async () => (await described())['max.message.bytes'] === '70000', 'the new value')
-  // AlterConfigs replaces all: what it does not name returns to the default.
+  // AlterConfigs replaces the whole config: omitted keys revert to their defaults.
   assert.strictEqual((await described())['retention.ms'], '604800000')
 })
 

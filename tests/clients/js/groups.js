@@ -1,4 +1,4 @@
-// Claims about consumer groups of kafkajs.
+// Tests of consumer groups of kafkajs.
 'use strict'
 const { assert, claim, eventually, fresh } = require('./world')
 

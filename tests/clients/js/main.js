@@ -1,4 +1,4 @@
-// Runs one claim about kafkajs: `node main.js BOOTSTRAP CLAIM`; exit code 1 and a line when it does not hold.
+// Runs one kafkajs test: `node main.js BOOTSTRAP CLAIM`. On failure, prints one line and exits with code 1.
 'use strict'
 const { claims, World } = require('./world')
 require('./records')

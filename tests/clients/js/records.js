@@ -1,4 +1,4 @@
-// Claims about records: what kafkajs produced is what it consumes, at the offset it was told.
+// Record tests: kafkajs consumes what it produced, at the acknowledged offset.
 'use strict'
 const { assert, claim, CompressionTypes, fresh, refused } = require('./world')
 const { randomBytes } = require('crypto')

@@ -1,4 +1,4 @@
-// What the claims work with: a client, fresh names, codecs, waiting; everything opened is closed at the end.
+// Test fixture: a client, unique names, codecs and polling helpers. Closes all connections at the end.
 'use strict'
 const { Kafka, logLevel, Partitioners, CompressionTypes, CompressionCodecs } = require('kafkajs')
 const assert = require('assert')
@@ -30,7 +30,7 @@ CompressionCodecs[CompressionTypes.Snappy] = () => ({
 })
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
   async compress(encoder) {
-    // lz4js calls its blocks linked, which Kafka refuses; a frame of one block (below 4 MiB) is not.
+    // lz4js marks its blocks as linked, which Kafka rejects; a single-block frame (below 4 MiB) is independent.
     const frame = Buffer.from(lz4.compress(encoder.buffer))
     frame.set([0x60, 0x70, 0x73], 4)
     return frame
@@ -108,7 +108,7 @@ class World {
     return one
   }
 
-  // Every record of a topic, once `count` have come.
+  // Returns all records of a topic once `count` have arrived.
   async read(topic, count, settings = {}) {
     const got = []
     const consumer = this.kafka.consumer({ groupId: fresh('reader'), maxWaitTimeInMs: 200, ...settings })

@@ -1,1 +1,1 @@
-"""The kill -9 loop: a broker that is killed, clients that keep a ledger, and the check of both."""
+"""Crash test support: broker processes, clients that record a ledger, and the consistency checks."""

@@ -1,4 +1,4 @@
-"""The ledger: what the broker acknowledged, what it sent to consumers, and the check against the log."""
+"""The ledger of acknowledged and consumed records, and its verification against the log."""
 
 import collections
 import dataclasses
@@ -6,12 +6,12 @@ import threading
 
 
 class Broken(Exception):
-    """A property of the broker that does not hold, in one sentence."""
+    """A violated broker property, described in one sentence."""
 
 
 @dataclasses.dataclass
 class Commit:
-    """One offset commit that was sent; `state` is `unknown` until its answer came."""
+    """An offset commit that was sent; `state` is `unknown` until the response arrives."""
 
     sequence: int
     offset: int
@@ -24,11 +24,11 @@ class Book:
     def __init__(self):
         self.lock = threading.Lock()
         self.acked = {}  # (topic, partition, offset) -> value
-        self.placeless = set()  # (topic, partition, value): acknowledged by a client that was not told where
+        self.placeless = set()  # (topic, partition, value): acknowledged without an offset
         self.consumed = {}  # (topic, partition, offset) -> value
         self.commits = collections.defaultdict(list)  # (group, topic, partition) -> [Commit]
-        self.fatal = []  # what ended an idempotent producer for good
-        self.faults = []  # broken properties that a client met itself
+        self.fatal = []  # fatal errors of idempotent producers
+        self.faults = []  # violations observed by a client
         self.sequence = 0
 
     def record_acked(self, topic, partition, offset, value):
@@ -49,13 +49,13 @@ class Book:
                                f"and as {value!r}")
 
     def committed(self, group, topic, partition):
-        """The last acknowledged commit; 0 without one."""
+        """Returns the last acknowledged commit, or 0 if there is none."""
         with self.lock:
             known = [one.offset for one in self.commits[group, topic, partition] if one.state == "acked"]
         return known[-1] if known else 0
 
     def record_read_on(self, group, topic, partition, offset, floor):
-        """A member got a partition and began at `offset`; `floor` was committed before."""
+        """Records that a member was assigned a partition and started at `offset`; `floor` was committed earlier."""
         if offset < floor:
             self.faults.append(f"group {group!r} read on at {place(topic, partition, offset)}, although "
                                f"the commit of {floor} had been acknowledged")
@@ -68,7 +68,7 @@ class Book:
             return commit
 
     def copy(self):
-        """A ledger of this moment, to be compared with a log read afterwards."""
+        """Returns a snapshot of the ledger, for comparison with a log that is read later."""
         with self.lock:
             other = Book()
             other.acked, other.consumed = dict(self.acked), dict(self.consumed)
@@ -121,7 +121,7 @@ def check_log(book, log):
 
 
 def compare(ledger, stored, how):
-    """Each record of the ledger stands in the log at its offset."""
+    """Checks that each record of the ledger is in the log at its offset."""
     elsewhere = None
     for (topic, partition, offset), value in ledger.items():
         found = stored.get((topic, partition, offset))

@@ -16,18 +16,18 @@ HIGHWATER = "{binary} start --data-dir {data} --kafka {kafka} --ready-file {read
 
 class Broker:
     """`command` may use {binary} {data} {kafka} {port} {ready}. With `pid_file` (same template words)
-    the command returns once the broker answers, and the file holds its process id."""
+    the command returns once the broker is ready, and the file holds its process id."""
 
-    def __init__(self, command, binary, folder, pid_file=None):
-        self.folder = Path(folder)
+    def __init__(self, command, binary, directory, pid_file=None):
+        self.directory = Path(directory)
         self.command, self.binary, self.pid_file = command, binary, pid_file
-        self.log = self.folder / "broker.log"
-        self.ready = self.folder / "ready.json"
+        self.log = self.directory / "broker.log"
+        self.ready = self.directory / "ready.json"
         self.port = free_port() if "{port}" in command else 0
         self.process, self.pid, self.starts_s = None, None, []
 
     def words(self):
-        return {"binary": self.binary, "data": self.folder / "data", "ready": self.ready,
+        return {"binary": self.binary, "data": self.directory / "data", "ready": self.ready,
                 "kafka": f"127.0.0.1:{self.port}", "port": self.port}
 
     def start(self):
@@ -80,7 +80,7 @@ class Broker:
         return self.process.poll() is None
 
     def kill(self):
-        """SIGKILL. A broker that is already gone ended by itself, which is a broken property."""
+        """Sends SIGKILL. It is a test failure if the broker has already exited."""
         if not self.alive():
             raise Broken(f"the broker ended by itself: {self.tail()}")
         os.kill(self.pid, signal.SIGKILL)
@@ -104,7 +104,7 @@ class Broker:
             self.process.wait(timeout=60)
 
     def tail(self):
-        """The last lines of its output, for messages."""
+        """Returns the last lines of the broker's output, for error messages."""
         lines = self.log.read_bytes().decode(errors="replace").splitlines() if self.log.exists() else []
         return " | ".join(lines[-8:]) or "it printed nothing"
 

@@ -1,4 +1,4 @@
-"""What happens to a cluster under load: one fault a round, chosen by a seed."""
+"""Fault injection for a cluster under load: one fault per round, chosen from a seed."""
 
 import time
 
@@ -6,13 +6,13 @@ import confluent_kafka.admin as cka
 
 from .load import RECONNECT, when_ready
 
-# How often each fault comes. Kills of a leader are the rule.
+# Relative frequency of each fault. Leader kills are the most common.
 WEIGHTS = {"kill_leader": 8, "kill_controller": 3, "kill_coordinator": 2, "pause_leader": 2,
            "pause_coordinator": 2, "cut_one_way": 2, "isolate": 2, "kill_all": 1, "restart_each": 1}
 
 
 class Faults:
-    """`chance` makes every choice; `pauses` knows how long each partition acknowledged nothing."""
+    """Injects faults. `chance` is the random source; `pauses` tracks acknowledgement gaps per partition."""
 
     def __init__(self, nodes, admin, pauses, places, chance, only=()):
         self.nodes, self.admin, self.pauses = nodes, admin, pauses
@@ -22,8 +22,8 @@ class Faults:
         self.counts = dict.fromkeys(only or WEIGHTS, 0)
 
     def one(self):
-        """The next fault; returns its name."""
-        # The first rounds see each kind once: a short run proves as much as it can.
+        """Injects the next fault and returns its name."""
+        # The first rounds run each kind of fault once, to maximize the coverage of short runs.
         fresh = [name for name, count in self.counts.items() if count == 0]
         weights = [WEIGHTS[name] for name in self.counts]
         name = fresh[0] if fresh else self.chance.choices(list(self.counts), weights)[0]
@@ -45,7 +45,7 @@ class Faults:
         return self.nodes.command("cluster", "status", "-b", self.nodes.bootstrap)["controller"]
 
     def coordinator(self):
-        """The broker that keeps the offsets of the group that consumes."""
+        """Returns the coordinator of the consumer group."""
         def ask():
             # A new client each time: librdkafka remembers a coordinator for minutes.
             admin = cka.AdminClient({"bootstrap.servers": self.nodes.bootstrap, **RECONNECT})
@@ -55,7 +55,7 @@ class Faults:
         return when_ready(ask)
 
     def note(self, kind, moment, places):
-        """Waits until every one of `places` takes records again, and notes the longest silence."""
+        """Waits until every partition in `places` accepts records again, and records the longest stall."""
         if places:
             self.last = self.pauses.longest(moment, places)
             self.silent.setdefault(kind, []).append(self.last)
@@ -80,7 +80,7 @@ class Faults:
         self.kill_one(self.coordinator(), "kill -9")
 
     def kill_all(self):
-        """Kills all brokers at once: what was acknowledged must come back from their files."""
+        """Kills all brokers at once; acknowledged records must be recovered from disk."""
         numbers = list(self.nodes.brokers)
         self.chance.shuffle(numbers)
         moment = self.nodes.kill(*numbers)
@@ -94,7 +94,7 @@ class Faults:
         self.pause_one(self.coordinator())
 
     def pause_one(self, number):
-        """Pauses a broker beyond its session: it wakes up as a leader that was replaced."""
+        """Pauses a broker beyond its session timeout, so that it resumes as a deposed leader."""
         led = [where for where, leader in self.leaders().items() if leader == number]
         moment = time.monotonic()
         self.nodes.pause(number)
@@ -108,10 +108,10 @@ class Faults:
         self.nodes.link(f"cut {one} {other}")
         time.sleep(self.chance.uniform(2, 6))
         self.nodes.link("heal")
-        self.note("one-way cut", moment, self.places)
+        self.note("one-way partition", moment, self.places)
 
     def isolate(self):
-        """Cuts a leader off from the other brokers, both ways; clients still reach all of them."""
+        """Isolates a leader from the other brokers in both directions; clients still reach all brokers."""
         leaders = self.leaders()
         number = leaders[self.chance.choice(self.places)]
         moment = time.monotonic()
@@ -121,10 +121,10 @@ class Faults:
                 self.nodes.link(f"cut {other} {number}")
         time.sleep(self.chance.uniform(2, 6))
         self.nodes.link("heal")
-        self.note("cut off", moment, self.places)
+        self.note("isolated", moment, self.places)
 
     def restart_each(self):
-        """Restarts the brokers cleanly, one after the other, as an upgrade does."""
+        """Performs a rolling restart with clean shutdowns."""
         for number in self.nodes.brokers:
             moment = time.monotonic()
             self.nodes.stop(number)

@@ -1,4 +1,4 @@
-"""The load: producers and group members that live through the kills and write the ledger."""
+"""The workload: producers and group members that keep running across broker kills and write the ledger."""
 
 import threading
 import time
@@ -26,7 +26,7 @@ class Load:
         self.pauses = Pauses()
         self.end = threading.Event()
         self.threads = []
-        self.counts = {"sent": 0, "failed": 0, "commits refused": 0}
+        self.counts = {"sent": 0, "failed": 0, "commits rejected": 0}
 
     def create_topics(self):
         admin = cka.AdminClient(self.settings())
@@ -79,7 +79,8 @@ class Load:
         """Sends to every partition in turn; the delivery report writes the ledger."""
         settings = self.settings(compression_type=codec, linger_ms=5, message_timeout_ms=60_000,
                                  request_timeout_ms=5_000, queue_buffering_max_messages=20_000,
-                                 # Only these tell a client that a broker hangs and leads no more.
+                                 # Only these timeouts let a client detect that a hung broker is no longer the
+                                 # leader.
                                  topic_metadata_refresh_interval_ms=500, socket_timeout_ms=1_500)
         settings |= extra
         if "acks" not in extra:
@@ -118,7 +119,7 @@ class Load:
     # Groups
 
     def consume(self, group, number):
-        """A member that commits what it read; commits without an answer stay `unknown`."""
+        """A member that commits what it read; commits without a response stay `unknown`."""
         consumer = ck.Consumer(self.settings(
             group_id=group, enable_auto_commit=False, auto_offset_reset="earliest",
             session_timeout_ms=10_000, heartbeat_interval_ms=1_000, client_id=f"{group}{number}"))
@@ -143,8 +144,7 @@ class Load:
         consumer.close()
 
     def read_again(self):
-        """Reads the newest records of one partition after the other, again and again: under every
-        leader each record must stay what it was."""
+        """Repeatedly reads the newest records of each partition; a record must not change across leaders."""
         consumer = ck.Consumer(self.settings(group_id="again", enable_auto_commit=False,
                                              auto_offset_reset="earliest"))
         turn = 0
@@ -164,7 +164,7 @@ class Load:
         consumer.close()
 
     def commit_alone(self, group):
-        """A consumer without a subscription that commits rising numbers, as fast as it is answered."""
+        """Commits increasing offsets as fast as possible, without joining the group."""
         consumer = ck.Consumer(self.settings(group_id=group, enable_auto_commit=False))
         offset = 0
         while not self.end.is_set():
@@ -181,16 +181,16 @@ class Load:
                 one = sent[answer.topic, answer.partition]
                 one.state = "unknown" if answer.error else "acked"
         except ck.KafkaException as error:
-            # A rebalance refuses the commit; anything else leaves it open.
+            # A rebalance rejects the commit; after any other error its outcome is unknown.
             if error.args[0].code() in REFUSED:
-                self.counts["commits refused"] += 1
+                self.counts["commits rejected"] += 1
                 for one in sent.values():
                     one.state = "refused"
             time.sleep(0.02)
 
 
 class Pauses:
-    """When partitions acknowledged records, and how long they did not."""
+    """Tracks gaps between acknowledgements for each partition."""
 
     SHORT_S = 0.2
 
@@ -220,14 +220,14 @@ class Pauses:
 
 
 def when_ready(ask, timeout_s=60):
-    """Asks again while the broker says that it is not ready yet."""
+    """Retries `ask` while the broker reports that it is not ready."""
     end = time.monotonic() + timeout_s
     while True:
         try:
             return ask()
         except ck.KafkaException as error:
             if error.args[0].code() not in NOT_READY or time.monotonic() > end:
-                raise Broken(f"the broker still answers {error.args[0]} after its start") from error
+                raise Broken(f"the broker still returns {error.args[0]} after startup") from error
             time.sleep(0.1)
 
 

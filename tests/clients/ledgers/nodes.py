@@ -1,4 +1,4 @@
-"""Three brokers of one cluster, each a process of its own, with links between them that can be cut."""
+"""A cluster of three broker processes whose peer links can be blocked."""
 
 import json
 import os
@@ -20,17 +20,17 @@ COMMAND = ("{{binary}} start --data-dir {{data}} --kafka {{kafka}} --ready-file 
 class Nodes:
     """Three brokers and their proxy. `{number}` in a setting stands for the broker's number."""
 
-    def __init__(self, binary, folder, settings=()):
-        self.binary, self.folder = binary, Path(folder)
+    def __init__(self, binary, directory, settings=()):
+        self.binary, self.directory = binary, Path(directory)
         ports = free_ports(6)
         told, listens = ports[:3], ports[3:]
         cluster = ",".join(f"{n}@127.0.0.1:{port}" for n, port in zip(NUMBERS, told))
         settings = " ".join(f"-c {one}" for one in settings)
-        secret = self.folder / "cluster.secret"
+        secret = self.directory / "cluster.secret"
         secret.write_text(os.urandom(32).hex())
         self.brokers = {}
         for number, port in zip(NUMBERS, listens):
-            own = self.folder / f"node-{number}"
+            own = self.directory / f"node-{number}"
             own.mkdir()
             command = COMMAND.format(number=number, cluster=cluster, port=port, secret=secret,
                                      settings=settings.format(number=number))
@@ -42,7 +42,7 @@ class Nodes:
     # Links
 
     def link(self, command):
-        """Gives the proxy a command; returns when it is carried out."""
+        """Sends a command to the proxy and waits until it has been applied."""
         self.proxy.stdin.write(command + "\n")
         self.proxy.stdin.flush()
         if self.proxy.stdout.readline() != "ok\n":
@@ -55,7 +55,7 @@ class Nodes:
         return ",".join(broker.bootstrap for broker in self.brokers.values())
 
     def start(self, *numbers):
-        """Starts brokers at once and waits until each serves: one alone may find no majority."""
+        """Starts brokers concurrently and waits until each is ready; one broker alone may lack a quorum."""
         for number in numbers:
             self.link(f"up {number}")
             self.brokers[number].spawn()
@@ -100,7 +100,7 @@ class Nodes:
     # Commands
 
     def command(self, *arguments, codes=(0,)):
-        """What `highwater ARGUMENTS -o json` answers."""
+        """Runs `highwater ARGUMENTS -o json` and returns its result."""
         got = subprocess.run([self.binary, *arguments, "-o", "json"], capture_output=True, text=True,
                              timeout=120, check=False)
         if got.returncode not in codes:
@@ -117,7 +117,7 @@ class Nodes:
 
 
 def free_ports(count):
-    """Ports that nobody has and that the system gives to no outgoing connection."""
+    """Returns unused ports outside the ephemeral range."""
     held, ports = [], []
     for port in range(21_000 + os.getpid() % 9_000, 32_768):
         one = socket.socket()

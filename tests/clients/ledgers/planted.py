@@ -1,4 +1,4 @@
-"""Proof that the check sees: damages a good ledger in every way and demands that each is found."""
+"""Self-test of the checker: corrupts a valid ledger in several ways and requires each to be detected."""
 
 from .book import Book, Broken, check_commits, check_log
 
@@ -27,7 +27,7 @@ def idempotent_at(log):
         mine = [i for i, (_offset, value) in enumerate(records) if value.startswith("i0-")]
         if len(mine) > 2:
             return where, mine[0], mine[1]
-    raise Broken("the log holds too few idempotent records to damage it")
+    raise Broken("the log holds too few idempotent records to corrupt")
 
 
 def lose(book, log, _fetched):
@@ -102,10 +102,10 @@ DAMAGE = [(lose, "lost"), (move, "elsewhere"), (swap, "order"), (double, "double
 
 
 def detect_all(book, log, fetched):
-    """Each damage, alone, must be named by the check.
+    """Applies each corruption separately and requires the checker to report it.
 
     # Raises
-    `Broken` when one passes unseen or is called something else.
+    `Broken` if a corruption is missed or misreported.
     """
     for damage, word in DAMAGE:
         bad = book.copy(), {w: list(r) for w, r in log.items()}, dict(fetched)
@@ -118,16 +118,16 @@ def detect_all(book, log, fetched):
                 raise Broken(f"planted {damage.__name__} was reported as: {found}") from None
             print(f"planted {damage.__name__}: {found}")
             continue
-        raise Broken(f"planted {damage.__name__} passed unseen")
+        raise Broken(f"planted {damage.__name__} was not detected")
 
 
 def self_test():
-    """Runs `detect_all` on a ledger made up for it."""
+    """Runs `detect_all` on a synthetic ledger."""
     book, log, fetched = example()
     check_commits(book, book, fetched)
     check_log(book, log)
-    fetched[GROUP] = 15  # sent, no answer: allowed
+    fetched[GROUP] = 15  # sent, no response: allowed
     check_commits(book, book, fetched)
     fetched[GROUP] = 12
     detect_all(book, log, fetched)
-    return f"ledger self-test: {len(DAMAGE)} kinds of damage, each found"
+    return f"ledger self-test: {len(DAMAGE)} kinds of corruption, all detected"

@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
-"""Stands before the ports on which the nodes of a cluster listen for each other, and cuts links.
+"""A TCP proxy in front of the peer ports of a cluster, used to simulate network partitions.
 
-    proxy.py NODE=PORT:PORT...      its number, the port that others are told, the port that it listens on
+    proxy.py NODE=PORT:PORT...      node id, advertised port, listening port
 
-Commands come on standard input, a line each, and are answered by `ok`:
+Commands are read from standard input, one per line, and acknowledged with `ok`:
 
-    up NODE          its process is about to start: connections to it are taken
-    down NODE        its process is gone: connections to it are refused
-    cut FROM TO      nothing that FROM says reaches TO any more; what TO says still reaches FROM
-    heal             every link works again, and what was held back arrives
+    up NODE          the node is about to start: accept connections to it
+    down NODE        the node has exited: refuse connections to it
+    cut FROM TO      block traffic from FROM to TO; the other direction still works
+    heal             unblock all links and deliver the delayed bytes
 
-Bytes on a cut link are held back, not lost, as TCP does it when packets are: the ends see silence.
+Bytes on a blocked link are delayed, not lost, as with TCP under packet loss: both ends see only silence.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ NUMBER = slice(12, 16)
 
 class Proxy:
     def __init__(self, nodes):
-        self.nodes = nodes  # number -> (port that others are told, port that the node listens on)
+        self.nodes = nodes  # number -> (advertised port, port that the node listens on)
         self.listeners = {}
         self.links = {(a, b): asyncio.Event() for a in [0, *nodes] for b in [0, *nodes]}
         for link in self.links.values():
@@ -48,7 +48,7 @@ class Proxy:
             link.set()
 
     async def connected(self, node, reader, writer):
-        """Passes on one connection to `node`; its first bytes name the node that connects."""
+        """Forwards one connection to `node`; its first bytes identify the connecting node."""
         try:
             theirs, ours = await asyncio.open_connection("127.0.0.1", self.nodes[node][1])
         except OSError:
@@ -66,7 +66,7 @@ class Proxy:
                              self.pump(theirs, writer, self.links[node, caller], b""))
 
     async def pump(self, reader, writer, link, data):
-        """Passes on what `reader` gives, and its end, while the link works."""
+        """Forwards data and EOF from `reader` while the link is up."""
         try:
             data = data or await reader.read(1 << 16)
             while data:

@@ -1,10 +1,11 @@
-"""Checks that all replicas agree, whoever leads; the self-test plants damage for each check."""
+"""Checks that all replicas agree under every leader; the self-test injects a violation for each check."""
 
 from .book import Broken, place
 
 
 def check_readings(readings):
-    """Every broker, when it led, gave the same records: broker -> (topic, partition) -> [(offset, value)]."""
+    """Checks that every broker served the same records as leader: broker -> (topic, partition) -> [(offset,
+    value)]."""
     (first, expected), *others = readings.items()
     for broker, log in others:
         for (topic, partition), records in expected.items():
@@ -20,7 +21,7 @@ def check_readings(readings):
 
 
 def check_files(differences, ends):
-    """`highwater log diff` found the files equal, up to the end of each log: {(topic, partition): end}."""
+    """Checks that `highwater log diff` found the files equal up to each log end: {(topic, partition): end}."""
     compared = {}
     for one in differences:
         if one["difference"]:
@@ -34,7 +35,7 @@ def check_files(differences, ends):
 
 
 def check_silence(silent, limit):
-    """After the loss of one broker records were taken again within `limit` seconds."""
+    """Checks that produce resumed within `limit` seconds after the loss of one broker."""
     for kind in ("kill -9", "kill -9 of the controller"):
         worst = max(silent.get(kind, [0]))
         if worst > limit:
@@ -42,7 +43,7 @@ def check_silence(silent, limit):
 
 
 def self_test():
-    """Plants each damage in what is right and demands that it is found."""
+    """Injects each violation into valid data and requires it to be detected."""
     log = {("t", 0): [(0, "a"), (1, "b")], ("t", 1): []}
     other = {("t", 0): [(0, "a"), (1, "c")], ("t", 1): []}
     short = {("t", 0): [(0, "a")], ("t", 1): []}
@@ -65,5 +66,5 @@ def self_test():
                 raise Broken(f"planted {damage} was reported as: {found}") from None
             print(f"planted {damage}: {found}")
             continue
-        raise Broken(f"planted {damage} passed unseen")
+        raise Broken(f"planted {damage} was not detected")
     return len(planted)

@@ -1,4 +1,5 @@
-//! The page cache of a disk: what each call does, and what the death of the process leaves.
+//! Disk contract tests: the effect of each call on the page cache, and what survives a process
+//! crash.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +11,18 @@ use super::{Draws, World};
 type DiskOf<W> = <<W as World>::Runtime as Runtime>::Disk;
 type FileOf<W> = <DiskOf<W> as Disk>::File;
 
-const FOLDERS: [&str; 3] = ["", "a", "a/b"];
+const DIRS: [&str; 3] = ["", "a", "a/b"];
 const NAMES: [&str; 4] = ["one", "two", "three", "four"];
 const OPEN_MAX: usize = 6;
 
-/// A name's meaning in the model.
+/// The entry that a path refers to in the model.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Node {
-    Folder,
+    Dir,
     File(usize),
 }
 
-/// What the disk must look like.
+/// The expected state of the disk.
 #[derive(Default)]
 struct Model {
     names: BTreeMap<String, Node>,
@@ -29,8 +30,8 @@ struct Model {
 }
 
 impl Model {
-    fn has_folder(&self, path: &str) -> bool {
-        path.is_empty() || self.names.get(path) == Some(&Node::Folder)
+    fn has_dir(&self, path: &str) -> bool {
+        path.is_empty() || self.names.get(path) == Some(&Node::Dir)
     }
 
     fn file(&self, path: &str) -> Option<usize> {
@@ -40,15 +41,15 @@ impl Model {
         }
     }
 
-    fn entries(&self, folder: &str) -> Vec<DirEntry> {
+    fn entries(&self, dir: &str) -> Vec<DirEntry> {
         let entry = |(path, node): (&String, &Node)| {
             let (parent, name) = split(path);
             let len = match node {
-                Node::Folder => 0,
+                Node::Dir => 0,
                 Node::File(file) => self.files[*file].len() as u64,
             };
-            let is_dir = *node == Node::Folder;
-            (parent == folder).then(|| DirEntry {
+            let is_dir = *node == Node::Dir;
+            (parent == dir).then(|| DirEntry {
                 name: name.to_owned(),
                 is_dir,
                 len,
@@ -65,7 +66,7 @@ struct Open<F> {
     views: Vec<(usize, Bytes)>,
 }
 
-/// Runs `steps` random steps from `seed` on an empty folder of `W`.
+/// Runs `steps` random steps from `seed` on an empty directory of `W`.
 ///
 /// # Panics
 /// When the disk breaks its contract.
@@ -98,12 +99,12 @@ fn step_on_names<W: World>(
     at: &str,
 ) {
     let disk = world.runtime().disk();
-    let folder = draws.of(&FOLDERS);
-    let path = join(folder, draws.of(&NAMES));
+    let dir = draws.of(&DIRS);
+    let path = join(dir, draws.of(&NAMES));
     match draws.below(10) {
         0..=2 => {
             let expected = match model.names.contains_key(&path) {
-                _ if !model.has_folder(folder) => Err(DiskErrorKind::NotFound),
+                _ if !model.has_dir(dir) => Err(DiskErrorKind::NotFound),
                 true => Err(DiskErrorKind::Exists),
                 false => Ok(()),
             };
@@ -137,8 +138,8 @@ fn step_on_names<W: World>(
         }
         4 => {
             let path = draws.of(&["a", "a/b"]);
-            let (folder, _) = split(path);
-            let expected = if model.has_folder(folder) {
+            let (dir, _) = split(path);
+            let expected = if model.has_dir(dir) {
                 Ok(())
             } else {
                 Err(DiskErrorKind::NotFound)
@@ -149,7 +150,7 @@ fn step_on_names<W: World>(
                 "create_dir {path:?}, {at}"
             );
             if expected.is_ok() {
-                model.names.insert(path.to_owned(), Node::Folder);
+                model.names.insert(path.to_owned(), Node::Dir);
             }
         }
         5 => {
@@ -164,37 +165,37 @@ fn step_on_names<W: World>(
             }
         }
         6 => rename(disk, model, &path, draws, at),
-        7 => publish(world, model, folder, &path, draws, at),
+        7 => publish(world, model, dir, &path, draws, at),
         8 if draws.below(4) == 0 => {
-            let known = !folder.is_empty() && model.has_folder(folder);
-            let folder = if folder.is_empty() { "missing" } else { folder };
+            let known = !dir.is_empty() && model.has_dir(dir);
+            let dir = if dir.is_empty() { "missing" } else { dir };
             let expected = if known {
                 Ok(())
             } else {
                 Err(DiskErrorKind::NotFound)
             };
             assert_eq!(
-                kind_of(&disk.remove_dir(folder)),
+                kind_of(&disk.remove_dir(dir)),
                 expected,
-                "remove_dir {folder:?}, {at}"
+                "remove_dir {dir:?}, {at}"
             );
             if known {
-                let inside = format!("{folder}/");
+                let inside = format!("{dir}/");
                 model
                     .names
-                    .retain(|path, _| path != folder && !path.starts_with(&inside));
+                    .retain(|path, _| path != dir && !path.starts_with(&inside));
             }
         }
         _ => {
-            let synced = world.run(disk.sync_dir(folder));
-            let expected = if model.has_folder(folder) {
+            let synced = world.run(disk.sync_dir(dir));
+            let expected = if model.has_dir(dir) {
                 Ok(())
             } else {
                 Err(DiskErrorKind::NotFound)
             };
-            assert_eq!(kind_of(&synced), expected, "sync_dir {folder:?}, {at}");
+            assert_eq!(kind_of(&synced), expected, "sync_dir {dir:?}, {at}");
             assert!(
-                disk.free_bytes().expect("a healthy disk answers") > 0,
+                disk.free_bytes().expect("a healthy disk responds") > 0,
                 "{at}"
             );
             check_all(disk, model, at);
@@ -206,13 +207,13 @@ fn step_on_names<W: World>(
 }
 
 fn rename<D: Disk>(disk: &D, model: &mut Model, from: &str, draws: &mut Draws, at: &str) {
-    let folder = draws.of(&FOLDERS);
-    let to = join(folder, draws.of(&NAMES));
+    let dir = draws.of(&DIRS);
+    let to = join(dir, draws.of(&NAMES));
     let node = model
         .names
         .get(from)
         .copied()
-        .filter(|_| model.has_folder(folder));
+        .filter(|_| model.has_dir(dir));
     let expected = if node.is_some() {
         Ok(())
     } else {
@@ -227,8 +228,8 @@ fn rename<D: Disk>(disk: &D, model: &mut Model, from: &str, draws: &mut Draws, a
         model.names.remove(from);
         model.names.insert(to, node);
     }
-    // A folder neither replaces nor is replaced.
-    if model.has_folder("a") && model.has_folder("a/b") {
+    // A directory can be neither the source nor the target of a replacing rename.
+    if model.has_dir("a") && model.has_dir("a/b") {
         assert_eq!(
             kind_of(&disk.rename("a/b", "a")),
             Err(DiskErrorKind::Exists),
@@ -240,14 +241,14 @@ fn rename<D: Disk>(disk: &D, model: &mut Model, from: &str, draws: &mut Draws, a
 fn publish<W: World>(
     world: &W,
     model: &mut Model,
-    folder: &str,
+    dir: &str,
     path: &str,
     draws: &mut Draws,
     at: &str,
 ) {
     let content = draws.some_bytes(5000);
     let published = world.run(world.runtime().disk().publish(path, content.clone().into()));
-    let expected = if model.has_folder(folder) {
+    let expected = if model.has_dir(dir) {
         Ok(())
     } else {
         Err(DiskErrorKind::NotFound)
@@ -325,7 +326,9 @@ fn step_on_file<W: World>(
                     .views
                     .retain(|(position, view)| position + view.len() <= len);
             }
-            handle.truncate(len as u64).expect("a healthy disk cuts");
+            handle
+                .truncate(len as u64)
+                .expect("a healthy disk truncates");
             content.truncate(len);
         }
         8 => world.run(handle.sync()).expect("a healthy disk syncs"),
@@ -357,23 +360,23 @@ fn step_on_file<W: World>(
 }
 
 fn check_all<D: Disk>(disk: &D, model: &Model, at: &str) {
-    for folder in FOLDERS {
-        let listed = disk.list(folder);
-        if model.has_folder(folder) {
+    for dir in DIRS {
+        let listed = disk.list(dir);
+        if model.has_dir(dir) {
             assert_eq!(
-                listed.expect("the folder is there"),
-                model.entries(folder),
+                listed.expect("the directory is there"),
+                model.entries(dir),
                 "{at}"
             );
         } else {
             assert_eq!(
                 kind_of(&listed),
                 Err(DiskErrorKind::NotFound),
-                "list {folder:?}, {at}"
+                "list {dir:?}, {at}"
             );
         }
         for name in NAMES {
-            let path = join(folder, name);
+            let path = join(dir, name);
             let read = disk.read(&path);
             match model.file(&path) {
                 Some(file) => assert!(
@@ -390,11 +393,11 @@ fn check_all<D: Disk>(disk: &D, model: &Model, at: &str) {
     }
 }
 
-fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() {
+fn join(dir: &str, name: &str) -> String {
+    if dir.is_empty() {
         name.to_owned()
     } else {
-        format!("{folder}/{name}")
+        format!("{dir}/{name}")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Ordered keys: what each call answers, and which writes a crash may take.
+//! Key-value store contract tests: the result of each call, and which writes a crash may lose.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,7 +8,7 @@ use highwater_runtime::{Kv, KvOp, Runtime};
 
 use super::{Draws, World};
 
-const FOLDER: &str = "index";
+const DIR: &str = "index";
 
 type Map = BTreeMap<Bytes, Bytes>;
 
@@ -23,7 +23,7 @@ impl Model {
     }
 }
 
-/// Runs `steps` random steps from `seed` on an empty folder of `W`; `crash` ends the process and
+/// Runs `steps` random steps from `seed` on an empty directory of `W`; `crash` ends the process and
 /// starts the next one.
 ///
 /// # Panics
@@ -31,7 +31,7 @@ impl Model {
 pub fn random_steps<W: World>(seed: u64, steps: usize, crash: impl Fn(W, &mut Draws) -> W) {
     let mut draws = Draws::new(seed);
     let mut world = W::start(seed);
-    let mut kv = world.runtime().open_kv(FOLDER).expect("an empty folder");
+    let mut kv = world.runtime().open_kv(DIR).expect("an empty directory");
     let mut model = Model {
         history: vec![Map::new()],
     };
@@ -43,8 +43,8 @@ pub fn random_steps<W: World>(seed: u64, steps: usize, crash: impl Fn(W, &mut Dr
                 world = crash(world, &mut draws);
                 kv = world
                     .runtime()
-                    .open_kv(FOLDER)
-                    .expect("a crash damages nothing");
+                    .open_kv(DIR)
+                    .expect("a crash corrupts nothing");
                 let kept = all(&kv);
                 let possible = model.history.contains(&kept);
                 assert!(
@@ -61,16 +61,13 @@ pub fn random_steps<W: World>(seed: u64, steps: usize, crash: impl Fn(W, &mut Dr
             }
             3 if draws.below(6) == 0 => {
                 drop(kv);
+                world.runtime().destroy_kv(DIR).expect("it can be removed");
                 world
                     .runtime()
-                    .destroy_kv(FOLDER)
-                    .expect("it can be removed");
-                world
-                    .runtime()
-                    .destroy_kv(FOLDER)
+                    .destroy_kv(DIR)
                     .expect("removing nothing is no error");
-                kv = world.runtime().open_kv(FOLDER).expect("an empty folder");
-                assert_eq!(all(&kv), Map::new(), "a store made anew, {at}");
+                kv = world.runtime().open_kv(DIR).expect("an empty directory");
+                assert_eq!(all(&kv), Map::new(), "a store recreated, {at}");
                 // The removal is not durable before the next sync.
                 model.history.push(Map::new());
             }
@@ -128,7 +125,8 @@ fn all<K: Kv>(kv: &K) -> Map {
         .collect()
 }
 
-/// One of few keys, so that steps hit the same ones. Some are a prefix of another, one is empty.
+/// Draws from a small key set, so that steps collide. Some keys are prefixes of others; one is
+/// empty.
 fn key(draws: &mut Draws) -> Bytes {
     let len = draws.below(4);
     (0..len).map(|_| draws.of(&[0, 1, b'k', 0xFE])).collect()

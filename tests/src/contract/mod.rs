@@ -1,4 +1,4 @@
-//! The contract of the traits of `highwater-runtime`, as test functions that run on any world.
+//! Contract tests for the `highwater-runtime` traits, generic over the runtime implementation.
 //!
 //! Each takes a seed and compares random steps with a model; a failure names the seed. Every member
 //! of these traits should have a test here.
@@ -18,29 +18,29 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 pub use worlds::{Real, Sim};
 
-/// One process on one data folder.
+/// One process on one data directory.
 pub trait World: Sized {
-    /// What the engine gets.
+    /// The runtime implementation under test.
     type Runtime: Runtime;
 
-    /// A process on an empty data folder.
+    /// Starts a process on an empty data directory.
     fn start(seed: u64) -> Self;
 
-    /// The process's world.
+    /// Returns the process's runtime.
     fn runtime(&self) -> &Self::Runtime;
 
     /// Runs `main` and what it spawns until `main` is ready.
     fn run<T>(&self, main: impl Future<Output = T>) -> T;
 
-    /// The process dies; the next one starts on the same data folder and page cache.
+    /// Crashes the process and starts a new one on the same data directory and page cache.
     fn crash(self) -> Self;
 }
 
-/// Random choices of a test, from its seed.
+/// A seeded source of random choices for a test.
 pub struct Draws(ChaCha8Rng);
 
 impl Draws {
-    /// The choices of `seed`.
+    /// Creates a source from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(ChaCha8Rng::seed_from_u64(seed))

@@ -1,4 +1,4 @@
-//! Connections: bytes arrive whole, in order, and ends are seen.
+//! Network contract tests: bytes arrive intact and in order, and the peer observes a close.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub fn random_streams<W: World>(seed: u64) {
                     .net()
                     .connect(&addr, LIMIT)
                     .await
-                    .expect("somebody listens");
+                    .expect("the port is open");
                 let expected = parts.concat();
                 let (all, received) = oneshot::channel();
                 // The peer echoes while this side still sends: without a reader beside the writer
@@ -101,7 +101,7 @@ async fn read_to_end<R: Reader>(mut reader: R) -> Vec<u8> {
     }
 }
 
-/// Ports and connections that are refused, taken, or gone.
+/// Checks ports that are in use and connections that are refused or closed.
 ///
 /// # Panics
 /// When the network breaks its contract.
@@ -114,7 +114,7 @@ pub fn refusals<W: World>(seed: u64) {
         let again = net.listen(&addr).await.map(drop);
         assert_eq!(again, Err(NetError::InUse), "a second listen on {addr}");
 
-        let (mut reader, mut writer) = net.connect(&addr, LIMIT).await.expect("somebody listens");
+        let (mut reader, mut writer) = net.connect(&addr, LIMIT).await.expect("the port is open");
         drop(listener.accept().await.expect("the port is bound"));
         let mut into = BytesMut::with_capacity(16);
         let end = reader.read(&mut into).await;
@@ -136,11 +136,7 @@ pub fn refusals<W: World>(seed: u64) {
 
         drop(listener);
         let refused = net.connect(&addr, LIMIT).await.map(drop);
-        assert_eq!(
-            refused,
-            Err(NetError::Refused),
-            "connect where nobody listens"
-        );
+        assert_eq!(refused, Err(NetError::Refused), "connect to a closed port");
         let bound = net
             .listen(&addr)
             .await
@@ -149,7 +145,7 @@ pub fn refusals<W: World>(seed: u64) {
     });
 }
 
-/// A peer that does not read stops its writer, and nothing is lost meanwhile.
+/// Checks that a peer that does not read applies backpressure to the writer, without data loss.
 ///
 /// # Panics
 /// When the network breaks its contract.
@@ -171,7 +167,7 @@ pub fn slow_reader<W: World>(seed: u64) {
                 .net()
                 .connect(&addr, LIMIT)
                 .await
-                .expect("somebody listens");
+                .expect("the port is open");
             writer
                 .write_all(&mut vec![part])
                 .await
@@ -182,7 +178,7 @@ pub fn slow_reader<W: World>(seed: u64) {
         let (reader, _writer, _) = listener.accept().await.expect("the port is bound");
         runtime.sleep(Duration::from_millis(50)).await;
         let waits = matches!(told.try_recv(), Ok(None));
-        assert!(waits, "24 MiB went into a connection that nobody reads");
+        assert!(waits, "24 MiB went into a connection that is never read");
         assert!(
             read_to_end(reader).await == sent,
             "seed {seed}: bytes changed on the way"

@@ -1,7 +1,7 @@
-//! What a power loss may take from a disk, and what it may not.
+//! Power loss contract tests: which data a disk may lose and which it must keep.
 //!
-//! Only the simulated machine can lose its power in a test. The model here is the contract of both
-//! worlds.
+//! Only the simulated machine can lose power in a test, but the model is the contract for both
+//! runtimes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use highwater_sim_disk::{SimFile, Tear};
 
 use super::{Draws, Sim, World};
 
-const FOLDERS: [&str; 2] = ["a", "b"];
+const DIRS: [&str; 2] = ["a", "b"];
 const NAMES: [&str; 3] = ["one", "two", "three"];
 
-/// A file: what it holds, and how much of that is durable.
+/// A file's content and how much of it is durable.
 #[derive(Clone, Default)]
 struct Content {
     bytes: Vec<u8>,
@@ -26,7 +26,7 @@ struct Content {
 struct Model {
     files: Vec<Content>,
     names: BTreeMap<String, usize>,
-    /// Per folder: the names as of its last sync.
+    /// Per directory: the names as of its last sync.
     durable: BTreeMap<String, usize>,
     /// The other files that each name has had since then.
     also: BTreeMap<String, BTreeSet<usize>>,
@@ -54,8 +54,8 @@ impl Model {
         self.renames.retain(|(from, to)| from != path && to != path);
     }
 
-    fn synced_folder(&mut self, folder: &str) {
-        let inside = |path: &str| path.starts_with(&format!("{folder}/"));
+    fn synced_dir(&mut self, dir: &str) {
+        let inside = |path: &str| path.starts_with(&format!("{dir}/"));
         self.durable.retain(|path, _| !inside(path));
         let now: Vec<_> = self.names.iter().filter(|(path, _)| inside(path)).collect();
         for (path, file) in now {
@@ -75,11 +75,11 @@ impl Model {
 pub fn random_losses(seed: u64, steps: usize) {
     let mut draws = Draws::new(seed);
     let mut world = Sim::start(seed);
-    for folder in FOLDERS {
+    for dir in DIRS {
         world
             .0
             .disk()
-            .create_dir(folder)
+            .create_dir(dir)
             .expect("an empty disk takes it");
     }
     world
@@ -103,8 +103,8 @@ pub fn random_losses(seed: u64, steps: usize) {
 
 fn change(world: &Sim, model: &mut Model, open: &mut Vec<(SimFile, usize)>, draws: &mut Draws) {
     let disk = world.0.disk();
-    let folder = draws.of(&FOLDERS);
-    let path = format!("{folder}/{}", draws.of(&NAMES));
+    let dir = draws.of(&DIRS);
+    let path = format!("{dir}/{}", draws.of(&NAMES));
     match draws.below(12) {
         0 => {
             if let Ok(handle) = disk.create(&path) {
@@ -121,7 +121,7 @@ fn change(world: &Sim, model: &mut Model, open: &mut Vec<(SimFile, usize)>, draw
             }
         }
         2 => {
-            let to = format!("{}/{}", draws.of(&FOLDERS), draws.of(&NAMES));
+            let to = format!("{}/{}", draws.of(&DIRS), draws.of(&NAMES));
             if path != to && disk.rename(&path, &to).is_ok() {
                 model.touch(&path);
                 model.touch(&to);
@@ -148,13 +148,11 @@ fn change(world: &Sim, model: &mut Model, open: &mut Vec<(SimFile, usize)>, draw
                 longest: len,
             });
             model.bind(&path, model.files.len() - 1);
-            model.synced_folder(folder);
+            model.synced_dir(dir);
         }
         4 => {
-            world
-                .run(disk.sync_dir(folder))
-                .expect("a healthy disk syncs");
-            model.synced_folder(folder);
+            world.run(disk.sync_dir(dir)).expect("a healthy disk syncs");
+            model.synced_dir(dir);
         }
         _ if open.is_empty() => {}
         5..=8 => {
@@ -169,7 +167,9 @@ fn change(world: &Sim, model: &mut Model, open: &mut Vec<(SimFile, usize)>, draw
             let (handle, file) = &open[draws.below(open.len())];
             let content = &mut model.files[*file];
             let len = draws.below(content.bytes.len() + 1);
-            handle.truncate(len as u64).expect("a healthy disk cuts");
+            handle
+                .truncate(len as u64)
+                .expect("a healthy disk truncates");
             content.bytes.truncate(len);
             content.durable = content.durable.min(len);
         }
@@ -183,14 +183,14 @@ fn change(world: &Sim, model: &mut Model, open: &mut Vec<(SimFile, usize)>, draw
     }
 }
 
-/// Checks what a loss left against `model`; answers the model of the disk as it is now.
+/// Checks the disk after a power loss against `model` and returns a model of its new state.
 fn check(world: &Sim, model: &Model, at: &str) -> Model {
     let disk = world.0.disk();
     let mut next = Model::default();
     let mut found: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-    for folder in FOLDERS {
-        for entry in disk.list(folder).expect("a durable folder stays") {
-            let path = format!("{folder}/{}", entry.name);
+    for dir in DIRS {
+        for entry in disk.list(dir).expect("a durable directory stays") {
+            let path = format!("{dir}/{}", entry.name);
             let bytes = disk.read(&path).expect("a healthy disk reads").to_vec();
             if path.ends_with(".tmp") {
                 continue;
@@ -238,7 +238,8 @@ fn check(world: &Sim, model: &Model, at: &str) -> Model {
     next
 }
 
-/// Whether a loss can leave `bytes` of `content`: the durable part whole, and anything behind it.
+/// Returns whether `bytes` may remain of `content` after a power loss: the durable prefix intact,
+/// followed by anything.
 fn survives(content: &Content, bytes: &[u8]) -> bool {
     bytes.starts_with(&content.bytes[..content.durable]) && bytes.len() <= content.longest
 }

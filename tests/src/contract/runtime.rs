@@ -1,4 +1,4 @@
-//! Clocks, randomness, tasks.
+//! Runtime contract tests: clocks, randomness and tasks.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,10 +9,10 @@ use highwater_runtime::task::{Either, first, within};
 
 use super::World;
 
-/// Time, tasks and draws.
+/// Checks clocks, tasks and random draws.
 ///
 /// # Panics
-/// When the world breaks its contract.
+/// When the runtime breaks its contract.
 pub fn clocks_tasks_and_draws<W: World>(seed: u64) {
     let world = W::start(seed);
     let runtime = world.runtime().clone();
@@ -23,11 +23,11 @@ pub fn clocks_tasks_and_draws<W: World>(seed: u64) {
         assert!(runtime.mono() >= before + pause, "a sleep ended early");
         assert!(
             runtime.wall_ms() >= wall + 10,
-            "the wall clock stands still"
+            "the wall clock does not advance"
         );
         assert!(
             wall > 1_600_000_000_000,
-            "the wall clock says {wall} ms after 1970"
+            "the wall clock reads {wall} ms after 1970"
         );
 
         let late = runtime.sleep(Duration::from_secs(60));
@@ -53,10 +53,10 @@ pub fn clocks_tasks_and_draws<W: World>(seed: u64) {
     });
 }
 
-/// Every start of a process on one data folder has its own number.
+/// Checks that every process started on a data directory gets a distinct incarnation id.
 ///
 /// # Panics
-/// When the world breaks its contract.
+/// When the runtime breaks its contract.
 pub fn incarnations<W: World>(seed: u64) {
     let mut world = W::start(seed);
     let mut seen = Vec::new();

@@ -1,4 +1,4 @@
-//! The two worlds: this machine, and the simulated devices.
+//! Test environments for the real runtime and the simulated runtime.
 
 use std::future::Future;
 
@@ -8,24 +8,24 @@ use tempfile::TempDir;
 
 use super::World;
 
-/// A process on this machine, in a temporary folder. A crash drops everything without a sync,
-/// which leaves what a kill leaves: the page cache.
+/// A real process in a temporary directory. A crash drops everything without an fsync, so the page
+/// cache survives, as after SIGKILL.
 pub struct Real {
-    folder: TempDir,
+    dir: TempDir,
     runtime: RealRuntime,
 }
 
 impl Real {
-    /// Where the data folder is.
+    /// Returns the path of the data directory.
     #[must_use]
-    pub fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+    pub fn dir(&self) -> &std::path::Path {
+        self.dir.path()
     }
 
-    fn on(folder: TempDir) -> Self {
-        let disk = RealDisk::open(folder.path()).expect("nobody else uses the folder");
+    fn on(dir: TempDir) -> Self {
+        let disk = RealDisk::open(dir.path()).expect("the directory is not in use");
         Self {
-            folder,
+            dir,
             runtime: RealRuntime::new(disk).expect("the system gives random bytes"),
         }
     }
@@ -35,7 +35,7 @@ impl World for Real {
     type Runtime = RealRuntime;
 
     fn start(_seed: u64) -> Self {
-        Self::on(tempfile::tempdir().expect("a temporary folder"))
+        Self::on(tempfile::tempdir().expect("a temporary directory"))
     }
 
     fn runtime(&self) -> &RealRuntime {
@@ -47,9 +47,9 @@ impl World for Real {
     }
 
     fn crash(self) -> Self {
-        let Self { folder, runtime } = self;
+        let Self { dir, runtime } = self;
         drop(runtime);
-        Self::on(folder)
+        Self::on(dir)
     }
 }
 

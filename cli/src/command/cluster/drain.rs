@@ -1,4 +1,4 @@
-//! `highwater cluster drain` and `cluster undrain`: leaderships leave a broker and come back.
+//! `highwater cluster drain` and `cluster undrain`: move leadership off a broker and back.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,22 +17,23 @@ Examples:
   highwater cluster drain 2
   highwater cluster drain 2 --timeout 300
 
-The broker goes on to hold its replicas, and to lead what no other replica in sync could lead. A stop by
-SIGTERM gives leaderships away as well; after a drain they do not come back by themselves. Exit code 5 when
-others did not take over in time: they go on to do so.";
+A drained broker keeps its replicas, and still leads partitions that no other in-sync replica can
+lead. SIGTERM also hands over leadership, but after a drain leadership does not return
+automatically. Exit code 5 if the handover does not finish in time; it continues in the
+background.";
 
 pub(super) const UNDRAIN_EXAMPLES: &str = "\
 Examples:
   highwater cluster undrain 2 --dry-run
   highwater cluster undrain 2
 
-It gets the leaderships of the partitions whose first replica it holds, as soon as that is in sync. Exit code 5
-when some are not in time.";
+The broker becomes leader of the partitions for which it is the preferred replica, once those
+replicas are in the ISR. Exit code 5 if some do not join the ISR in time.";
 
-/// The setting that keeps a broker from leading.
+/// The setting that excludes a broker from leadership.
 const SETTING: &str = "broker.drained";
 
-/// The pause between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Arguments of `cluster drain`.
@@ -40,9 +41,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct DrainArgs {
     #[command(flatten)]
     moving: Moving,
-    /// The broker's number.
+    /// The broker id.
     broker: i32,
-    /// How long to wait until others lead.
+    /// How long to wait for other brokers to take over leadership.
     #[arg(long, value_name = "SECONDS", default_value = "60")]
     timeout: u64,
 }
@@ -52,9 +53,9 @@ pub struct DrainArgs {
 pub struct UndrainArgs {
     #[command(flatten)]
     moving: Moving,
-    /// The broker's number.
+    /// The broker id.
     broker: i32,
-    /// How long to wait until its replicas are in sync.
+    /// How long to wait for the broker's replicas to join the ISR.
     #[arg(long, value_name = "SECONDS", default_value = "60")]
     timeout: u64,
 }
@@ -74,9 +75,11 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
         })
         .collect();
     if moving.dry_run {
-        // `after` names every candidate: the controller chooses one when the time comes.
-        let nothing =
-            format!("nothing would move: broker {id} leads no partition that another one can lead");
+        // `after` lists every candidate: the controller picks one during the actual drain.
+        let nothing = format!(
+            "nothing would change: broker {id} leads no partition that another broker can \
+                lead"
+        );
         return moving.print_leaders(&moved, &nothing);
     }
     client.alter_configs(
@@ -104,8 +107,8 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
             return Err(Failure {
                 code: exit::TIMED_OUT,
                 message: format!(
-                    "broker {id} still leads {} that others can lead, after {} seconds. They go \
-                     on to take over; `highwater cluster status` shows how far it is.",
+                    "broker {id} still leads {} that other brokers can lead after {} seconds. The \
+                     handover continues; check its progress with `highwater cluster status`.",
                     output::count(late.len() as u64, "partition"),
                     args.timeout
                 ),
@@ -116,7 +119,7 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
     let rest = match left.len() {
         0 => "nothing".to_owned(),
         count => format!(
-            "only {} that no other live, undrained broker has in sync: {}",
+            "only {} with no other live, undrained broker in the ISR: {}",
             output::count(count as u64, "partition"),
             first_of(&left)
         ),
@@ -148,13 +151,14 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
         }
     }
     if moving.dry_run {
-        let nothing = format!("nothing would move: broker {id} leads all that it should");
+        let nothing =
+            format!("nothing would change: broker {id} leads all its preferred partitions");
         return moving.print_leaders(&due, &nothing);
     }
-    moving.print_with(&due, &format!("broker {id} may lead again"))
+    moving.print_with(&due, &format!("broker {id} is undrained"))
 }
 
-/// Waits until broker `id` is in sync in every partition whose first replica it holds.
+/// Waits until broker `id` is in the ISR of every partition for which it is the preferred replica.
 fn catch_up(client: &mut Client, id: i32, seconds: u64) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
@@ -170,8 +174,9 @@ fn catch_up(client: &mut Client, id: i32, seconds: u64) -> Result<(), Failure> {
             return Err(Failure {
                 code: exit::TIMED_OUT,
                 message: format!(
-                    "broker {id} may lead again, and its replicas of {} are not in sync after \
-                     {seconds} seconds. `highwater cluster elect` gives it their leaderships later.",
+                    "broker {id} is undrained, but its replicas of {} are not in the ISR after \
+                     {seconds} seconds. Run `highwater cluster elect` later to restore its \
+                     leadership.",
                     output::count(late, "partition")
                 ),
             });
@@ -180,16 +185,17 @@ fn catch_up(client: &mut Client, id: i32, seconds: u64) -> Result<(), Failure> {
     }
 }
 
-/// The cluster, which must have a live broker `id`.
+/// Fetches the cluster view. Fails unless broker `id` is registered and unfenced.
 fn view_with(client: &mut Client, id: i32) -> Result<View, Failure> {
     let view = View::of(client)?;
     match view.standing.get(&id) {
         Some(Standing::Live | Standing::Drained | Standing::OutOfReach) => Ok(view),
         Some(Standing::Fenced) => Err(Failure::failed(format!(
-            "broker {id} is fenced: it leads nothing. `highwater cluster status` shows when it is back."
+            "broker {id} is fenced and leads no partitions. Check its state with `highwater \
+             cluster status`."
         ))),
         None => Err(Failure::failed(format!(
-            "there is no broker {id}: `highwater cluster status` shows all"
+            "broker {id} does not exist: `highwater cluster status` lists the brokers"
         ))),
     }
 }

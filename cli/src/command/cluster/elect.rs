@@ -1,4 +1,4 @@
-//! `highwater cluster elect`: the first replica of each partition leads it again.
+//! `highwater cluster elect`: preferred and unclean leader elections.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -18,23 +18,23 @@ Examples:
   highwater cluster elect --dry-run
   highwater cluster elect
   highwater cluster elect orders payments:3
-  highwater cluster elect orders:0 --unclean         when the brokers in sync are lost for good
+  highwater cluster elect orders:0 --unclean         when the whole ISR is permanently lost
 
---unclean lets any live replica lead a partition that nobody complete can lead: acknowledged records that
-it lacks are lost.";
+With --unclean, any live replica may become leader of a partition that has no live replica in the
+ISR or ELR. Acknowledged records that the new leader lacks are lost.";
 
 /// Arguments of `cluster elect`.
 #[derive(Args)]
 pub struct ElectArgs {
     #[command(flatten)]
     moving: Moving,
-    /// Topics, or single partitions [default: all].
+    /// Topics or individual partitions [default: all].
     #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
     which: Vec<Which>,
-    /// Where no complete replica is there, let any other lead.
+    /// Elect an out-of-sync replica if no ISR or ELR member is available.
     #[arg(long, requires = "which")]
     unclean: bool,
-    /// Do not ask before an unclean election.
+    /// Do not ask for confirmation of an unclean election.
     #[arg(short, long, requires = "unclean")]
     yes: bool,
 }
@@ -53,9 +53,9 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let due: Vec<(String, i32)> = due.into_iter().map(place).collect();
     if !moving.dry_run && !due.is_empty() {
         let count = output::count(due.len() as u64, "partition");
-        let plan = format!("records that are lost, for leaders of {count}");
+        let plan = format!("possible data loss from unclean election in {count}");
         if args.unclean && !args.yes && !confirmed("accept", &plan)? {
-            return Err(Failure::failed("nobody was elected"));
+            return Err(Failure::failed("cancelled: no leader was elected"));
         }
         let election = match args.unclean {
             true => Election::Unclean,
@@ -75,7 +75,7 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
         };
         let led = |known: Partition| vec![known.leader];
         let first = |known: Partition| known.replicas.first().copied().into_iter().collect();
-        // One of the live replicas, which the controller chooses.
+        // The controller picks one of the live replicas.
         let there = |known: Partition| {
             let there = known.replicas.into_iter();
             there.filter(|id| before.brokers.contains_key(id)).collect()
@@ -92,15 +92,15 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
         }
     });
     let nothing = match args.unclean {
-        true => "nothing to do: there is no partition without a leader",
-        false if is_all => "nothing to do: the first replica of each partition leads it",
+        true => "nothing to do: every partition has a leader",
+        false if is_all => "nothing to do: every partition is led by its preferred replica",
         false => "nothing else to do",
     };
     moving.print_leaders(&moved.collect::<Vec<_>>(), nothing)
 }
 
-/// Takes partitions out of `due` whose first replica is on a drained broker, and says so. Returns
-/// whether there were any.
+/// Removes from `due` the partitions whose preferred replica is on a drained broker, and reports
+/// them on standard error. Returns whether any were removed.
 fn leave_out_drained(
     client: &mut Client,
     due: &mut Vec<(String, Partition)>,
@@ -116,14 +116,15 @@ fn leave_out_drained(
             let count = output::count((before - due.len()) as u64, "partition");
             writeln!(
                 io::stderr(),
-                "Broker {id} is drained: it leads {count} again after `highwater cluster undrain {id}`."
+                "Broker {id} is drained: skipped {count}. Run `highwater cluster undrain {id}` to \
+                 restore its leadership."
             )?;
         }
     }
     Ok(due.len() < all)
 }
 
-/// The partitions that `which` names, each once; all partitions if it is empty.
+/// The partitions selected by `which`, without duplicates; all partitions if it is empty.
 fn chosen(
     client: &mut Client,
     cluster: &Cluster,

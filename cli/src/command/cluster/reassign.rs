@@ -1,4 +1,4 @@
-//! `highwater cluster reassign`: moves replicas to other brokers.
+//! `highwater cluster reassign`: reassigns replicas to other brokers.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -22,12 +22,13 @@ Examples:
   highwater cluster reassign orders:0 --to 4,1,2
   highwater cluster reassign orders --cancel
 
-The first broker is the one that leads when leaderships are balanced next; `highwater cluster elect` does
-that at once. For a whole topic the list turns from partition to partition, so that all of them lead some.
-The old replicas stay until the new ones have everything. Exit code 5 when they have not within the time
-of --wait; the move goes on. --cancel brings back the old replicas but, as in Kafka, not their order.";
+The first broker listed becomes the preferred leader. It takes over at the next leader rebalance,
+or immediately with `highwater cluster elect`. For a whole topic the list is rotated per partition
+to spread leadership. The old replicas are kept until the new ones have caught up. Exit code 5 if
+--wait times out; the reassignment continues. --cancel restores the old replicas but, as in Kafka,
+not their order.";
 
-/// The pause between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Arguments of `cluster reassign`.
@@ -36,19 +37,19 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct ReassignArgs {
     #[command(flatten)]
     moving: Moving,
-    /// A topic, or one partition of it.
+    /// A topic or one of its partitions.
     #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
     which: Which,
-    /// The brokers that hold it then.
+    /// The target brokers, preferred leader first.
     #[arg(long, value_name = "BROKER,...", value_delimiter = ',')]
     to: Vec<i32>,
-    /// Take back moves that are under way.
+    /// Cancel reassignments in progress.
     #[arg(long)]
     cancel: bool,
-    /// Do not ask before a partition gets fewer replicas than it has.
+    /// Do not ask for confirmation before reducing the replication factor.
     #[arg(short, long)]
     yes: bool,
-    /// Wait until the replicas are there, at most so long [default: 3600].
+    /// Wait up to this long for the reassignment to complete [default: 3600].
     #[arg(long, value_name = "SECONDS", num_args = 0..=1)]
     #[arg(default_missing_value = "3600")]
     wait: Option<u64>,
@@ -63,7 +64,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     }
     let under_way = client.moves()?;
     let (mut moves, mut moved) = (BTreeMap::new(), Vec::new());
-    // How many replicas each partition has that is to have fewer.
+    // The current replica count of each partition whose replication factor is being reduced.
     let mut shrinking = Vec::new();
     for partition in args.which.of(&topic)? {
         let place = (topic.name.clone(), partition.index);
@@ -92,7 +93,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     }
     if !moving.dry_run && !args.yes && !args.may_shrink(&shrinking)? {
         return Err(Failure::failed(format!(
-            "no replicas of topic {:?} were moved",
+            "cancelled: no replicas of topic {:?} were reassigned",
             topic.name
         )));
     }
@@ -103,9 +104,9 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
             arrive(&mut client, moves.keys().cloned().collect(), seconds)?;
         }
     }
-    // An operator may stop a broker because of this output, so it must say whether the records are
-    // on the other brokers yet. A cancelled move ends at once, unless too few of the old replicas
-    // are in sync.
+    // An operator may stop a broker based on this output, so it must show whether the reassignment
+    // has completed. A cancellation completes immediately, unless too few of the old replicas are
+    // in the ISR.
     let is_back = args.cancel
         && (moving.dry_run
             || client
@@ -113,45 +114,47 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
                 .keys()
                 .all(|place| !moves.contains_key(place)));
     let is_there = args.wait.is_some() || is_back;
-    let now = if is_there { "now" } else { "on the way to" };
+    let now = if is_there { "now" } else { "reassigning to" };
     let nothing = format!(
-        "nothing to cancel: no replicas of {} are on their way",
+        "nothing to cancel: no reassignment of {} is in progress",
         args.which
     );
     moving.print("replicas", now, &moved, &nothing)
 }
 
 impl ReassignArgs {
-    /// Refuses the lists that the controller would: Kafka's request cannot ask it without acting.
+    /// Validates the target brokers as the controller would. AlterPartitionReassignments has no
+    /// validate-only mode.
     fn check_brokers(&self, client: &mut Client) -> Result<(), Failure> {
         let known = client.brokers()?.brokers;
         for (at, id) in self.to.iter().enumerate() {
             if !known.contains_key(id) {
                 return Err(Failure::failed(format!(
-                    "no broker {id} is registered: `highwater cluster status` names all"
+                    "broker {id} is not registered: `highwater cluster status` lists the brokers"
                 )));
             }
             if self.to[..at].contains(id) {
-                return Err(Failure::usage(format!("--to names broker {id} twice")));
+                return Err(Failure::usage(format!("--to lists broker {id} twice")));
             }
         }
         Ok(())
     }
 
-    /// Says which of the new brokers are down: the move waits for them.
+    /// Warns about fenced target brokers: the reassignment waits for them.
     fn warn_of_absent(&self, client: &mut Client) -> Result<(), Failure> {
         let known = client.brokers()?.brokers;
         let is_absent = |id: &&i32| known.get(id).is_some_and(|broker| broker.is_fenced);
         for id in self.to.iter().filter(is_absent) {
             writeln!(
                 io::stderr(),
-                "Broker {id} is down: replicas that it lacks wait for it. --cancel takes the move back."
+                "Broker {id} is down: a reassignment that adds a replica on it waits until it is \
+                 back. Use --cancel to cancel the reassignment."
             )?;
         }
         Ok(())
     }
 
-    /// The brokers for one partition, the preferred leader first.
+    /// The target replicas of one partition, preferred leader first.
     fn target(&self, partition: i32) -> Vec<i32> {
         let mut target = self.to.clone();
         if self.which.partition.is_none() {
@@ -161,7 +164,7 @@ impl ReassignArgs {
         target
     }
 
-    /// Asks whether partitions may have fewer replicas than they have, if `shrinking` names any.
+    /// Asks the user to confirm a lower replication factor, unless `shrinking` is empty.
     fn may_shrink(&self, shrinking: &[usize]) -> Result<bool, Failure> {
         let Some(most) = shrinking.iter().max() else {
             return Ok(true);
@@ -177,7 +180,7 @@ impl ReassignArgs {
     }
 }
 
-/// Waits until no replicas of `places` are being moved any more.
+/// Waits until no partition in `places` is being reassigned.
 fn arrive(client: &mut Client, places: Vec<(String, i32)>, seconds: u64) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
@@ -191,8 +194,8 @@ fn arrive(client: &mut Client, places: Vec<(String, i32)>, seconds: u64) -> Resu
             return Err(Failure {
                 code: exit::TIMED_OUT,
                 message: format!(
-                    "replicas of {} are still on their way after {seconds} seconds. They go on; \
-                     `highwater cluster status` shows when they are there.",
+                    "the reassignment of {} is still in progress after {seconds} seconds. It \
+                     continues; check its progress with `highwater cluster status`.",
                     output::count(left, "partition")
                 ),
             });

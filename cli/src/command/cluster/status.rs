@@ -1,4 +1,4 @@
-//! `highwater cluster status`: the brokers, the controller, and partitions in trouble.
+//! `highwater cluster status`: brokers, controller and unhealthy partitions.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -19,15 +19,15 @@ use crate::client::{Client, ClientError, Quorum};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater cluster status
-  highwater cluster status --wait 60                 before the next broker is restarted
+  highwater cluster status --wait 60                 between the steps of a rolling restart
   highwater cluster status -o json | jq '.partitions.under_replicated.count'
 
-A fenced broker is not heard of, or has not caught up yet. With --wait the exit code is 5 when some
-node is still not there, a partition has no leader, or a replica is not in sync. A node that is gone
-for good counts until `highwater cluster remove`. Without a controller nobody knows the state of
-partitions: it is null in JSON, and the exit code is 1, or 5 with --wait.";
+A broker is fenced while it sends no heartbeats or has not caught up. With --wait, the exit code
+is 5 if a node is still unavailable, a partition has no leader, or a replica is out of the ISR. A
+decommissioned node counts as unavailable until `highwater cluster remove`. Without a controller,
+partition state is unknown: it is null in JSON, and the exit code is 1 (5 with --wait).";
 
-/// The pause between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Arguments of `cluster status`.
@@ -35,11 +35,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct StatusArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Wait at most so long until every node is there, and every partition has a leader and all its
-    /// replicas in sync.
+    /// Wait up to this long until all nodes are up and every partition has a leader and a full ISR.
     #[arg(long, value_name = "SECONDS")]
     wait: Option<u64>,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -49,14 +48,14 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let began = Instant::now();
     let mut client = loop {
         match args.bootstrap.connect() {
-            // The whole cluster may just have been started.
+            // The whole cluster may still be starting.
             Err(_) if began.elapsed() < limit => thread::sleep(PAUSE),
             connected => break connected?,
         }
     };
     let (view, trouble, quorum) = loop {
         match look(&mut client) {
-            // Try again: the broker that was asked may be the one that is being restarted.
+            // Retry: the broker that was queried may be the one that is restarting.
             Err(error) if began.elapsed() >= limit || !may_pass(&error) => return Err(error.into()),
             Ok((view, trouble, quorum))
                 if is_well(&view, trouble.as_ref(), &quorum) || began.elapsed() >= limit =>
@@ -74,10 +73,11 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         Output::Json => output::print_json(&json(&view, &quorum, trouble.as_ref()))?,
     }
     let Some(seconds) = args.wait else {
-        // Whoever looks at the exit code only must not take an unknown state for a good one.
-        return trouble.map(drop).ok_or_else(|| {
-            Failure::failed("no controller: more than half of the voting nodes must be up.")
-        });
+        // A script that checks only the exit code must not mistake an unknown state for a healthy
+        // one.
+        return trouble
+            .map(drop)
+            .ok_or_else(|| Failure::failed("no controller: a majority of the voters must be up."));
     };
     if is_well(&view, trouble.as_ref(), &quorum) {
         return Ok(());
@@ -95,14 +95,14 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     Err(Failure {
         code: exit::TIMED_OUT,
         message: format!(
-            "{what} not well after {}.",
+            "{what} not healthy after {}.",
             output::count(seconds, "second")
         ),
     })
 }
 
-/// The cluster now. The state of its partitions is `None` without a controller: what a broker knew
-/// last may be out of date.
+/// Fetches the current cluster state. Partition health is `None` without a controller, because the
+/// broker's metadata may be stale.
 fn look(client: &mut Client) -> Result<(View, Option<Trouble>, Quorum), ClientError> {
     let view = View::of(client)?;
     let trouble = Trouble::of(client, &view)?;
@@ -110,18 +110,19 @@ fn look(client: &mut Client) -> Result<(View, Option<Trouble>, Quorum), ClientEr
     Ok((view, (quorum.leader >= 0).then_some(trouble), quorum))
 }
 
-/// Whether all is well: in a cluster of three or more nodes any one may fail then.
+/// Whether the cluster is healthy. A healthy cluster of three or more nodes tolerates the failure
+/// of any one node.
 fn is_well(view: &View, trouble: Option<&Trouble>, quorum: &Quorum) -> bool {
     trouble.is_some_and(Trouble::is_none) && absent(view, quorum).is_empty()
 }
 
-/// The nodes that are fenced or not registered yet, and those without a vote where the quorum needs
-/// more voters to survive the next failure.
+/// The nodes that are fenced or not yet registered, plus the non-voters if the quorum needs more
+/// voters to tolerate a failure.
 fn absent(view: &View, quorum: &Quorum) -> Vec<i32> {
     let mut nodes = everybody(view, quorum);
     if view.topics.topics.is_empty() {
-        // The nodes of a new cluster register one after the other, so count every node that the
-        // brokers were started with, too. Later that list may name nodes that were removed.
+        // The nodes of a new cluster register one by one, so also count every node in
+        // `cluster.nodes`. Later that list may include nodes that were removed.
         nodes.extend(&view.listed);
     }
     let voters = quorum.members.values().filter(|member| member.is_voter);
@@ -138,13 +139,13 @@ fn may_pass(error: &ClientError) -> bool {
     error.is_retriable() || error.is_unreachable()
 }
 
-/// The numbers of all brokers and members of the quorum.
+/// The ids of all brokers and quorum members.
 fn everybody(view: &View, quorum: &Quorum) -> BTreeSet<i32> {
     let brokers = view.brokers.brokers.keys();
     brokers.chain(quorum.members.keys()).copied().collect()
 }
 
-/// How many partitions a broker leads, and how many it holds.
+/// The number of partitions that a broker leads, and the number of replicas that it hosts.
 fn load(view: &View, id: i32) -> (usize, usize) {
     let leads = view.partitions().filter(|(_, one)| one.leader == id);
     let holds = view
@@ -153,11 +154,11 @@ fn load(view: &View, id: i32) -> (usize, usize) {
     (leads.count(), holds.count())
 }
 
-/// What broker `id` does; `None` if it is not registered.
+/// The displayed state of broker `id`; `None` if it is not registered.
 fn state(view: &View, quorum: &Quorum, id: i32) -> Option<&'static str> {
     match view.standing.get(&id)? {
-        // Only a controller would know whether it lives.
-        Standing::OutOfReach if quorum.leader < 0 => Some("out of reach"),
+        // Without a controller, the broker's liveness is unknown.
+        Standing::OutOfReach if quorum.leader < 0 => Some("unreachable"),
         standing => Some(standing.word()),
     }
 }
@@ -167,7 +168,8 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
     let _ = match quorum.leader {
         -1 => writeln!(
             text,
-            "NO CONTROLLER: more than half of the voting nodes must be up. This is what one broker knew last."
+            "NO CONTROLLER: a majority of the voters must be up. Showing one broker's last known \
+             state."
         ),
         leader => writeln!(text, "broker {leader} is the controller"),
     };
@@ -206,7 +208,7 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
     let Some(trouble) = trouble else {
         let _ = writeln!(
             text,
-            "{count}. Without a controller nobody knows which have a leader and all replicas in sync."
+            "{count}. Leaders and ISRs are unknown without a controller."
         );
         return text;
     };
@@ -222,7 +224,7 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
         named(&mut text, "under min.insync.replicas", &trouble.under_min);
     }
     if !trouble.moving.is_empty() {
-        named(&mut text, "with replicas on their way", &trouble.moving);
+        named(&mut text, "being reassigned", &trouble.moving);
     }
     text
 }
@@ -248,7 +250,7 @@ fn json(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> Value {
             "quorum": member.map(|member| json!({"voter": member.is_voter, "lag": member.lag})),
         })
     });
-    // The fields are there without a controller, too, so that scripts find null and do not fail.
+    // The fields are present even without a controller, so that scripts read null and do not fail.
     let some = |partitions: fn(&Trouble) -> &Vec<String>| {
         let partitions = trouble.map(partitions);
         let first = partitions.map(|names| &names[..names.len().min(NAMED_MAX)]);
@@ -276,7 +278,7 @@ mod tests {
     use crate::client::{Brokers, Cluster, QuorumMember};
 
     #[test]
-    fn nothing_is_well_before_every_node_of_a_new_cluster_is_there() {
+    fn a_new_cluster_is_unhealthy_until_every_node_has_joined() {
         let mut view = View {
             brokers: Brokers {
                 cluster_id: "c".to_owned(),
@@ -300,7 +302,11 @@ mod tests {
         quorum
             .members
             .extend([(2, member(true)), (3, member(false))]);
-        assert_eq!(absent(&view, &quorum), [3], "two voters must both live");
+        assert_eq!(
+            absent(&view, &quorum),
+            [3],
+            "with two voters, no failure is tolerated"
+        );
         quorum.members.insert(3, member(true));
         assert!(is_well(&view, Some(&Trouble::default()), &quorum));
         view.standing.insert(2, Standing::Fenced);
@@ -328,11 +334,11 @@ mod tests {
         };
         assert!(!is_well(&view, None, &quorum));
         insta::assert_snapshot!(text(&view, &quorum, None), @"
-        cluster c, NO CONTROLLER: more than half of the voting nodes must be up. This is what one broker knew last.
-        BROKER  ADDRESS  RACK  STATE         LEADS  REPLICAS  QUORUM
-        1       -        -     live          ?      0         voter
-        2       -        -     out of reach  ?      0         voter
-        0 partitions. Without a controller nobody knows which have a leader and all replicas in sync.
+        cluster c, NO CONTROLLER: a majority of the voters must be up. Showing one broker's last known state.
+        BROKER  ADDRESS  RACK  STATE        LEADS  REPLICAS  QUORUM
+        1       -        -     live         ?      0         voter
+        2       -        -     unreachable  ?      0         voter
+        0 partitions. Leaders and ISRs are unknown without a controller.
         ");
         let unknown = json!({"count": null, "first": null});
         let partitions = &json(&view, &quorum, None)["partitions"];

@@ -1,5 +1,5 @@
-//! `highwater cluster transfer-leader`: makes another replica the leader of a partition, and its
-//! preferred one.
+//! `highwater cluster transfer-leader`: makes another replica the leader and preferred leader of a
+//! partition.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,20 @@ Examples:
   highwater cluster transfer-leader orders:0 --to 2 --dry-run
   highwater cluster transfer-leader orders:0 --to 2
 
-The replica becomes the first one of the partition, which `cluster elect` and `cluster undrain` prefer.";
+The replica moves to the front of the partition's replica list, so `cluster elect` and `cluster
+undrain` treat it as the preferred leader.";
 
 /// Arguments of `cluster transfer-leader`.
 #[derive(Args)]
 pub struct TransferArgs {
     #[command(flatten)]
     moving: Moving,
-    /// The topic, or the partition of it.
+    /// The topic, optionally with the partition.
     #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
     which: Which,
-    /// The partition, if it does not stand behind the topic.
+    /// The partition, if not given as TOPIC:PARTITION.
     partition: Option<i32>,
-    /// The broker that is to lead it; it must hold a replica in sync.
+    /// The new leader; it must be in the ISR.
     #[arg(long, value_name = "BROKER")]
     to: i32,
 }
@@ -36,7 +37,9 @@ pub struct TransferArgs {
 pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
     let (moving, to) = (&args.moving, args.to);
     let Some(partition) = args.which.partition.xor(args.partition) else {
-        return Err(Failure::usage("name one partition, as in orders:0"));
+        return Err(Failure::usage(
+            "specify exactly one partition, as in orders:0",
+        ));
     };
     let mut client = moving.bootstrap.connect()?;
     let (_, topic) = client.topic(&args.which.topic, false)?;
@@ -48,28 +51,28 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
     let name = format!("{}-{partition}", topic.name);
     if !known.replicas.contains(&to) {
         return Err(Failure::failed(format!(
-            "broker {to} holds no replica of {name}: `highwater cluster reassign {}:{} --to ...` \
-             moves replicas",
+            "broker {to} hosts no replica of {name}: add one with `highwater cluster reassign \
+             {}:{} --to ...`",
             topic.name, partition
         )));
     }
     if !known.isr.contains(&to) {
         return Err(Failure::failed(format!(
-            "the replica of {name} on broker {to} is not in sync: it may lack records. \
-             `highwater cluster status --wait 60` waits until it is."
+            "the replica of {name} on broker {to} is not in the ISR and may lack records. Wait for \
+             it with `highwater cluster status --wait 60`."
         )));
     }
     if View::of(&mut client)?.standing.get(&to) == Some(&Standing::Drained) {
         return Err(Failure::failed(format!(
-            "broker {to} is drained and leads only what nobody else can: `highwater cluster undrain {to}` lets \
-             it lead again"
+            "broker {to} is drained and leads only partitions that no other broker can lead: run \
+             `highwater cluster undrain {to}` first"
         )));
     }
     let place = (topic.name.clone(), partition);
     if client.moves()?.contains_key(&place) {
         return Err(Failure::failed(format!(
-            "replicas of {name} are on their way to other brokers: wait for the end, or take that \
-             back with `highwater cluster reassign {}:{} --cancel`",
+            "{name} is being reassigned: wait for the reassignment to complete, or cancel it with \
+             `highwater cluster reassign {}:{} --cancel`",
             topic.name, partition
         )));
     }
@@ -88,5 +91,5 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
         before: vec![known.leader],
         after: vec![to],
     };
-    moving.print_leaders(&[moved], "nothing moved")
+    moving.print_leaders(&[moved], "nothing changed")
 }

@@ -1,5 +1,4 @@
-//! The state of a cluster as commands show it: what each broker does, and which partitions are in
-//! trouble.
+//! A snapshot of the cluster for the `cluster` commands: broker states and unhealthy partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -7,23 +6,23 @@ use std::time::Duration;
 
 use crate::client::{Brokers, Client, ClientError, Cluster, Move, Owner, Partition};
 
-/// Kafka's error for a broker that is not available.
+/// Kafka's BROKER_NOT_AVAILABLE error code.
 const BROKER_NOT_AVAILABLE: i16 = 8;
 
-/// How long the controller may take to notice that a broker is gone.
+/// How long the controller may take to fence a dead broker.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a broker does.
+/// A broker's state, as seen from the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It serves and leads.
+    /// The broker serves clients and can lead partitions.
     Live,
-    /// It serves, and leads only what nobody else can.
+    /// The broker serves clients, but leads only partitions that no other broker can lead.
     Drained,
-    /// It sends heartbeats to the controller, but this command cannot connect to it: the advertised
-    /// address may not work from here.
+    /// The broker sends heartbeats to the controller, but this command cannot connect to it. Its
+    /// advertised address may not be reachable from this host.
     OutOfReach,
-    /// It sends no heartbeats to the controller, or it has not caught up yet.
+    /// The broker sends no heartbeats to the controller, or has not caught up yet.
     Fenced,
 }
 
@@ -32,17 +31,17 @@ impl Standing {
         match self {
             Self::Live => "live",
             Self::Drained => "drained",
-            Self::OutOfReach => "live, out of reach from here",
+            Self::OutOfReach => "live, unreachable from here",
             Self::Fenced => "fenced",
         }
     }
 }
 
-/// The brokers and topics of one moment.
+/// A snapshot of the cluster's brokers and topics.
 pub(super) struct View {
     pub brokers: Brokers,
     pub standing: BTreeMap<i32, Standing>,
-    /// The nodes that brokers were started with, as `cluster.nodes` names them.
+    /// The node ids in the brokers' `cluster.nodes` settings.
     pub listed: BTreeSet<i32>,
     pub topics: Cluster,
 }
@@ -61,7 +60,7 @@ impl View {
             standing.insert(*id, is);
         }
         if standing.values().any(|is| *is == Standing::OutOfReach) {
-            // A broker that died a moment ago is fenced soon.
+            // A broker that has just died will be fenced shortly.
             thread::sleep(NOTICED_WITHIN);
             brokers = client.brokers()?;
             for (id, is) in &mut standing {
@@ -92,7 +91,7 @@ impl View {
         self.heirs(partition, id).next().is_some()
     }
 
-    /// The brokers other than `id` that could lead `partition` now.
+    /// The live, undrained ISR members of `partition` other than `id`.
     pub(super) fn heirs(&self, partition: &Partition, id: i32) -> impl Iterator<Item = i32> {
         let others = partition
             .isr
@@ -103,7 +102,7 @@ impl View {
     }
 }
 
-/// What broker `id` does; adds the nodes that it was started with to `listed`.
+/// Queries the state of broker `id`, and adds the ids in its `cluster.nodes` to `listed`.
 fn standing_of(
     client: &mut Client,
     id: i32,
@@ -111,7 +110,7 @@ fn standing_of(
 ) -> Result<Standing, ClientError> {
     let configs = match client.configs(Owner::Broker(id)) {
         Err(ClientError::Connect { .. }) => return Ok(Standing::OutOfReach),
-        // The broker died since, and the controller has not noticed yet, or just has.
+        // The broker has died since it was listed; the controller has just fenced it or soon will.
         Err(
             ClientError::Closed { .. }
             | ClientError::Broken { .. }
@@ -135,16 +134,16 @@ fn standing_of(
     })
 }
 
-/// Partitions that are not as they should be, each as `topic-partition`.
+/// Unhealthy partitions, each as `topic-partition`.
 #[derive(Default)]
 pub(super) struct Trouble {
-    /// They have no leader: nobody can write or read them.
+    /// Partitions without a leader; they cannot be written or read.
     pub leaderless: Vec<String>,
-    /// Replicas are missing from the in-sync set.
+    /// Partitions with replicas outside the ISR.
     pub under_replicated: Vec<String>,
-    /// So many replicas are missing that `acks=all` is refused.
+    /// Partitions under `min.insync.replicas`; they reject `acks=all` writes.
     pub under_min: Vec<String>,
-    /// Their replicas are on their way to other brokers: no trouble by itself.
+    /// Partitions being reassigned; not a problem in itself.
     pub moving: Vec<String>,
 }
 
@@ -160,7 +159,7 @@ impl Trouble {
             moving: moving.collect(),
             ..Self::default()
         };
-        // `min.insync.replicas` of each topic; asked only where a partition is under-replicated.
+        // `min.insync.replicas` by topic; fetched only for topics with under-replicated partitions.
         let mut mins: BTreeMap<&str, usize> = BTreeMap::new();
         let mut gone = BTreeSet::new();
         // A new controller takes a moment to elect leaders for the partitions of a fenced broker.
@@ -179,7 +178,7 @@ impl Trouble {
             let min = match mins.get(topic) {
                 Some(min) => *min,
                 None => match min_in_sync(client, topic) {
-                    // The topic was deleted since.
+                    // The topic has been deleted in the meantime.
                     Err(ClientError::Refused { .. }) => {
                         gone.insert(topic);
                         continue;
@@ -195,14 +194,14 @@ impl Trouble {
         Ok(trouble)
     }
 
-    /// Whether every partition has a leader and all its replicas in sync.
+    /// Whether every partition has a leader and a full ISR.
     pub(super) fn is_none(&self) -> bool {
         self.leaderless.is_empty() && self.under_replicated.is_empty()
     }
 }
 
-/// How many replicas `partition` has without those that the move `way` is adding. Brokers ask for no
-/// more in sync, whatever `min.insync.replicas` says.
+/// The replica count of `partition`, excluding replicas that the reassignment `way` is adding.
+/// Brokers cap `min.insync.replicas` at this count.
 pub(super) fn held_count(partition: &Partition, way: Option<&Move>) -> usize {
     let is_new = |id: &i32| way.is_some_and(|way| way.adding.contains(id));
     partition.replicas.iter().filter(|id| !is_new(id)).count()

@@ -1,4 +1,4 @@
-//! Partitions as the user names them: `TOPIC`, or `TOPIC:PARTITION`.
+//! Parsing of partition selectors: `TOPIC` or `TOPIC:PARTITION`.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::client::{Partition, Topic};
 
 use super::super::failure::Failure;
 
-/// A topic, or one partition of it.
+/// A whole topic or one of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Which {
     pub topic: String,
@@ -22,21 +22,21 @@ impl fmt::Display for Which {
     }
 }
 
-/// Reads `TOPIC` or `TOPIC:PARTITION`.
+/// Parses `TOPIC` or `TOPIC:PARTITION`.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message that describes the syntax error.
 pub(super) fn parse(text: &str) -> Result<Which, String> {
     let (topic, partition) = match text.split_once(':') {
         None => (text, None),
         Some((topic, partition)) => {
             let number = partition.parse().ok().filter(|number| *number >= 0);
-            let number = number.ok_or_else(|| format!("{partition:?} is no partition"))?;
+            let number = number.ok_or_else(|| format!("invalid partition {partition:?}"))?;
             (topic, Some(number))
         }
     };
     match topic {
-        "" => Err("write it as TOPIC or TOPIC:PARTITION".to_owned()),
+        "" => Err("expected TOPIC or TOPIC:PARTITION".to_owned()),
         topic => Ok(Which {
             topic: topic.to_owned(),
             partition,
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Which, String> {
 }
 
 impl Which {
-    /// The partitions that are meant.
+    /// The selected partitions of `topic`.
     ///
     /// # Errors
     /// When `topic` has no such partition.
@@ -57,7 +57,8 @@ impl Which {
         match partitions.find(|partition| partition.index == number) {
             Some(partition) => Ok(vec![partition]),
             None => Err(Failure::failed(format!(
-                "topic {:?} has no partition {number}: `highwater topic describe {}` shows them",
+                "topic {:?} has no partition {number}: `highwater topic describe {}` lists its \
+                 partitions",
                 topic.name, topic.name
             ))),
         }
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_or_one_partition_of_it_is_meant() {
+    fn a_selector_names_a_topic_or_one_partition() {
         let which = |topic: &str, partition| Which {
             topic: topic.to_owned(),
             partition,

@@ -24,21 +24,21 @@ Examples:
   highwater config set log.retention.hours=24 log.segment.bytes=67108864
   highwater config set --delete num.partitions
 
-`highwater config default` says which settings change while the broker runs; the others belong in
-the file of `start --config`.";
+`highwater config default` shows which settings can be changed at runtime. Put the others in the
+file passed to `start --config`.";
 
 /// Arguments of `config get`.
 #[derive(Args)]
 pub struct GetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Only these settings.
+    /// Show only these settings.
     #[arg(value_name = "KEY")]
     keys: Vec<String>,
-    /// Which broker, by its number [default: the first].
+    /// The id of the broker to query [default: the lowest id].
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -49,16 +49,16 @@ pub struct GetArgs {
 pub struct SetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The settings.
+    /// The settings to change.
     #[arg(value_name = "KEY=VALUE", value_parser = key_value)]
     settings: Vec<(String, String)>,
-    /// A setting to take back; may be given several times.
+    /// Remove a dynamic override; may be repeated.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
 }
 
 pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
-    // Accept any alias of a key. A key that is unknown here may be one of a broker of another
+    // Accept any alias of a key. A key unknown to this binary may be valid on a broker of another
     // version.
     let canonical = |key: &String| broker_key(key).map_or(key.clone(), |key| key.name.to_owned());
     let keys: Vec<String> = args.keys.iter().map(canonical).collect();
@@ -102,6 +102,6 @@ pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {
         .collect();
     client.alter_configs(Owner::AllBrokers, &changes)?;
     let changed = output::count(changes.len() as u64, "setting");
-    writeln!(io::stdout(), "changed {changed} of all brokers")?;
+    writeln!(io::stdout(), "changed {changed} on all brokers")?;
     Ok(())
 }

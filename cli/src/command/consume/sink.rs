@@ -1,4 +1,4 @@
-//! Records to standard output, in the way that the user asked for.
+//! Writes consumed records to standard output in the requested format.
 
 use std::io::{self, BufWriter, Write};
 
@@ -9,7 +9,7 @@ use super::super::jsonl;
 use super::Style;
 use highwater_real_runtime::time;
 
-/// Where records go.
+/// A buffered, formatting writer of records.
 pub(super) struct Sink {
     style: Style,
     format: Option<Format>,

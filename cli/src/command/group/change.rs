@@ -21,8 +21,9 @@ Examples:
   highwater group reset billing --topic orders --to @-1h
   highwater group reset billing --topic orders -p 0 --to 1000
 
-Its consumers must be stopped. --to takes start, end, OFFSET, -COUNT (before the end) or @TIME, as
-`consume -o` does; an offset outside the partition becomes its nearest end.";
+The group's consumers must be stopped. Like `consume -o`, --to accepts start, end, OFFSET, -COUNT
+(before the end) or @TIME. An offset that is out of range is clamped to the partition's start or
+end.";
 
 pub(super) const DELETE_EXAMPLES: &str = "\
 Examples:
@@ -35,21 +36,21 @@ Examples:
 pub struct ResetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The group; one that is not there is made.
+    /// The group; created if it does not exist.
     group: String,
-    /// The topic whose offsets are set.
+    /// The topic whose offsets are reset.
     #[arg(long)]
     topic: String,
-    /// Only these partitions; may be given several times.
+    /// Reset only these partitions; may be repeated.
     #[arg(short, long = "partition", value_name = "PARTITION")]
     partitions: Vec<i32>,
-    /// Where the group reads on.
+    /// The position to reset to.
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
     to: Place,
-    /// Only show what would be set.
+    /// Show the new offsets without committing them.
     #[arg(long)]
     dry_run: bool,
-    /// How to write what is set.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -62,10 +63,10 @@ pub struct DeleteArgs {
     /// The groups.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would be removed.
+    /// Show what would be deleted, without deleting it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -76,7 +77,8 @@ pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let group = client.group(&args.group)?;
     if !group.members.is_empty() {
         return Err(Failure::failed(format!(
-            "group {:?} has {}: stop its consumers first, else they commit over it",
+            "group {:?} has {}: stop its consumers first, or their commits would overwrite the \
+             reset",
             args.group,
             output::count(group.members.len() as u64, "member")
         )));
@@ -117,20 +119,21 @@ pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Tells that the reset makes `group`: its name may be mistyped.
+/// Warns that the reset creates `group`, in case the name was mistyped.
 fn tell_made(group: &str, is_dry_run: bool) {
     let text = if is_dry_run {
-        format!("There is no group {group:?}: it would be made.")
+        format!("Group {group:?} does not exist and would be created.")
     } else {
         format!(
-            "There was no group {group:?}, so it was made. If that is a slip: `highwater group delete {group}`."
+            "Group {group:?} did not exist and was created. If this was a mistake, run `highwater \
+             group delete {group}`."
         )
     };
-    // A failure is ignored: there is no other place to tell the user.
+    // Ignore write errors: there is nowhere else to report them.
     let _ = writeln!(io::stderr(), "{text}");
 }
 
-/// The offset that `to` means in each partition of `wanted`, limited to what the partition holds.
+/// Resolves `to` to an offset in each partition of `wanted`, clamped to the partition's range.
 fn targets(
     client: &mut Client,
     cluster: &Cluster,
@@ -171,7 +174,7 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         }
         if !args.yes && !confirmed("delete", &plan)? {
             return Err(Failure::failed(format!(
-                "nothing was deleted of group {name:?}"
+                "cancelled: group {name:?} was not deleted"
             )));
         }
         client.delete_group(name)?;

@@ -1,4 +1,4 @@
-//! `highwater log diff`: the replicas in two folders, compared record by record.
+//! `highwater log diff`: compares the replicas in two directories record by record.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,18 +24,19 @@ Examples:
   highwater log diff node-1/orders-0 node-2/orders-0
   highwater log diff node-1 node-2 -o json | jq '.partitions[] | select(.difference != null)'
 
-Compared is what both folders hold: from the later log start to the earlier log end. Stop the brokers first
-for a whole comparison: a replica may lack the newest records while they run. A partition in one folder only is no
-difference: not every broker has every partition. Exit code 6 when a record differs.";
+Compares the offset range that both replicas cover, from the later log start to the earlier log
+end. For a complete comparison stop the brokers first: a running replica may lack the newest
+records. A partition present in only one directory is not a difference, because not every broker
+hosts every partition. Exit code 6 if a record differs.";
 
 /// Arguments of `log diff`.
 #[derive(Args)]
 pub struct DiffArgs {
-    /// A data folder, or a partition's folder in it.
+    /// A data directory or a partition directory.
     left: PathBuf,
-    /// Another broker's.
+    /// The corresponding directory of another broker.
     right: PathBuf,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -46,7 +47,8 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
     let is_one = |all: &Replicas| all.values().any(|one| one.folder.is_empty());
     if is_one(&in_left) != is_one(&in_right) {
         return Err(Failure::usage(
-            "one folder is a partition's, the other a broker's: name two of a kind",
+            "cannot compare a partition directory with a data directory: specify two of the same \
+             kind",
         ));
     }
     refuse_two_clusters(left.disk(), right.disk())?;
@@ -76,7 +78,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
             let dash = || "-".to_owned();
             let mut verdict = format!("only {}", place(side));
             if in_left.contains_key(name) && in_right.contains_key(name) {
-                verdict.push_str("; the other has another topic of this name");
+                verdict.push_str("; the other has a different topic of this name");
             }
             vec![name.clone(), dash(), dash(), verdict]
         };
@@ -95,19 +97,20 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
     Err(Failure {
         code: exit::DAMAGED,
         message: format!(
-            "replicas differ:\n  {}\nRecords that were acknowledged are equal on all replicas in \
-             sync; above them a stopped broker may hold some that its next start cuts. A damaged \
-             record counts as missing: `highwater log verify` tells.",
+            "replicas differ:\n  {}\nAcknowledged records are identical on all replicas in the \
+             ISR. Beyond those, a stopped broker may have records that it truncates at its next \
+             startup. A corrupt record counts as missing: check with `highwater log verify`.",
             differ.join("\n  ")
         ),
     })
 }
 
-/// Fails if the metadata of two data folders says that they belong to two clusters.
+/// Fails if the metadata of two data directories has different cluster ids.
 pub(super) fn refuse_two_clusters(one: &RealDisk, other: &RealDisk) -> Result<(), Failure> {
     match (cluster_of(one), cluster_of(other)) {
         (Some(one), Some(other)) if one != other => Err(Failure::usage(format!(
-            "the folders are of two clusters, {one} and {other}: name two brokers of one"
+            "the directories belong to different clusters, {one} and {other}: specify two brokers \
+             of the same cluster"
         ))),
         _ => Ok(()),
     }
@@ -120,31 +123,32 @@ fn cluster_of(disk: &RealDisk) -> Option<String> {
         .then(|| state.cluster_id().to_string())
 }
 
-/// A partition's log in one of the two folders.
+/// A partition's log in one of the two directories.
 struct Replica {
-    /// Its subfolder; empty if the folder that was asked for is that of one partition.
+    /// The partition's subdirectory; empty if the inspected directory is the partition directory.
     folder: String,
-    /// `None`: no segment has a readable header.
+    /// `None` if no segment has a readable header.
     front: Option<Front>,
 }
 
-/// By the folder's name, such as `orders-0`.
+/// Replicas by directory name, such as `orders-0`.
 type Replicas = BTreeMap<String, Replica>;
 
-/// Where a log begins, and whose it is.
+/// A log's identity and start offsets.
 #[derive(Clone, Copy)]
 struct Front {
     topic: TopicId,
     partition: u32,
-    /// The log start, as stored beside the segments.
+    /// The log start offset, as stored next to the segments.
     log_start: Offset,
-    /// Where the first readable segment starts. The records between the two are lost.
+    /// The start offset of the first readable segment. Records between `log_start` and this offset
+    /// are lost.
     first: Offset,
 }
 
 impl Replica {
-    /// Whether `other`, whose folder has the same name, is of another topic. Without a readable
-    /// header the name decides.
+    /// Whether `other`, whose directory has the same name, has a different topic id. Without a
+    /// readable header, equal names count as the same topic.
     fn is_namesake(&self, other: &Self) -> bool {
         match (self.front, other.front) {
             (Some(one), Some(other)) => one.topic != other.topic,
@@ -187,12 +191,12 @@ fn front(logs: &Logs, starts: &LogStarts, folder: &str) -> Result<Option<Front>,
     Ok(None)
 }
 
-/// The partitions that both folders hold, by name.
+/// The partitions present in both directories, by name.
 fn pairs<'a>(
     left: &'a Replicas,
     right: &'a Replicas,
 ) -> Result<Vec<(&'a str, &'a Replica, &'a Replica)>, Failure> {
-    // The two folders of a single partition may have different names.
+    // Two partition directories passed directly may have different names.
     if let (Some((name, one)), Some((other_name, other))) =
         (left.iter().next(), right.iter().next())
         && one.folder.is_empty()
@@ -207,7 +211,7 @@ fn pairs<'a>(
     Ok(left.iter().filter_map(pair).collect())
 }
 
-/// Refuses the folders of two partitions that are not replicas of the same one.
+/// Rejects two partition directories that are not replicas of the same partition.
 fn refuse_others(
     (left_name, left): (&str, &Replica),
     (right_name, right): (&str, &Replica),
@@ -223,17 +227,17 @@ fn refuse_others(
             )
         }
         (None, _) | (_, None) if left_name != right_name => {
-            format!("{left_name} and {right_name}, as their names say")
+            format!("{left_name} and {right_name}, judging by their names")
         }
         _ => return Ok(()),
     };
     Err(Failure::usage(format!(
-        "the folders are of {whose}: name two replicas of one partition, such as node-1/orders-0 and \
-         node-2/orders-0"
+        "the directories belong to {whose}: specify two replicas of the same partition, such as \
+         node-1/orders-0 and node-2/orders-0"
     )))
 }
 
-/// The names of the partitions that are `here` and not `there`.
+/// The names of the partitions that are in `here` but not in `there`.
 fn only(here: &Replicas, there: &Replicas) -> Vec<String> {
     let is_alone = |(name, one): &(&String, &Replica)| {
         let other = there.get(*name);
@@ -243,8 +247,8 @@ fn only(here: &Replicas, there: &Replicas) -> Vec<String> {
     alone.map(|(name, _)| name.clone()).collect()
 }
 
-/// [`diff`] compares from the later of the two first segments on. If one log lacks earlier records
-/// that the other has, these are the first difference.
+/// [`diff`] starts at the later of the two first segments. If one log lacks earlier records that
+/// the other has, this function reports them as the first difference.
 fn compare_fronts(found: &mut Comparison, left: Front, right: Front) {
     let lacks = |here: Front, there: Front| {
         let at = here.log_start.max(there.log_start).max(there.first);
@@ -264,7 +268,7 @@ fn verdict(found: &Comparison) -> String {
         Some(difference) => format!("offset {}: {}", difference.offset, how(&difference.what)),
         None if found.borders.is_empty() => "equal".to_owned(),
         None => format!(
-            "equal records, {} begin elsewhere",
+            "equal records, different boundaries in {}",
             output::count(found.borders.len() as u64, "segment")
         ),
     }
@@ -273,17 +277,17 @@ fn verdict(found: &Comparison) -> String {
 fn how(what: &Differs) -> String {
     match what {
         Differs::Epoch { left, right } => {
-            format!("written in leader epoch {left} here, {right} there")
+            format!("leader epoch {left} in the first directory, {right} in the second")
         }
-        Differs::Bytes => "other bytes".to_owned(),
+        Differs::Bytes => "content differs".to_owned(),
         Differs::Missing(side) => format!("missing {}", place(*side)),
     }
 }
 
 fn place(side: Side) -> &'static str {
     match side {
-        Side::Left => "in the first folder",
-        Side::Right => "in the second folder",
+        Side::Left => "in the first directory",
+        Side::Right => "in the second directory",
     }
 }
 

@@ -1,4 +1,5 @@
-//! `highwater log repair`: damaged sealed segments copied anew from another broker's folder.
+//! `highwater log repair`: replaces corrupt sealed segments with copies from another broker's data
+//! directory.
 
 use std::fs;
 use std::io::{self, Write};
@@ -22,45 +23,46 @@ Examples:
   highwater log repair node-1 --from node-2
   highwater log repair /var/lib/highwater --from /mnt/copy-of-another-broker
 
-For a broker that is stopped; a running one repairs itself. Only sealed segments that are damaged or gone are
-replaced, each by a copy that is byte for byte what its leader had. Nothing else changes. A broker may run on the
-folder that is copied from. Exit code 6 when a sealed segment stays damaged. The last segment of each log is
-not looked at: `highwater log verify` does that.";
+Use this on a stopped broker; a running broker repairs itself. Only corrupt or missing sealed
+segments are replaced, each with a copy that is byte-identical to the leader's. Nothing else is
+modified. The source directory may be in use by a running broker. Exit code 6 if a sealed segment
+cannot be repaired. The last segment of each log is not checked: use `highwater log verify` for
+that.";
 
 /// Arguments of `log repair`.
 #[derive(Args)]
 pub struct RepairArgs {
-    /// The data folder to repair.
+    /// The data directory to repair.
     #[arg(value_name = "DATA_DIR")]
     folder: PathBuf,
-    /// The data folder of another broker of the cluster, or a copy of it.
+    /// The data directory of another broker of the cluster, or a copy of it.
     #[arg(long, value_name = "OTHER_DATA_DIR")]
     from: PathBuf,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
-/// Why a segment stays as it is, and what helps.
+/// Why a segment could not be repaired, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 enum Stays {
-    #[error("{0}. Try another broker's folder.")]
+    #[error("{0}. Try another broker's directory.")]
     Refused(#[from] ReplaceError),
     #[error(
-        "neither folder's metadata has a record of it, so no copy can be trusted. Start the broker: it \
-         repairs the segment from the other replicas when somebody reads there, else within \
-         log.scrub.interval.seconds."
+        "neither directory's metadata has a checksum for this segment, so no copy can be verified. \
+         Start the broker: it repairs the segment from the other replicas when a client reads it, \
+         or otherwise within log.scrub.interval.seconds."
     )]
     Unrecorded,
     #[error(
-        "no other broker has the partition, so there is no replica to copy it from. Restore the file from \
-         a backup of this folder."
+        "the partition has no other replica to copy from. Restore the file from a backup of this \
+         directory."
     )]
     Alone,
 }
 
 pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
-    // Read-only first: opening the folder to write would create it, and its lock file.
+    // Open read-only first: opening for writing would create the directory and its lock file.
     let folder = &args.folder;
     refuse_several(folder)?;
     refuse_several(&args.from)?;
@@ -69,13 +71,13 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
         RealDisk::open_read_only(&args.from).map_err(|error| failure(&args.from, error.into()))?;
     if fs::canonicalize(folder)? == fs::canonicalize(&args.from)? {
         return Err(Failure::usage(
-            "both folders are the same: name another broker's after --from",
+            "source and target are the same directory: pass another broker's directory to --from",
         ));
     }
     let to = RealDisk::open(folder).map_err(|error| match error {
         OpenError::Locked { pid, .. } => Failure::failed(format!(
-            "a broker runs on {} (pid {pid}), and repairs itself from the other replicas. Stop it to \
-             repair the folder from outside. Nothing was changed.",
+            "a broker is running on {} (pid {pid}) and repairs itself from the other replicas. \
+             Stop it to repair the directory offline. Nothing was changed.",
             folder.display()
         )),
         other => Failure::failed(other.to_string()),
@@ -90,7 +92,7 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
     for one in all.iter().filter(|one| one.damage.is_some()) {
         let why = repair(&sealed, (&from, &to), one)?.err();
         let why = why.map(|why| why.to_string());
-        let result = why.as_ref().map_or("copied", |_| "STAYS DAMAGED");
+        let result = why.as_ref().map_or("copied", |_| "NOT REPAIRED");
         let mut row = place(one);
         row.push(result.to_owned());
         rows.push(row);
@@ -109,7 +111,8 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
         let checked = output::count(all.len() as u64, "sealed segment");
         writeln!(
             io::stdout(),
-            "{checked} checked, none is damaged. `highwater log verify` looks at the last one of each partition, too."
+            "{checked} checked, no corruption found. Use `highwater log verify` to also check the \
+             last segment of each partition."
         )?;
         return Ok(());
     }
@@ -129,7 +132,7 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
     })
 }
 
-/// Copies one segment; the inner error says why it stays as it was.
+/// Replaces one segment. The inner error is the reason why it was left unchanged.
 fn repair(
     sealed: &Sealed,
     (from, to): (&RealDisk, &RealDisk),

@@ -1,4 +1,4 @@
-//! `highwater log scrub`: compares sealed segments with the checksums in the folder's metadata.
+//! `highwater log scrub`: compares sealed segments with the checksums in the directory's metadata.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -16,17 +16,18 @@ Examples:
   highwater log scrub highwater-cluster/node-1
   highwater log scrub highwater-cluster/node-1 -o json | jq '.segments[] | select(.damage != null)'
 
-Every byte of the sealed segments is read and compared with the checksums that the folder's own metadata has
-of their leader's. A broker may run on the folder meanwhile, and does the same by itself
-(log.scrub.interval.seconds). Exit code 6 when something is damaged; `highwater log repair` copies it anew.";
+Reads every sealed segment in full and compares it with the leader's checksum, as recorded in the
+directory's own metadata. Safe to run while a broker is using the directory; a running broker also
+scrubs periodically (log.scrub.interval.seconds). Exit code 6 if corruption is found; fix it with
+`highwater log repair`.";
 
 /// Arguments of `log scrub`.
 #[derive(Args)]
 pub struct ScrubArgs {
-    /// A broker's data folder.
+    /// A broker's data directory.
     #[arg(value_name = "DATA_DIR")]
     folder: PathBuf,
-    /// How to write it.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
@@ -40,7 +41,8 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     if all.is_empty() && args.output == Output::Table {
         writeln!(
             io::stdout(),
-            "No segment is sealed yet, so nothing was compared; `highwater log verify` checks the others."
+            "No segment is sealed yet, so nothing was compared; `highwater log verify` checks \
+             active segments."
         )?;
         return Ok(());
     }
@@ -62,8 +64,9 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     Err(Failure {
         code: exit::DAMAGED,
         message: format!(
-            "sealed segments in {} are damaged:\n  {}\nA broker of a cluster copies them anew from \
-             another replica while it runs. Without one: highwater log repair {} --from OTHER_DATA_DIR",
+            "sealed segments in {} are corrupt:\n  {}\nIn a cluster, a running broker repairs them \
+             from another replica. To repair a stopped broker: highwater log repair {} --from \
+             OTHER_DATA_DIR",
             args.folder.display(),
             damage.join("\n  "),
             args.folder.display(),
@@ -71,13 +74,13 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     })
 }
 
-/// The message for a folder whose segments cannot be compared.
+/// The failure for a directory whose segments cannot be checked.
 pub(super) fn failure(folder: &Path, error: SealedError) -> Failure {
     match error {
-        // The error's own text names a flag that only `start` has.
+        // The error's own message mentions a flag that only `start` has.
         SealedError::Open(highwater_real_runtime::disk::OpenError::Failed { why, .. }) => {
             Failure::failed(format!(
-                "{} cannot be read: {why}. Name a broker's data folder.",
+                "cannot read {}: {why}. Specify a broker's data directory.",
                 folder.display()
             ))
         }
@@ -85,7 +88,7 @@ pub(super) fn failure(folder: &Path, error: SealedError) -> Failure {
     }
 }
 
-/// The table cells that name a segment.
+/// The table cells that identify a segment.
 pub(super) fn place(one: &Compared) -> Vec<String> {
     vec![
         one.folder.clone(),
@@ -97,19 +100,19 @@ pub(super) fn place(one: &Compared) -> Vec<String> {
 
 fn verdict(one: &Compared) -> &'static str {
     match (&one.damage, &one.record) {
-        (Some(_), _) => "DAMAGED",
+        (Some(_), _) => "CORRUPT",
         (None, Some(_)) => "good",
-        (None, None) => "good, not on record",
+        (None, None) => "good, no checksum in metadata",
     }
 }
 
-/// One sentence; `None` for a good segment.
+/// Describes a segment's corruption in one sentence; `None` if the segment is intact.
 pub(super) fn damage(one: &Compared) -> Option<String> {
     let damage = one.damage.as_ref()?;
     let (folder, start, end) = (&one.folder, one.start, one.end);
     Some(match one.no {
         Some(no) => format!("{folder}/{no}.msg: {damage}"),
-        None => format!("{folder}: the records [{start}, {end}) are missing, and their file"),
+        None => format!("{folder}: the records [{start}, {end}) are missing (file not found)"),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The input of `produce`: a line of standard input is a record.
+//! Input of `produce`: each line of standard input is one record.
 
 use std::io::{self, BufRead};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,36 +13,36 @@ use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
 use super::super::jsonl;
 use super::ProduceArgs;
 
-/// How many lines are read ahead of what is sent, and how many bytes.
+/// Read-ahead limits, in lines and bytes.
 const LINES_AHEAD_MAX: usize = 10_000;
 const BYTES_AHEAD_MAX: usize = 8 << 20;
 
-/// The reader's pause while that many bytes are read ahead.
+/// How long the reader thread sleeps while the byte limit is exceeded.
 const AHEAD_PAUSE: Duration = Duration::from_millis(1);
 
-/// How standard input is read.
+/// The input format.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Input {
-    /// One value a line.
+    /// One value per line.
     Lines,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Jsonl,
 }
 
-/// Lines of standard input, without their ends, as they come.
+/// The lines of standard input, without line terminators.
 pub(super) struct Lines {
     lines: mpsc::Receiver<io::Result<Vec<u8>>>,
-    /// Bytes that were read and not taken yet.
+    /// Bytes read ahead and not yet consumed.
     ahead: Arc<AtomicUsize>,
 }
 
 impl Lines {
-    /// The next line, once it is there; `None` behind the last one.
+    /// Blocks until the next line is available. Returns `None` at the end of the input.
     pub(super) fn next(&self) -> Option<io::Result<Vec<u8>>> {
         self.lines.recv().ok().map(|line| self.taken(line))
     }
 
-    /// The next line if it was read already.
+    /// Returns the next line if it has already been read, without blocking.
     pub(super) fn next_if_there(&self) -> Option<io::Result<Vec<u8>>> {
         self.lines.try_recv().ok().map(|line| self.taken(line))
     }
@@ -54,7 +54,7 @@ impl Lines {
     }
 }
 
-/// Begins to read standard input.
+/// Starts a thread that reads standard input.
 pub(super) fn read_lines() -> Lines {
     let (sender, lines) = mpsc::sync_channel(LINES_AHEAD_MAX);
     let ahead = Arc::new(AtomicUsize::new(0));
@@ -75,10 +75,10 @@ pub(super) fn read_lines() -> Lines {
 }
 
 impl ProduceArgs {
-    /// The record of `line`, and its partition when the line names one.
+    /// Parses `line` into a record and, if the line has one, a partition.
     ///
     /// # Errors
-    /// What is wrong with the line.
+    /// A message that describes why the line is invalid.
     pub(super) fn record(&self, line: &[u8]) -> Result<(WireRecord, Option<i32>), String> {
         let (mut record, partition) = match self.input {
             Input::Jsonl => {
@@ -107,7 +107,8 @@ impl ProduceArgs {
         let at = line
             .windows(separator.len())
             .position(|part| part == separator.as_bytes());
-        let at = at.ok_or_else(|| format!("it has no {separator:?} between key and value"))?;
+        let at =
+            at.ok_or_else(|| format!("missing separator {separator:?} between key and value"))?;
         let (key, value) = (&line[..at], &line[at + separator.len()..]);
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         Ok(WireRecord::new(now_ms(), Some(key), Some(value)))

@@ -1,4 +1,4 @@
-//! What `produce` has written, and after a failure where to go on.
+//! The summary that `produce` prints: records written, and where to resume after a failure.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::super::output::{self, Output};
 
-/// What went to one partition.
+/// The records written to one partition.
 #[derive(Default)]
 struct Tally {
     records: u64,
@@ -16,23 +16,23 @@ struct Tally {
     last: Option<i64>,
 }
 
-/// What went to each partition.
+/// The records written, by partition.
 #[derive(Default)]
 pub(super) struct Tallies(BTreeMap<i32, Tally>);
 
-/// Where to go on in the input after a failure.
+/// Where to resume in the input after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Resume {
-    /// The first line, from 1, whose record is not acknowledged.
+    /// The first line (1-based) whose record is not acknowledged.
     pub line: u64,
-    /// Records behind that line that are acknowledged, because they went to other partitions.
+    /// Acknowledged records after that line; they went to other partitions.
     pub ahead: u64,
     /// Records from that line on that may have been written although no acknowledgement came.
     pub unknown: u64,
 }
 
 impl Tallies {
-    /// Notes that `count` records were written to `partition`, at `base` if that is known.
+    /// Records that `count` records were written to `partition`, at offset `base` if known.
     pub(super) fn add(&mut self, partition: i32, count: usize, base: Option<i64>) {
         let tally = self.0.entry(partition).or_default();
         tally.records += count as u64;
@@ -46,10 +46,10 @@ impl Tallies {
         self.0.values().map(|tally| tally.records).sum()
     }
 
-    /// Prints what went to `topic`, and after a failure `resume`.
+    /// Prints the summary for `topic`, including `resume` after a failure.
     ///
     /// # Errors
-    /// When standard output is gone.
+    /// If writing to standard output fails.
     pub(super) fn print(
         &self,
         topic: &str,
@@ -91,8 +91,8 @@ impl Tallies {
         output::table(&header, &rows)
     }
 
-    /// What the message of a failure says about the records. `written` is the word `acknowledged`,
-    /// or `sent` with acks=0.
+    /// The part of a failure message that reports progress. `written` is `acknowledged`, or `sent`
+    /// with acks=0.
     pub(super) fn after_failure(&self, written: &str, resume: Resume) -> String {
         let Resume {
             line,
@@ -100,13 +100,13 @@ impl Tallies {
             unknown,
         } = resume;
         let mut text = format!(
-            "{} {written}. Go on from line {line} of the input (`tail -n +{line}`).",
+            "{} {written}. Resume from line {line} of the input (`tail -n +{line}`).",
             output::count(self.records(), "record")
         );
         if ahead > 0 {
             let _ = write!(
                 text,
-                " Behind that line, {} of other partitions {} {written} already and would be \
+                " After that line, {} in other partitions {} already {written} and would be \
                  written twice.",
                 output::count(ahead, "record"),
                 are(ahead)
@@ -115,9 +115,8 @@ impl Tallies {
         if unknown > 0 {
             let _ = write!(
                 text,
-                " Whether {} from there on {} written is unknown: `highwater consume` shows it.",
-                output::count(unknown, "record"),
-                are(unknown)
+                " The outcome of {} from that line on is unknown: check with `highwater consume`.",
+                output::count(unknown, "record")
             );
         }
         text
@@ -142,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_says_what_is_written_and_where_to_go_on() {
+    fn a_failure_reports_progress_and_the_line_to_resume_from() {
         let mut tallies = Tallies::default();
         tallies.add(0, 3, Some(10));
         tallies.add(1, 1, Some(0));
@@ -154,7 +153,7 @@ mod tests {
         };
         assert_eq!(
             tallies.after_failure("acknowledged", all_known),
-            "6 records acknowledged. Go on from line 6 of the input (`tail -n +6`)."
+            "6 records acknowledged. Resume from line 6 of the input (`tail -n +6`)."
         );
         let mixed = Resume {
             line: 4,
@@ -163,9 +162,10 @@ mod tests {
         };
         assert_eq!(
             tallies.after_failure("acknowledged", mixed),
-            "6 records acknowledged. Go on from line 4 of the input (`tail -n +4`). Behind that \
-             line, 1 record of other partitions is acknowledged already and would be written twice. \
-             Whether 2 records from there on are written is unknown: `highwater consume` shows it."
+            "6 records acknowledged. Resume from line 4 of the input (`tail -n +4`). After that \
+             line, 1 record in other partitions is already acknowledged and would be written \
+             twice. The outcome of 2 records from that line on is unknown: check with `highwater \
+             consume`."
         );
         assert_eq!(
             tallies.table("t"),

@@ -1,4 +1,4 @@
-//! `highwater topic alter`: settings and more partitions.
+//! `highwater topic alter`: changes topic settings and adds partitions.
 
 use std::io::{self, Write};
 
@@ -17,7 +17,7 @@ Examples:
   highwater topic alter orders --delete retention.ms
   highwater topic alter orders --partitions 8
 
-Keys move to other partitions when partitions are added; records stay where they are.";
+Adding partitions changes which partition a key maps to; existing records are not moved.";
 
 /// Arguments of `topic alter`.
 #[derive(Args)]
@@ -27,13 +27,13 @@ pub struct AlterArgs {
     bootstrap: Bootstrap,
     /// The topic.
     topic: String,
-    /// A setting to give it; may be given several times.
+    /// Set a topic setting; may be repeated.
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
-    /// A setting to take back; may be given several times.
+    /// Remove a topic-level override; may be repeated.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
-    /// How many partitions it has then; never fewer.
+    /// The new partition count; it can only be increased.
     #[arg(short, long, value_name = "COUNT")]
     partitions: Option<i32>,
 }
@@ -59,7 +59,7 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     if let Some(count) = args.partitions {
         client.create_partitions(name, count)?;
         let partitions = output::count(u64::try_from(count).unwrap_or(0), "partition");
-        writeln!(io::stdout(), "topic {name:?} has {partitions} now")?;
+        writeln!(io::stdout(), "topic {name:?} now has {partitions}")?;
     }
     Ok(())
 }

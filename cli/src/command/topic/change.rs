@@ -32,19 +32,19 @@ pub struct CreateArgs {
     /// The topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// How many partitions each gets [default: the broker's num.partitions].
+    /// Partitions per topic [default: the broker's num.partitions].
     #[arg(short, long)]
     partitions: Option<i32>,
-    /// How many replicas each partition gets [default: the broker's].
+    /// Replication factor [default: the broker's default.replication.factor].
     #[arg(short, long, alias = "replication-factor")]
     replicas: Option<i16>,
-    /// A setting of the topics; may be given several times.
+    /// A topic setting; may be repeated.
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
-    /// A topic that exists is no failure.
+    /// Do not fail if a topic already exists.
     #[arg(long)]
     if_not_exists: bool,
-    /// Only check whether it would work.
+    /// Validate the request without creating anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -57,10 +57,10 @@ pub struct DeleteArgs {
     /// The topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would be removed.
+    /// Show what would be deleted, without deleting it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -78,7 +78,7 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
             Ok(()) if args.dry_run => format!("topic {name:?} would be created"),
             Ok(()) => format!("created topic {name:?}"),
             Err(ClientError::Refused { code: 36, .. }) if args.if_not_exists => {
-                format!("topic {name:?} exists already")
+                format!("topic {name:?} already exists")
             }
             Err(error) => return Err(error.into()),
         };
@@ -111,7 +111,7 @@ fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), 
     }
     if !args.yes && !confirmed("delete", &plan)? {
         return Err(Failure::failed(format!(
-            "nothing was deleted of topic {name:?}"
+            "cancelled: topic {name:?} was not deleted"
         )));
     }
     client.delete_topic(name)?;

@@ -1,4 +1,4 @@
-//! `highwater topic delete-records`: moves a partition's log start forward.
+//! `highwater topic delete-records`: advances a partition's log start offset.
 
 use std::io::{self, Write};
 
@@ -26,13 +26,13 @@ pub struct DeleteRecordsArgs {
     /// The partition.
     #[arg(short, long)]
     partition: i32,
-    /// The first offset that is kept; `end` keeps none.
+    /// The first offset to keep; `end` deletes all records.
     #[arg(long, value_name = "OFFSET|end", value_parser = before)]
     before: Before,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would be removed.
+    /// Show what would be deleted, without deleting it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -48,7 +48,7 @@ fn before(text: &str) -> Result<Before, String> {
         "end" => Ok(Before::End),
         _ => match text.parse() {
             Ok(offset) if offset >= 0 => Ok(Before::Offset(offset)),
-            _ => Err("use an offset of 0 or more, or end".to_owned()),
+            _ => Err("expected a non-negative offset or `end`".to_owned()),
         },
     }
 }
@@ -68,12 +68,13 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     };
     if until > end {
         return Err(Failure::failed(format!(
-            "{name}-{partition} holds [{start}, {end}): there is nothing to delete up to {until}"
+            "cannot delete up to offset {until}: the offset range of {name}-{partition} is \
+             [{start}, {end})"
         )));
     }
     let records = u64::try_from(until - start).unwrap_or(0);
     let plan = format!(
-        "{} of {name}-{partition}, those before offset {until}",
+        "{} of {name}-{partition} before offset {until}",
         output::count(records, "record")
     );
     if args.dry_run {
@@ -81,12 +82,12 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         return Ok(());
     }
     if !args.yes && !confirmed("delete", &plan)? {
-        return Err(Failure::failed("nothing was deleted"));
+        return Err(Failure::failed("cancelled: nothing was deleted"));
     }
     let start = client.delete_records(&cluster, &topic, partition, until)?;
     writeln!(
         io::stdout(),
-        "deleted {plan}; the partition begins at offset {start}"
+        "deleted {plan}; the log start offset is now {start}"
     )?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What the controller answers to brokers that register and send heartbeats.
+//! The controller's handlers for broker registrations and heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,26 +14,26 @@ use crate::controller::voters::unchanged;
 use crate::controller::{TEXT_MAX, refused};
 use crate::peer::Caller;
 
-/// What a heartbeat says about its broker.
+/// The state of a broker's session after a heartbeat.
 struct Noted {
-    /// It has applied the commit that it must reach before it is let in.
+    /// The broker has applied the commit that it must reach to be unfenced.
     caught_up: bool,
-    /// This controller had not heard it yet, or had doubted since that it is alive.
+    /// This controller had no heartbeat from the broker yet, or had marked it unresponsive.
     first_time: bool,
     is_being_fenced: bool,
-    /// For how long its disk has not taken the commit that it must take next.
+    /// How long the broker's disk has been stalled on the next metadata commit.
     hangs_for: Duration,
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Registers a broker that has started. It is fenced until it has caught up.
+    /// Handles [`Call::Register`]. The broker stays fenced until it has caught up.
     pub(crate) async fn take_registration(
         self: &Arc<Self>,
         from: &Caller,
         asked: Registration,
     ) -> Reply {
         if asked.node != from.node || asked.incarnation != from.incarnation {
-            let why = "a node registers itself only".to_owned();
+            let why = "a node can only register itself".to_owned();
             return Reply::Refused(PeerRefusal::Impossible(why));
         }
         let texts = [Some(&asked.host), Some(&asked.address), asked.rack.as_ref()];
@@ -42,19 +42,20 @@ impl<R: Runtime> Broker<R> {
             .flatten()
             .any(|text| text.len() > TEXT_MAX)
         {
-            let why = format!("its host, address or rack has more than {TEXT_MAX} bytes");
+            let why = format!("the host, address or rack is longer than {TEXT_MAX} bytes");
             return Reply::Refused(PeerRefusal::Impossible(why));
         }
         if asked.node != self.metadata.broker() && !self.is_registered(&self.myself()) {
-            // This controller has not registered its own start yet. Metadata still counts its
-            // replicas as they were in its last start, but its logs may have lost records since.
+            // This controller has not registered its own incarnation yet. The metadata still shows
+            // its replicas as of the previous incarnation, but its logs may have lost records
+            // since.
             return Reply::Refused(PeerRefusal::NotController(None));
         }
         if let Some(other) = self.namesake(from).await {
             return other;
         }
         if self.is_overtaken(&asked) {
-            let why = "another start of this node was heard just now".to_owned();
+            let why = "another incarnation of this node has an active session".to_owned();
             return Reply::Refused(PeerRefusal::Unavailable(why));
         }
         if let Some(peers) = &self.cluster.peers
@@ -77,8 +78,7 @@ impl<R: Runtime> Broker<R> {
             clean: asked.clean,
             after: asked.after,
         };
-        // A registered broker that is no member of the quorum would wait for metadata that nobody
-        // sends.
+        // A registered broker that is not a quorum member would never receive metadata.
         if let Err(error) = self.keep_member(asked.node).await {
             return unchanged(&error);
         }
@@ -97,9 +97,11 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Whether the registration may be a late message of a dead start: a later one is alive, or was
-    /// within a session. The late message would make that one look like an old copy of its folder.
-    /// A real old copy asks again.
+    /// Whether the registration may be a delayed message from a dead incarnation: a later
+    /// incarnation was alive within the session timeout.
+    ///
+    /// Accepting it would make the later incarnation look like an old copy of the data directory. A
+    /// broker that really runs on an old copy retries.
     fn is_overtaken(&self, asked: &Registration) -> bool {
         let now = self.runtime.mono();
         let timeout = Duration::from_millis(self.settings().session_timeout_ms);
@@ -111,8 +113,9 @@ impl<R: Runtime> Broker<R> {
         })
     }
 
-    /// Takes a broker's heartbeat, and commits it when that changes whether the broker is fenced or
-    /// leaving. The answer says whether its lease is renewed and whether it may stop.
+    /// Handles [`Call::Heartbeat`], and commits a change if the broker's fenced or leaving state
+    /// changes. The response reports whether the lease is renewed and whether the broker may shut
+    /// down.
     pub(crate) async fn take_heartbeat(self: &Arc<Self>, beat: Heartbeat) -> Reply {
         let state = self.metadata.state();
         let known = state.broker(beat.node).cloned();
@@ -122,16 +125,17 @@ impl<R: Runtime> Broker<R> {
         drop(state);
         self.begin_control();
         let noted = self.note_heartbeat(beat);
-        // If this fails, the next heartbeat tries it again.
+        // If this fails, the next heartbeat retries it.
         let _ = self.keep_member(beat.node).await;
         let news = self.metadata.hear(beat.node) || noted.first_time;
-        // While the broker is being fenced, its heartbeats neither let it in nor renew its lease.
+        // While the broker is being fenced, its heartbeats neither unfence it nor renew its lease.
         let fenced = (known.fenced || noted.is_being_fenced) && !noted.caught_up;
         let (is_given_up, hangs) = self.gives_up(noted.hangs_for);
         if hangs && !known.leaving {
-            self.runtime.mark("broker.hangs");
+            self.runtime.mark("broker.disk-stalled");
             self.runtime.log(format_args!(
-                "the disk of broker {} has taken no metadata for {} s: it leads nothing until it does",
+                "the disk of broker {} has written no metadata for {} s: moving its leaderships \
+                 away until it recovers",
                 beat.node,
                 noted.hangs_for.as_secs()
             ));
@@ -145,9 +149,9 @@ impl<R: Runtime> Broker<R> {
             self.runtime.log(log);
         };
         if beat.leaving && !known.leaving {
-            news_of("stops: others lead");
+            news_of("is shutting down: moving its leaderships away");
         } else if known.fenced && !fenced {
-            news_of("serves");
+            news_of("is unfenced");
         }
         let changed = if known.fenced != fenced || known.leaving != leaving {
             self.metadata
@@ -160,8 +164,8 @@ impl<R: Runtime> Broker<R> {
             Ok(())
         };
         if let Err(error) = changed {
-            // Elections may still wait. The next heartbeat counts as the first one again and
-            // retries this.
+            // Elections may still be pending. Treat the next heartbeat as the first one, so that it
+            // retries them.
             let mut sessions = self.sessions_of_brokers();
             if let Some(session) = sessions.brokers.get_mut(&beat.node) {
                 session.heard = false;
@@ -179,13 +183,13 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Notes in the broker's session that it was heard, and wakes those that wait for brokers to
-    /// apply a commit.
+    /// Records the heartbeat in the broker's session, and wakes the tasks that wait for metadata
+    /// propagation.
     fn note_heartbeat(&self, beat: Heartbeat) -> Noted {
         let status = self.metadata.quorum().status();
         let mut members = status.members.iter();
         let member = members.find(|member| member.id == beat.node);
-        // A broker that is not a member yet is sent no metadata, so its disk lacks none.
+        // A broker that is not a quorum member yet is sent no metadata, so its disk is not behind.
         let written = member.and_then(|member| member.matched);
         let written = written.unwrap_or(u64::MAX);
         let now = self.runtime.mono();
@@ -204,7 +208,7 @@ impl<R: Runtime> Broker<R> {
         let caught_up = session.acted >= session.must_reach;
         let is_being_fenced = session.must_reach == u64::MAX;
         for waiter in sessions.waiters.drain(..) {
-            // The waiter may have given up.
+            // The waiter may have timed out.
             let _ = waiter.send(());
         }
         Noted {
@@ -215,17 +219,17 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Whether the controller stops renewing the lease of a broker whose disk has taken no metadata
-    /// for `hangs_for`, and whether it has others lead.
+    /// Decides how to treat a broker whose disk has written no metadata for `hangs_for`. Returns
+    /// whether to stop renewing its lease, and whether to move its leaderships.
     ///
     /// Such a broker does not learn which leaderships it gains or loses. So the controller first
-    /// stops renewing its lease, and has others lead only after the lease has ended.
+    /// stops renewing its lease, and elects other leaders only after the lease has expired.
     fn gives_up(&self, hangs_for: Duration) -> (bool, bool) {
         let settings = self.settings();
         let lag_max = Duration::from_millis(settings.replica_lag_ms_max);
         let session = Duration::from_millis(settings.session_timeout_ms);
-        // The broker leads on until its lease ends, up to one session later. That should be no
-        // longer than others count it as in sync (`lag_max`).
+        // The broker keeps leading until its lease expires, up to one session timeout later. That
+        // should not exceed the time for which other leaders keep it in the ISR (`lag_max`).
         let is_given_up = hangs_for > lag_max.saturating_sub(session).max(lag_max / 2);
         (is_given_up, hangs_for > lag_max + session)
     }

@@ -1,5 +1,5 @@
-//! Regular work of the controller: it gives leaderships back to preferred replicas, and adds
-//! replicas to internal topics that were created while there were fewer brokers.
+//! Periodic controller work: preferred leader election, and raising the replication factor of
+//! internal topics that were created with fewer brokers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::Broker;
 /// How often internal topics are checked.
 const INTERNAL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most reassignments, or elections, that are started at once.
+/// The maximum number of reassignments, or elections, started at once.
 const MOVES_MAX: usize = 1_000;
 
 impl<R: Runtime> Broker<R> {
@@ -36,7 +36,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Gives internal topics as many replicas as the setting says and live brokers allow.
+    /// Raises the replication factor of internal topics to the configured value, as far as live
+    /// brokers allow.
     async fn raise_internal_topics(&self) {
         let state = self.metadata.state();
         let live: Vec<BrokerId> = state
@@ -52,8 +53,8 @@ impl<R: Runtime> Broker<R> {
         let mut moves: Vec<(TopicId, u32, Option<Vec<i32>>)> = Vec::new();
         for topic in state.topics().filter(|topic| topic.internal) {
             for (partition, number) in topic.partitions.iter().zip(0u32..) {
-                // A replica that is being added may never catch up if its broker is gone: another
-                // one is chosen.
+                // A replica that is being added may never catch up if its broker is down, so
+                // another one is chosen.
                 let is_gone = |id: &BrokerId| self.metadata.standing(*id) == Standing::Gone;
                 let waits = partition.removing.is_empty() && partition.adding.iter().any(is_gone);
                 let moving = !(partition.adding.is_empty() && partition.removing.is_empty());
@@ -61,8 +62,8 @@ impl<R: Runtime> Broker<R> {
                 if (moving || enough) && !waits {
                     continue;
                 }
-                // Added replicas that are in sync already stay: they may soon be the only complete
-                // ones.
+                // Added replicas that are already in the ISR stay: they may soon be the only ones
+                // with all committed records.
                 let is_old = |id: &&BrokerId| {
                     !waits || !partition.adding.contains(id) || partition.in_sync.contains(id)
                 };
@@ -75,13 +76,14 @@ impl<R: Runtime> Broker<R> {
         }
         moves.truncate(MOVES_MAX);
         if !moves.is_empty() {
-            self.runtime.mark("internal-topic.raised");
-            // What is refused now is tried again.
+            self.runtime.mark("internal-topic.replicas-added");
+            // Rejected reassignments are retried in the next round.
             let _ = self.metadata.reassign(&moves).await;
         }
     }
 
-    /// Gives leaderships back to the preferred replicas that can take them.
+    /// Elects the preferred replica wherever it is live and in the ISR. Kafka:
+    /// `auto.leader.rebalance.enable`.
     async fn send_leaders_home(&self) {
         let state = self.metadata.state();
         let mut elections = Vec::new();
@@ -98,7 +100,7 @@ impl<R: Runtime> Broker<R> {
         }
         elections.truncate(MOVES_MAX);
         if !elections.is_empty() {
-            self.runtime.mark("leader.sent-home");
+            self.runtime.mark("leader.preferred-election");
             let _ = self.metadata.elect(&elections).await;
         }
     }

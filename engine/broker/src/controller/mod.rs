@@ -1,9 +1,9 @@
-//! The controller's view of the brokers: who sends heartbeats, who is fenced, how far each has
-//! applied metadata.
+//! The controller task: tracks broker heartbeats and applied metadata, and fences unresponsive
+//! brokers.
 //!
-//! The view is in memory only. A new controller gives each broker one session timeout (its
-//! predecessor half of one) and probes all unfenced brokers at once: a broker whose port is closed
-//! is fenced at once.
+//! Sessions are kept in memory only. A new controller gives each broker one session timeout (its
+//! predecessor half of one) and probes all unfenced brokers: a broker that rejects the TCP
+//! connection is fenced immediately.
 
 pub(crate) mod heartbeats;
 pub(crate) mod leader_balance;
@@ -23,52 +23,51 @@ use crate::Broker;
 use crate::controller::sessions::{Session, Sessions};
 use crate::peer::Probe;
 
-/// How often the controller looks at its sessions.
+/// How often the controller checks the broker sessions.
 const TICK: Duration = Duration::from_millis(50);
 
-/// A [`TICK`] that takes this long means that the machine stood still.
+/// A [`TICK`] that takes this long means that the process was paused.
 const STANDSTILL: Duration = Duration::from_millis(250);
 
-/// After this many missed heartbeats a broker may be gone.
+/// After this many missed heartbeats a broker is considered unresponsive.
 const MISSED_HEARTBEATS: u64 = 2;
 
-/// How long the cluster may have no controller before the log says so.
+/// How long the cluster may be without a controller before a warning is logged.
 const LACKING_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a controller that cannot write to its disk waits before it asks another voter again to
-/// take over.
+/// Backoff between leadership transfer attempts by a controller that cannot write to its disk.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 
-/// The pause between two calls of [`Broker::let_producers_go`] while this broker is cut off. A
-/// batch waits at least this long for replicas before it fails.
+/// Interval between calls of [`Broker::let_producers_go`] while this broker's lease is expired. A
+/// batch waits at least this long for replication before it fails.
 const LET_GO_PAUSE: Duration = Duration::from_millis(300);
 
-/// How long a probe of a broker may take.
+/// Timeout for probing a broker.
 pub(crate) const PROBE_LIMIT: Duration = Duration::from_millis(300);
 
 /// How long an admin request waits for all live brokers to apply its change.
 const EVERYWHERE_LIMIT: Duration = Duration::from_secs(5);
 
-/// The most bytes of a host, address or rack that a broker may register.
+/// Maximum length in bytes of the host, address or rack that a broker registers.
 pub(crate) const TEXT_MAX: usize = 1_000;
 
-/// Whether this node knows a controller.
+/// Whether this node knows of a controller.
 #[derive(Clone, Copy)]
 enum Control {
     Held,
-    /// There is none since then; `told` once the log says so.
+    /// No controller has been known since `since`; the flag is set once that has been logged.
     Lacking {
         since: Duration,
         told: bool,
     },
 }
 
-/// What [`Broker::control`] remembers to tell whether this node can commit decisions.
+/// State that [`Broker::control`] uses to detect that this node cannot commit metadata.
 #[derive(Default)]
 struct Grip {
-    /// The last entry that it applied, and since when it has been stuck there.
+    /// The last applied index, and the time since which it has not advanced.
     applied: (u64, Duration),
-    /// Until then no other voter is asked to take over.
+    /// The earliest time for the next leadership transfer attempt.
     hand_over_at: Duration,
 }
 
@@ -80,10 +79,12 @@ impl<R: Runtime> Broker<R> {
             .expect("no panic holds this lock")
     }
 
-    /// Fences silent brokers while this node is the controller.
+    /// The controller task: fences brokers whose session has expired while this node is the
+    /// controller.
     ///
-    /// On every node it also fails waiting producers and stops the sessions of groups when the node
-    /// is cut off, and hands control over when the quorum's leader cannot write to its disk.
+    /// On every node it also fails delayed produces and suspends group sessions while the lease is
+    /// expired, and transfers quorum leadership if this node leads the quorum and cannot write to
+    /// its disk.
     pub(crate) async fn control(self: Arc<Self>) {
         let mut let_go_at = Duration::ZERO;
         let mut grip = Grip::default();
@@ -112,14 +113,14 @@ impl<R: Runtime> Broker<R> {
             self.begin_control();
             let now = self.runtime.mono();
             if now - slept_at >= STANDSTILL {
-                self.runtime.mark("controller.stood-still");
+                self.runtime.mark("controller.paused");
                 self.sessions_of_brokers().stood_still(now - slept_at, now);
             }
             self.fence_silent_brokers().await;
         }
     }
 
-    /// Logs that the cluster has no controller for a while, and that it has one again.
+    /// Logs when the cluster has been without a controller for a while, and when it has one again.
     fn log_control(&self, control: &mut Control, now: Duration) {
         let is_held = self.metadata.controller().is_some();
         *control = match *control {
@@ -135,8 +136,8 @@ impl<R: Runtime> Broker<R> {
             },
             Control::Lacking { since, told: false } if now >= since + LACKING_LIMIT => {
                 self.runtime.log(format_args!(
-                    "the cluster has no controller: more than half of the nodes that vote must be up. Until then \
-                     nothing can be created or changed, and no other broker takes over"
+                    "the cluster has no controller: a majority of the voters must be up. Until \
+                     then metadata cannot change and partition leaders cannot fail over"
                 ));
                 Control::Lacking { since, told: true }
             }
@@ -144,24 +145,24 @@ impl<R: Runtime> Broker<R> {
         };
     }
 
-    /// Asks another voter to take over if this node leads the quorum and cannot write to its disk.
+    /// Transfers quorum leadership if this node is the leader and cannot write to its disk.
     fn let_control_go(&self, grip: &mut Grip, now: Duration) {
         let status = self.metadata.quorum().status();
         let leads = status.leader == Some(self.metadata.broker());
         if !leads || status.applied != grip.applied.0 || status.applied == status.commit {
             grip.applied = (status.applied, now);
         }
-        // The quorum commits entries, but the disk of this leader neither takes them nor fails. If
-        // its own first entry is among them, it is not the controller yet, but keeps others from
-        // leading.
+        // The quorum commits entries, but this leader's disk writes neither complete nor fail. If
+        // the first entry of its term is among them, it is not the controller yet, but it prevents
+        // the election of another one.
         let session = Duration::from_millis(self.settings().session_timeout_ms);
         let hangs = now >= grip.applied.1 + session;
         let can_decide = !hangs && self.metadata.has_room();
         if leads && !can_decide && now >= grip.hand_over_at {
-            // This node cannot commit any decision. Another voter may be able to.
+            // This node cannot commit metadata. Another voter may be able to.
             self.runtime.mark(match hangs {
-                true => "controller.disk-hangs",
-                false => "controller.no-room",
+                true => "controller.disk-stalled",
+                false => "controller.low-space",
             });
             grip.hand_over_at = now + HAND_OVER_PAUSE;
             self.hand_control_over();
@@ -170,20 +171,20 @@ impl<R: Runtime> Broker<R> {
 
     async fn fence_silent_brokers(&self) {
         for broker in self.silent_brokers() {
-            // Fencing the others took time: this broker may have been heard since.
+            // Fencing the others took time: this broker may have sent a heartbeat since.
             if !self.silent_brokers().contains(&broker) {
                 continue;
             }
             self.runtime.mark("broker.fenced");
             self.runtime.log(format_args!(
-                "broker {broker} is not heard of any more: fenced"
+                "fenced broker {broker}: no heartbeat within the session timeout"
             ));
             self.fence(broker).await;
         }
     }
 
-    /// Fences `broker`, so that others lead what it leads. It is let in again once it has applied
-    /// that change.
+    /// Fences `broker`, which moves its partition leaderships to other replicas. It can be unfenced
+    /// once it has applied that change.
     async fn fence(&self, broker: BrokerId) {
         let let_in_at = |index| {
             let mut sessions = self.sessions_of_brokers();
@@ -191,17 +192,20 @@ impl<R: Runtime> Broker<R> {
                 session.must_reach = index;
             }
         };
-        // Until the commit's number is known, no heartbeat lets the broker in.
+        // Until the commit index is known, no heartbeat can unfence the broker.
         let_in_at(u64::MAX);
         self.doubt_silent_brokers();
-        // This fails while no majority answers. `control` tries again if the broker stays silent.
+        // Fails while no majority is reachable. [`Broker::control`] retries if the session is still
+        // expired.
         let _ = self.metadata.change_broker(broker, true, false).await;
         let_in_at(self.metadata.applied());
     }
 
-    /// Called before a broker loses its leaderships. Other brokers that missed a few heartbeats may
-    /// be gone, too. They stay in sync, but no replica that is certainly complete loses its place
-    /// because these seem to be alive.
+    /// Marks brokers that missed a few heartbeats as unresponsive; called before a broker loses its
+    /// leaderships.
+    ///
+    /// Those brokers may be down too. They stay in the ISR, but no replica that is known to have
+    /// all committed records is dropped on the assumption that they are alive.
     pub(crate) fn doubt_silent_brokers(&self) {
         let limit =
             Duration::from_millis(self.settings().heartbeat_interval_ms * MISSED_HEARTBEATS);
@@ -215,19 +219,21 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Whether `broker` is being fenced already: each of its connections that ends asks for it.
+    /// Whether fencing `broker` is already in progress. Each of its connections triggers an attempt
+    /// when it closes.
     fn is_being_fenced(&self, broker: BrokerId) -> bool {
         let sessions = self.sessions_of_brokers();
         let session = sessions.brokers.get(&broker);
         session.is_some_and(|session| session.must_reach == u64::MAX)
     }
 
-    /// If this node is a new controller, starts its view: every broker gets a new session. Unfenced
-    /// brokers are probed, and one whose port is closed is fenced at once.
+    /// Initializes the broker sessions if this node has just become the controller. Unfenced
+    /// brokers are probed, and one whose port is closed is fenced immediately.
     ///
-    /// The previous controller gets only half a session, because its own lease ends half a session
-    /// after it last heard a majority (see [`Broker::may_be_deposed`]), even if others still hear
-    /// it. If it is well, it sends a heartbeat as soon as it learns of the new controller.
+    /// The previous controller gets only half a session timeout, because its own lease expires that
+    /// long after it last heard from a majority (see [`Broker::may_be_deposed`]), even if other
+    /// nodes still receive its messages. If it is healthy, it sends a heartbeat as soon as it
+    /// learns of the new controller.
     pub(crate) fn begin_control(self: &Arc<Self>) {
         let term = self.metadata.quorum().status().term;
         let (state, now) = (self.metadata.state(), self.runtime.mono());
@@ -237,7 +243,7 @@ impl<R: Runtime> Broker<R> {
         if sessions.term == term {
             return;
         }
-        // A broker that founds its cluster takes over from nobody.
+        // A broker that bootstraps the cluster has no predecessor.
         self.runtime
             .mark(match state.brokers().all(|broker| broker.id == me) {
                 true => "controller.first",
@@ -276,8 +282,9 @@ impl<R: Runtime> Broker<R> {
             .collect()
     }
 
-    /// Probes a broker that may be gone: its connection ended, or a new controller has not heard it
-    /// yet. If its port is closed, it is fenced at once instead of after its session.
+    /// Probes a broker that may be down: its connection closed, or a new controller has no
+    /// heartbeat from it yet. If its port is closed, it is fenced without waiting for the session
+    /// timeout.
     pub(crate) fn look_after(self: &Arc<Self>, node: BrokerId, incarnation: u64) {
         let (Some(peers), true) = (self.cluster.peers.clone(), self.metadata.is_controller())
         else {
@@ -293,12 +300,12 @@ impl<R: Runtime> Broker<R> {
             let known = known.filter(|known| !known.fenced && known.incarnation == incarnation);
             let leaves = known.is_some_and(|known| known.leaving);
             if known.is_some() && broker.metadata.is_controller() && !broker.is_being_fenced(node) {
-                broker.runtime.mark("broker.fenced-at-once");
+                broker.runtime.mark("broker.fenced-immediately");
                 broker.runtime.log(format_args!(
                     "broker {node} {}",
                     match leaves {
                         true => "has stopped",
-                        false => "is gone: fenced",
+                        false => "is down (port closed): fenced",
                     }
                 ));
                 broker.fence(node).await;
@@ -306,8 +313,8 @@ impl<R: Runtime> Broker<R> {
         });
     }
 
-    /// Waits until every live broker has applied what is committed by now, at most
-    /// [`EVERYWHERE_LIMIT`]: clients expect all brokers to know a topic once CreateTopics has
+    /// Waits until every unfenced broker has applied the metadata committed so far, for at most
+    /// [`EVERYWHERE_LIMIT`]. Clients expect all brokers to know a topic once CreateTopics has
     /// succeeded.
     pub async fn act_everywhere(self: &Arc<Self>) {
         self.act_on_changes().await;
@@ -343,7 +350,7 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-/// The refusal for a node whose request could not be committed.
+/// Maps a failed commit to the rejection that the requesting node receives.
 pub(crate) fn refused<E: std::fmt::Display>(error: CommitError<E>) -> Reply {
     Reply::Refused(match error {
         CommitError::NotController(leader) => PeerRefusal::NotController(leader),

@@ -1,4 +1,5 @@
-//! The controller's sessions with the brokers: when each was heard, and how far it has come.
+//! The controller's broker sessions: each broker's last heartbeat and metadata progress. Kafka:
+//! BrokerHeartbeatManager.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,10 +7,10 @@ use std::time::Duration;
 use highwater_runtime::task::oneshot;
 use highwater_types::BrokerId;
 
-/// The controller's view of the brokers' sessions.
+/// The sessions of all brokers, as tracked by the controller.
 #[derive(Default)]
 pub(crate) struct Sessions {
-    /// The quorum's term that this view belongs to; 0 while this node is not the controller.
+    /// The quorum term that these sessions belong to; 0 while this node is not the controller.
     pub(crate) term: u64,
     /// The last controller that this node followed.
     pub(crate) before: Option<BrokerId>,
@@ -20,20 +21,21 @@ pub(crate) struct Sessions {
 pub(crate) struct Session {
     pub(crate) incarnation: u64,
     pub(crate) heard_at: Duration,
-    /// This controller has heard the broker, and has had no reason to doubt that it is alive since.
+    /// This controller has received a heartbeat from the broker and has not marked it unresponsive
+    /// since.
     pub(crate) heard: bool,
     /// The last metadata commit that has taken effect on the broker.
     pub(crate) acted: u64,
-    /// The commit that the broker's disk must take next, and since when the controller waits for
-    /// that.
+    /// The commit that the broker must write to disk next, and since when the controller has been
+    /// waiting for that.
     pub(crate) awaited: (u64, Duration),
-    /// A fenced broker is let in once it has applied this commit; `u64::MAX` while it is being
+    /// A fenced broker is unfenced once it has applied this commit; `u64::MAX` while it is being
     /// fenced.
     pub(crate) must_reach: u64,
 }
 
 impl Session {
-    /// A session that begins `now`, of a broker that was not heard yet.
+    /// Creates a session that begins at `now`, for a broker that has sent no heartbeat yet.
     pub(crate) fn new(incarnation: u64, now: Duration, must_reach: u64) -> Self {
         Self {
             incarnation,
@@ -45,8 +47,8 @@ impl Session {
         }
     }
 
-    /// Returns for how long the broker's disk has not taken the commit that it must take next. The
-    /// disk has all commits up to `written`; `commit` is the newest one.
+    /// Returns how long the broker's disk has been stalled on the next commit. The broker has
+    /// written all commits up to `written`; `commit` is the newest one.
     pub(crate) fn hangs_for(&mut self, written: u64, commit: u64, now: Duration) -> Duration {
         if written >= self.awaited.0 {
             self.awaited = (commit, now);
@@ -56,8 +58,8 @@ impl Session {
 }
 
 impl Sessions {
-    /// This machine stood still for the time `slept` before `now`. Heartbeats of that time are
-    /// still unread, so it does not count as silence.
+    /// Extends all sessions after this process was paused for `slept` before `now`. Heartbeats sent
+    /// during the pause are still unread, so it must not count toward the session timeout.
     pub(crate) fn stood_still(&mut self, slept: Duration, now: Duration) {
         for session in self.brokers.values_mut() {
             session.heard_at = (session.heard_at + slept).min(now);
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_hangs_since_its_disk_had_the_last_commit() {
+    fn a_disk_stall_is_measured_from_the_last_awaited_commit_that_was_written() {
         let ms = Duration::from_millis;
         let mut session = Session::new(1, ms(0), 0);
         let told = [
@@ -86,11 +88,11 @@ mod tests {
     }
 
     #[test]
-    fn nobody_was_silent_while_the_machine_stood_still() {
+    fn a_controller_pause_does_not_expire_sessions() {
         let ms = Duration::from_millis;
         let session = |at| Session::new(1, ms(at), 0);
         let mut sessions = Sessions::default();
-        // Broker 1 was silent before. Broker 2's heartbeat was read as soon as the machine went on.
+        // Broker 1 sent its last heartbeat before the pause. Broker 2's was read right after it.
         sessions.brokers.insert(BrokerId(1), session(1_000));
         sessions.brokers.insert(BrokerId(2), session(5_000));
         sessions.stood_still(ms(3_500), ms(5_000));

@@ -1,5 +1,5 @@
-//! The controller's part in the quorum's membership: it adds nodes, gives them votes, and refuses a
-//! second node with the same number.
+//! Quorum membership on the controller: adds learners, promotes them to voters, and rejects
+//! duplicate node ids.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,15 @@ use crate::Broker;
 use crate::controller::{PROBE_LIMIT, TEXT_MAX, refused};
 use crate::peer::{Caller, Probe};
 
-/// A member that was heard within this time counts as alive.
+/// A member that the controller heard from within this time counts as alive.
 const COMPANY: Duration = Duration::from_secs(5);
 
 impl<R: Runtime> Broker<R> {
-    /// The refusal for `from` if another process with its node number answers at the known address:
-    /// `from` was started with a copy of that node's settings and must not replace it. The copy may
-    /// even contain that node's own address, so comparing addresses is not enough.
+    /// Returns a rejection if another process with the node id of `from` responds at the known
+    /// address.
+    ///
+    /// `from` was then started with a copy of that node's settings and must not replace it. The
+    /// copy may even contain that node's own address, so comparing addresses is not enough.
     pub(crate) async fn namesake(&self, from: &Caller) -> Option<Reply> {
         let peers = self.cluster.peers.as_ref()?;
         let known = peers.address(from.node)?;
@@ -31,20 +33,21 @@ impl<R: Runtime> Broker<R> {
         };
         (incarnation != from.incarnation).then(|| {
             let why = format!(
-                "node {} runs at {known} already: start this one with a number of its own",
+                "node {} is already running at {known}: start this node with a unique node id",
                 from.node
             );
             Reply::Refused(PeerRefusal::Impossible(why))
         })
     }
 
-    /// Adds `node` to the quorum as a learner if it is no member. Without that it gets no metadata
-    /// and cannot notice it. It may be missing because a change of members was not finished, or
-    /// because an operator removed it.
+    /// Adds `node` to the quorum as a learner unless it is already a member.
+    ///
+    /// A non-member receives no metadata and cannot detect that. It may be missing because a
+    /// membership change was interrupted, or because an operator removed it.
     ///
     /// # Errors
-    /// Another change of members is under way, or this node is no longer the controller. `node` is
-    /// still no member then.
+    /// Another membership change is in progress, or this node is no longer the controller. `node`
+    /// is then still not a member.
     pub(crate) async fn keep_member(&self, node: BrokerId) -> Result<(), ChangeError> {
         let quorum = self.metadata.quorum();
         let members = quorum.status().members;
@@ -54,11 +57,12 @@ impl<R: Runtime> Broker<R> {
         Ok(())
     }
 
-    /// Adds a node with an empty data folder to the quorum as a learner, or gives a learner its
-    /// vote (`voter`).
+    /// Handles [`Call::Join`]: adds a node with an empty data directory to the quorum as a learner,
+    /// or promotes a learner to voter (`voter`).
     ///
-    /// A member that asks with an empty folder, or with an old copy of one, has lost its disk. It
-    /// is removed first, because it may have lost votes and entries that a majority counts on.
+    /// An existing member that joins with an empty data directory, or with an old copy of one, has
+    /// lost its disk. It is removed first, because it may have lost votes and entries that a
+    /// majority relies on.
     pub(crate) async fn take_in(
         self: &Arc<Self>,
         from: &Caller,
@@ -70,12 +74,12 @@ impl<R: Runtime> Broker<R> {
             return Reply::Refused(PeerRefusal::NotController(self.metadata.controller()));
         }
         let Some(peers) = &self.cluster.peers else {
-            let why = "this broker was started alone: start it with --internal to let others join";
+            let why = "this is a single-node broker: start it with --internal to let others join";
             return Reply::Refused(PeerRefusal::Impossible(why.to_owned()));
         };
         if node != from.node || address.len() > TEXT_MAX {
             let why =
-                format!("a node joins itself only, from an address of at most {TEXT_MAX} bytes");
+                format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
             return Reply::Refused(PeerRefusal::Impossible(why));
         }
         if let Some(other) = self.namesake(from).await {
@@ -83,8 +87,8 @@ impl<R: Runtime> Broker<R> {
         }
         peers.know(node, address);
         if !voter && self.metadata.state().broker(node).is_some() {
-            // This must be committed before the node can register. Otherwise its replicas might
-            // still count as complete.
+            // Must be committed before the node can register. Otherwise its replicas might stay in
+            // the ISR or ELR.
             if let Err(error) = self.metadata.lost_disk(node, address).await {
                 return refused(error);
             }
@@ -100,11 +104,11 @@ impl<R: Runtime> Broker<R> {
                 &[Change::AddVoter(node)]
             }
             Some(_) if voter => &[],
-            // It was added before and has received nothing yet.
+            // Already added, and has replicated nothing yet.
             Some(member) if !member.is_voter && member.matched.unwrap_or(0) == 0 => &[],
             Some(_) => {
                 self.runtime
-                    .log(format_args!("node {node} came back without what it had"));
+                    .log(format_args!("node {node} rejoined after losing its data"));
                 &[Change::Remove(node), Change::AddLearner(node)]
             }
         };
@@ -114,25 +118,29 @@ impl<R: Runtime> Broker<R> {
             }
         }
         match changes.last() {
-            Some(Change::AddVoter(_)) => self.runtime.log(format_args!("node {node} votes")),
+            Some(Change::AddVoter(_)) => {
+                self.runtime.log(format_args!("node {node} is now a voter"))
+            }
             Some(_) => self
                 .runtime
-                .log(format_args!("node {node} joins the cluster")),
+                .log(format_args!("node {node} joined the cluster")),
             None => {}
         }
         Reply::Joined
     }
 }
 
-/// Whether `node` may become a voter. Two voters can commit only while both are up, so a lone voter
-/// accepts a second one only if a third node is alive, which will soon ask for a vote, too.
+/// Whether `node` may be promoted to voter.
+///
+/// Two voters can commit only while both are up, so a single voter accepts a second one only if a
+/// third node is alive, which will soon request promotion too.
 fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
     let mut others = members.iter().filter(|one| one.id != node);
     let is_there = |one: &Member| one.heard.is_some_and(|heard| now <= heard + COMPANY);
     others.clone().filter(|one| one.is_voter).count() > 1 || others.any(is_there)
 }
 
-/// The refusal that tells a node why the quorum's members were not changed.
+/// Maps a failed membership change to the rejection that the requesting node receives.
 pub(crate) fn unchanged(error: &ChangeError) -> Reply {
     Reply::Refused(match error {
         ChangeError::NotLeader { leader } => PeerRefusal::NotController(*leader),
@@ -145,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_voter_is_taken_when_a_third_one_can_follow() {
+    fn a_second_voter_is_promoted_only_if_a_third_node_is_alive() {
         let member = |id, is_voter, heard: Option<u64>| Member {
             id: BrokerId(id),
             is_voter,
@@ -158,9 +166,12 @@ mod tests {
             may_vote(new.id, &members, Duration::from_secs(100))
         };
         assert!(!may(&[]));
-        assert!(!may(&[member(3, false, Some(50))]), "it is gone");
-        assert!(!may(&[member(3, false, None)]), "it never came");
+        assert!(!may(&[member(3, false, Some(50))]), "node 3 timed out");
+        assert!(!may(&[member(3, false, None)]), "node 3 never connected");
         assert!(may(&[member(3, false, Some(98))]));
-        assert!(may(&[member(3, true, None)]), "two vote already");
+        assert!(
+            may(&[member(3, true, None)]),
+            "there are already two voters"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Partition folders that a crash left behind or never made.
+//! Handles partition directories that a crash left behind or never created.
 
 use highwater_log::{Log, LogConfig, LogError, OpenOptions, RecoveryReport};
 use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, Runtime};
@@ -8,17 +8,17 @@ use crate::Broker;
 use crate::catalog::Place;
 
 impl<R: Runtime> Broker<R> {
-    /// Makes the log of a partition that metadata knows and the disk does not. Returns the log, and
-    /// the offset from which on its disk lost synced records, if it did.
+    /// Creates the log of a partition that exists in the metadata but not on disk. Returns the log
+    /// and its recovery report, which names any lost fsynced records.
     ///
-    /// A folder of that name may be there. If a power loss brought it back after its topic was
+    /// A directory of that name may already exist. If a power loss restored it after its topic was
     /// deleted, it is removed: the new topic has acknowledged nothing yet, because that waits until
-    /// the folder's name is durable. A lone broker keeps it under another name: its metadata may be
-    /// an older copy that lacks the topic. If it is this replica's own, which was moved away and
-    /// comes back, it is opened.
+    /// the directory entry is durable. A single-node broker renames it instead, since its metadata
+    /// may be an old copy that lacks the topic. If it is this replica's own directory, from before
+    /// the partition was reassigned away and back, it is opened.
     ///
     /// # Errors
-    /// The disk refuses, or the folder belongs to another topic that exists: nothing was changed.
+    /// An I/O error, or the directory belongs to another existing topic. Nothing was changed.
     pub(crate) async fn create_log(
         &self,
         name: &TopicPartition,
@@ -38,12 +38,12 @@ impl<R: Runtime> Broker<R> {
             topic_id,
             config: config.clone(),
             clean: false,
-            // Still true: nobody has written to the log since.
+            // Still valid: the log has not been written since.
             checkpoint: self.data_dir.checkpoint_of(topic_id, name.partition),
             page_cache_trusted: false,
         };
         match Log::open(runtime, kv, name, options, now_ms) {
-            // The log may take no records yet: the broker opens it again when there is space.
+            // The log cannot accept records yet: the broker reopens it when there is space.
             Ok((_, report)) if report.no_space => Err(LogError::Disk(DiskError {
                 op: "open",
                 path: name.to_string(),
@@ -54,13 +54,13 @@ impl<R: Runtime> Broker<R> {
                 if self.cluster.is_alone() {
                     let kept = self.data_dir.set_aside(name, found).await?;
                     self.runtime.log(format_args!(
-                        "folder {name} is of an earlier topic of that name: it is kept as {kept:?}. Remove it if \
-                         nobody misses its records"
+                        "directory {name} belongs to an earlier topic of that name and was renamed \
+                         to {kept:?}. Remove it if its records are not needed"
                     ));
                     return create();
                 }
                 self.data_dir.delete_partition(name, found).await?;
-                // Files that cannot be removed now go with the next start at the latest.
+                // Files that cannot be removed now are removed at the next startup at the latest.
                 let _ = self.data_dir.remove_deleted();
                 create()
             }
@@ -73,10 +73,10 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-/// A folder in the data folder that looks like a partition's, when there is one.
+/// Returns the name of any directory in the data directory that looks like a partition's.
 ///
 /// # Errors
-/// The disk refuses.
+/// The data directory cannot be listed.
 pub(crate) fn any_partition_folder<R: Runtime>(runtime: &R) -> Result<Option<String>, DiskError> {
     let entries = runtime.disk().list("")?;
     Ok(entries
@@ -85,7 +85,7 @@ pub(crate) fn any_partition_folder<R: Runtime>(runtime: &R) -> Result<Option<Str
         .map(|entry| entry.name))
 }
 
-/// The partition whose folder `entry` may be.
+/// Parses `entry` as a partition directory: topic name and partition index.
 fn partition_of(entry: &DirEntry) -> Option<(&str, u32)> {
     let (topic, number) = entry.name.rsplit_once('-')?;
     let number = number.parse().ok()?;
@@ -93,9 +93,9 @@ fn partition_of(entry: &DirEntry) -> Option<(&str, u32)> {
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Logs which folders belong to no partition of this broker: their topic was deleted, or moved
-    /// away, while it was down. They are kept, because the metadata may be an older copy that lacks
-    /// their topic.
+    /// Logs stray directories, which belong to no partition of this broker: their topic was deleted
+    /// or reassigned while it was down. They are kept, because the metadata may be an old copy that
+    /// lacks their topic.
     pub(crate) fn name_strays(&self) {
         let Ok(entries) = self.runtime.disk().list("") else {
             return;
@@ -111,8 +111,9 @@ impl<R: Runtime> Broker<R> {
         let names: Vec<&str> = strays.map(|entry| entry.name.as_str()).collect();
         if let Some(first) = names.first() {
             self.runtime.log(format_args!(
-                "{} folders belong to no partition of this broker, such as {first:?}: their topics were deleted or \
-                 moved away while it was down. Stop it and remove them to get their space back",
+                "{} directories belong to no partition of this broker, such as {first:?}: their \
+                 topics were deleted or reassigned while it was down. To reclaim the space, stop \
+                 the broker and remove them",
                 names.len()
             ));
         }

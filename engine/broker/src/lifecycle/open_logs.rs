@@ -1,4 +1,5 @@
-//! Opening the partitions at a start: each log is recovered, and the report says what was found.
+//! Opens the partitions at startup: recovers each log and records the findings in the
+//! [`StartReport`].
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::Broker;
 use crate::catalog::{Catalog, Place, TopicEntry};
 use crate::lifecycle::start::StartReport;
 
-/// How many recovered logs are synced at the same time: half of the disk's threads for syncs.
+/// How many recovered logs are fsynced concurrently: half of the disk's sync threads.
 const RECOVERY_SYNCS: usize = 4;
 
-/// Logs are opened for `OPEN_LIMIT`; then other tasks of this core run for `REST`.
+/// After opening logs for `OPEN_LIMIT`, the task yields to other tasks of this core for `REST`.
 const OPEN_LIMIT: Duration = Duration::from_millis(50);
 const REST: Duration = Duration::from_millis(1);
 
@@ -64,8 +65,9 @@ impl<R: Runtime> Broker<R> {
         self.sync_recovered(made);
     }
 
-    /// Syncs recovered logs in the background, a few at a time, so that the disk has time for new
-    /// appends. Until its log is synced, a partition accepts records but may tell readers to retry.
+    /// Fsyncs recovered logs in the background, a few at a time, to leave disk bandwidth for new
+    /// appends. Until its log is synced, a partition accepts records but may return a retriable
+    /// error to readers.
     fn sync_recovered(&self, partitions: Vec<Arc<Partition<R>>>) {
         let waiting = Arc::new(Mutex::new(partitions.into_iter()));
         for _ in 0..RECOVERY_SYNCS {
@@ -104,8 +106,9 @@ impl<R: Runtime> Broker<R> {
                 let forgot = !config.fsync && !self.kept_everything();
                 let is_only_replica = topic.partitions[index].replicas.len() == 1;
                 if topic.partitions[index].unclean > LeaderEpoch(0) || forgot && is_only_replica {
-                    // Producers whose records were lost by an unclean election, or with what was only
-                    // in memory, may not have written since. They continue their old sequence (kafka rule 77).
+                    // Producers whose records were lost in an unclean election, or with the page
+                    // cache, may not have written since. They continue their old sequence (kafka
+                    // rule 77).
                     log.expect_old_producers(ProducerId(i64::MAX));
                 }
                 log.know_producers_below(self.metadata.state().next_producer_id());
@@ -120,7 +123,7 @@ impl<R: Runtime> Broker<R> {
                 Some(partition)
             }
             Err(error) => {
-                // Neither says anything about what is on the disk.
+                // Neither error implies that the data on disk is unreadable.
                 let passes =
                     |kind| matches!(kind, &DiskErrorKind::Full | &DiskErrorKind::FileLimit);
                 if !matches!(&error, LogError::Disk(error) if passes(&error.kind)) {
@@ -134,8 +137,8 @@ impl<R: Runtime> Broker<R> {
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Opens the log of the partition `name`, or makes it if its folder is missing or another
-    /// topic's. Returns what recovery found, too: nothing for a log that was made.
+    /// Opens the log of the partition `name`, or creates it if its directory is missing or belongs
+    /// to another topic. Also returns the recovery report, which is empty for a new log.
     async fn open_log(
         &self,
         name: &TopicPartition,
@@ -148,8 +151,8 @@ impl<R: Runtime> Broker<R> {
             Ok((log, recovery)) => {
                 report.scanned_bytes += recovery.scanned_bytes;
                 report.cut_bytes += recovery.cut_bytes;
-                // The log may have lost synced records: a power loss is not the cause of the
-                // damage, or the checkpoint cannot tell how far the log was synced.
+                // The log may have lost fsynced records: the corruption was not caused by a power
+                // loss, or the checkpoint does not show how far the log was synced.
                 let is_damaged = recovery.cut_at.is_some() || recovery.cut_segments > 0;
                 if recovery.cut_bytes > 0 && self.data_dir.checkpoint_was_damaged()
                     || is_damaged && self.data_dir.same_boot()
@@ -162,8 +165,9 @@ impl<R: Runtime> Broker<R> {
                 }
                 Ok((log, recovery))
             }
-            // The topic is in the metadata, but the folder is missing. Either a crash came before
-            // the folder was made, or somebody removed it: then its log had synced records.
+            // The topic is in the metadata, but its directory is missing. Either the broker crashed
+            // before creating it, or it was removed externally, in which case the checkpoint shows
+            // fsynced records.
             Err(LogError::Disk(error)) if error.kind == DiskErrorKind::NotFound => {
                 match self.lost_log(name, options.clone()) {
                     Some(Ok((log, recovery))) => {
@@ -177,9 +181,10 @@ impl<R: Runtime> Broker<R> {
                     }
                 }
             }
-            // A power loss brought back the folder of a deleted topic of the same name. That
-            // topic's producers may go on in the new one. But if the new one had synced records,
-            // somebody replaced its folder, and an empty log must not pass for a complete one.
+            // A power loss restored the directory of a deleted topic of the same name, whose
+            // producers may continue in the new topic. But if the new topic had fsynced records,
+            // its directory was replaced externally, and an empty log must not be mistaken for a
+            // complete one.
             Err(LogError::OtherTopic { .. }) if !had_records(&options) => {
                 let made = self.create_log(name, options.topic_id, options.config);
                 made.await.map(|(mut log, _)| {
@@ -192,9 +197,9 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Makes the log of a partition whose folder was removed from outside, although it had synced
-    /// records. The new log continues after their offsets, and the report names the missing ones.
-    /// `None` if nothing was synced.
+    /// Recreates the log of a partition whose directory was removed externally although it had
+    /// fsynced records. The new log continues after their offsets, and the report lists the missing
+    /// range. Returns `None` if nothing was synced.
     fn lost_log(
         &self,
         name: &TopicPartition,
@@ -214,7 +219,7 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-/// Whether the checkpoint knows of synced records of the log.
+/// Whether the checkpoint shows fsynced records for the log.
 fn had_records(options: &OpenOptions) -> bool {
     options.checkpoint.is_some_and(|point| point.synced.0 > 0)
 }

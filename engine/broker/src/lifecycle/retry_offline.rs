@@ -1,5 +1,5 @@
-//! Partitions that could not be made or opened because the disk was full or failed a read: the
-//! broker tries again until it has them.
+//! Retries offline partitions: those that could not be created or opened because of a full disk or
+//! a read error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,13 +13,13 @@ use crate::lifecycle::start::StartReport;
 use crate::publisher::topics::partition_name;
 
 impl<R: Runtime> Broker<R> {
-    /// Tries to open every partition of which this broker should have a replica and has none.
+    /// Tries to open every assigned replica that is offline.
     pub(crate) async fn open_missing(self: &Arc<Self>) {
         let lacks = |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(Place::is_missing);
         if self.disk_full.load(Ordering::Relaxed) || !self.catalog().topics().any(lacks) {
             return;
         }
-        // Nobody makes or deletes topics meanwhile.
+        // Blocks topic creation and deletion in the meantime.
         let _turn = self.metadata.changes().await;
         if self.stopping.load(Ordering::Acquire) {
             return;
@@ -41,22 +41,23 @@ impl<R: Runtime> Broker<R> {
                 if !report.unread.is_empty() && self.may_copy_anew(topic, index) {
                     let name = partition_name(&topic.name, index);
                     self.runtime.log(format_args!(
-                        "partition {name} cannot be read: it is copied anew from another broker"
+                        "partition {name} cannot be read: replicating it again from another broker"
                     ));
-                    self.runtime.mark("replica.unread-replaced");
+                    self.runtime.mark("replica.unreadable-replaced");
                     // Moves the old files out of the way. They stay on disk until deleted
                     // partitions are removed.
                     let folder = (name, topic.id);
                     self.data_dir.delete_partitions(&[folder]).await;
-                    // Otherwise a start after a kill would miss the old log's records in the new one.
+                    // Otherwise, after a crash, recovery would expect the old log's records in the
+                    // new one.
                     self.write_checkpoint().await;
                     opened = self.open_partition(topic, entry, index, &mut report).await;
                 }
                 if let Some(partition) = opened {
                     partition.sync_now().await;
                     self.runtime
-                        .log(format_args!("partition {} is there now", partition.name()));
-                    self.runtime.mark("partition.was-missing");
+                        .log(format_args!("partition {} is now online", partition.name()));
+                    self.runtime.mark("partition.reopened");
                     filled.partitions[index] = Place::Here(partition);
                 }
             }
@@ -69,10 +70,11 @@ impl<R: Runtime> Broker<R> {
             .notify(|frontend| frontend.leadership_changed());
     }
 
-    /// Whether the unreadable replica here may be dropped and copied again. Another broker must
-    /// lead, and this replica must be neither in sync nor eligible: the controller took it out when
-    /// it heard of the read error. At least one other partition must be open here, which shows that
-    /// the device works.
+    /// Whether the unreadable local replica may be discarded and replicated again.
+    ///
+    /// Another broker must be the leader, and this replica must be in neither the ISR nor the ELR:
+    /// the controller removed it when the read error was reported. At least one other partition
+    /// must be open here, which shows that the disk works.
     fn may_copy_anew(&self, topic: &Topic, index: usize) -> bool {
         let (state, me) = (&topic.partitions[index], self.metadata.broker());
         let mut counted = state.in_sync.iter().chain(&state.eligible);

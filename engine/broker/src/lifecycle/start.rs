@@ -1,4 +1,4 @@
-//! From a data folder to a broker that serves: identity, metadata, logs, in that order.
+//! Broker startup: opens the data directory, the metadata and the logs, in that order.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
@@ -23,69 +23,73 @@ use crate::membership::bootstrap::{Beginning, Gate, begin};
 use crate::peer::{Identity, Peers, Secret, serve};
 use crate::{Broker, BrokerConfig};
 
-/// The folder of the key store in the data folder.
+/// The index store's directory within the data directory.
 const KV_FOLDER: &str = "index";
 
-/// The lock file of the data folder. The production world creates it before the engine opens the
-/// folder.
+/// The lock file of the data directory. The production runtime creates it before the engine opens
+/// the directory.
 const LOCK_FILE: &str = "LOCK";
 
-/// Why a broker did not start. The data folder has lost nothing.
+/// Why a broker failed to start. No data was lost.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data folder cannot be used: the text names the file and the way out.
+    /// The data directory is unusable; the message names the file and the remedy.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The metadata cannot be read: the text names the file.
+    /// The metadata cannot be read; the message names the file.
     #[error(transparent)]
     Metadata(#[from] OpenError),
-    /// The data folder has partitions but not the metadata that names them.
+    /// The data directory has partitions but no metadata.
     #[error(
-        "the data folder holds partitions, such as {folder:?}, and its folder \"quorum\" is missing or empty: move the partitions away, and this broker gets them back from its cluster; one that was always alone needs a backup of \"quorum\""
+        "the data directory holds partitions, such as {folder:?}, but its directory \"quorum\" is \
+         missing or empty: move the partitions away, and this broker replicates them again from \
+         its cluster; a single-node broker needs a backup of \"quorum\""
     )]
     MetadataMissing {
-        /// One of the partitions' folders.
+        /// One of the partition directories.
         folder: String,
     },
-    /// The disk refuses.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The data folder is empty, but other nodes count this node as a member of their cluster: it
-    /// would start a second cluster.
-    #[error("it is empty, and other nodes take this one for a member of their cluster")]
+    /// The data directory is empty, but other nodes consider this node a member of their cluster.
+    /// Starting would create a second cluster.
+    #[error("it is empty, but other nodes consider this node a member of their cluster")]
     Missed,
     /// This node cannot listen for other nodes.
     #[error("cannot listen for other nodes on {address}: {reason}")]
     Internal {
         /// The address.
         address: String,
-        /// Why not.
+        /// The network error.
         reason: NetError,
     },
 }
 
-/// What a start found, for the operator.
+/// The findings of startup and recovery, for the operator.
 #[derive(Debug, Default)]
 pub struct StartReport {
-    /// The data folder was made by this start.
+    /// The data directory was created by this startup.
     pub is_new: bool,
-    /// The last run stopped cleanly: nothing was scanned.
+    /// The previous run shut down cleanly, so nothing was scanned.
     pub was_clean: bool,
-    /// Topics and partitions that are served.
+    /// The number of topics served.
     pub topics: usize,
-    /// Partitions that are served.
+    /// The number of partitions opened.
     pub partitions: usize,
-    /// Bytes that were scanned.
+    /// Bytes scanned during recovery.
     pub scanned_bytes: u64,
-    /// Torn bytes that were cut; none of them was acknowledged at `durability=fsync`.
+    /// Bytes of torn writes that were truncated; none were acknowledged at `durability=fsync`.
     pub cut_bytes: u64,
-    /// Partitions that could not be opened for another reason than a full disk.
+    /// Partitions that could not be opened for a reason other than a full disk or the open-file
+    /// limit.
     pub unread: Vec<(TopicId, u32)>,
     /// Partitions whose recovery the operator should know about.
     pub notable: Vec<(TopicPartition, RecoveryReport)>,
     /// Partitions that could not be opened, and why.
     pub offline: Vec<(TopicPartition, String)>,
-    /// The key store was damaged or refused; indexes are rebuilt from the log as they are needed.
+    /// The error, if the index store was corrupt or failed to open. Indexes are then rebuilt from
+    /// the log on demand.
     pub index_rebuilt: Option<String>,
 }
 
@@ -137,7 +141,8 @@ impl<R: Runtime> Broker<R> {
         report.was_clean = data_dir.was_clean();
         if data_dir.checkpoint_was_damaged() {
             runtime.log(format_args!(
-                "the file \"checkpoint\" is damaged or gone: this start cannot tell whether logs have lost their ends"
+                "the file \"checkpoint\" is corrupt or missing: recovery cannot detect whether \
+                 logs have lost records at their end"
             ));
         }
         let kv = open_kv(&runtime, &mut report);
@@ -182,15 +187,15 @@ impl<R: Runtime> Broker<R> {
         })
     }
 
-    /// Enters the cluster, opens the partitions, and starts the tasks in the background.
+    /// Joins the cluster, opens the partitions, and starts the background tasks.
     async fn come_up(
         self: &Arc<Self>,
         gate: &Gate<R>,
         cluster: Option<&ClusterConfig>,
         report: &mut StartReport,
     ) {
-        // Requests that other brokers forward may apply metadata changes. They wait for this turn,
-        // until the existing topics are open.
+        // Requests that other brokers forward may apply metadata changes. Holding this guard makes
+        // them wait until the existing topics are open.
         let mut turn = self.metadata.changes().await;
         self.metadata.starts_after(self.data_dir.starts());
         gate.open(self);
@@ -213,30 +218,31 @@ impl<R: Runtime> Broker<R> {
         self.compare_ends().await;
         self.take_part();
         if let Err(error) = self.data_dir.remove_deleted() {
-            self.runtime
-                .log(format_args!("files of deleted topics stay: {error}"));
+            self.runtime.log(format_args!(
+                "cannot remove files of deleted topics: {error}"
+            ));
         }
         let sweeper = Arc::clone(self);
         self.runtime
             .spawn("sweeper", async move { sweeper.sweep().await });
     }
 
-    /// Whether nothing was lost since the last run, also of what was acknowledged from memory. If
-    /// only the process was killed, the page cache still has what was not synced.
+    /// Whether no data was lost since the previous run, including records acknowledged before an
+    /// fsync. If only the process was killed, the page cache still holds the unsynced data.
     pub(crate) fn kept_everything(&self) -> bool {
         self.data_dir.kept_everything() || self.data_dir.same_boot()
     }
 
-    /// Registers this start with the cluster's controller; a lone broker, without `cluster`, is its
-    /// own.
+    /// Registers this incarnation with the controller. A single-node broker (no `cluster`) is its
+    /// own controller.
     async fn enter_cluster(self: &Arc<Self>, cluster: Option<&ClusterConfig>) {
         let kept_everything = self.kept_everything();
         match cluster {
             Some(cluster) => {
                 self.join(cluster).await;
                 self.register(kept_everything).await;
-                // Opening logs may take long. If this node is the controller, it must fence silent
-                // brokers meanwhile, so that others lead.
+                // Opening the logs may take long. If this node is the controller, it must keep
+                // fencing unresponsive brokers meanwhile, so that their partitions fail over.
                 let controller = Arc::clone(self).control();
                 self.runtime.spawn("controller", controller);
             }
@@ -245,8 +251,8 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-/// Opens the metadata. If there is none yet, the other nodes say whether this one founds a cluster
-/// or joins theirs; the gate answers them until the broker does.
+/// Opens the metadata. If there is none yet, discovery decides whether this node bootstraps a
+/// cluster or joins one. The returned [`Gate`] serves peer requests until the broker does.
 async fn open_metadata<R: Runtime>(
     runtime: &R,
     me: BrokerId,
@@ -289,21 +295,22 @@ async fn open_metadata<R: Runtime>(
     if let Some(cut) = recovery.cut {
         let (path, at, bytes) = (cut.path, cut.at, cut.bytes);
         runtime.log(format_args!(
-            "{path}: {bytes} torn bytes cut at byte {at}; no change that was acknowledged is lost"
+            "{path}: truncated a torn write of {bytes} bytes at byte {at}; no acknowledged change \
+             was lost"
         ));
         report.cut_bytes += bytes;
     }
     Ok((gate, peers, metadata))
 }
 
-/// The quorum's transport for a lone broker, which has nobody to send to.
+/// The quorum transport of a single-node broker, which has no peers.
 struct NoPost;
 
 impl Post for NoPost {
     fn send(&self, _to: BrokerId, _message: Bytes) {}
 }
 
-/// Listens for the other nodes of the cluster, and learns their addresses.
+/// Starts the peer listener and creates the connection pool with the configured addresses.
 async fn meet<R: Runtime>(
     runtime: &R,
     me: BrokerId,
@@ -332,8 +339,8 @@ async fn meet<R: Runtime>(
     Ok(peers)
 }
 
-/// Opens the key store; a damaged one is deleted and made anew. Without a key store every index is
-/// rebuilt by scans.
+/// Opens the index store, deleting and recreating it if it is corrupt. Without an index store,
+/// every index is rebuilt by scanning.
 fn open_kv<R: Runtime>(runtime: &R, report: &mut StartReport) -> Option<R::Kv> {
     let opened = match runtime.open_kv(KV_FOLDER) {
         Err(error @ KvError::Corrupt { .. }) => {

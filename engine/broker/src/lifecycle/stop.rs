@@ -1,4 +1,4 @@
-//! A clean stop: makes everything durable, writes a checkpoint of every log, and the marker last.
+//! Clean shutdown: makes all data durable, checkpoints every log, and writes the clean marker last.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,11 +12,12 @@ use crate::Broker;
 use crate::catalog::Catalog;
 
 impl<R: Runtime> Broker<R> {
-    /// Stops serving, makes everything durable and marks the folder clean, so that the next
-    /// start scans nothing. Connections still open are not answered any more.
+    /// Stops serving, makes all data durable and marks the data directory clean, so that the next
+    /// startup scans nothing. Connections that are still open get no more responses.
     ///
     /// # Errors
-    /// The marker was not written: nothing acknowledged is lost, but the next start recovers.
+    /// The marker was not written. No acknowledged data is lost, but the next startup runs
+    /// recovery.
     pub async fn stop(self: &Arc<Self>) -> Result<(), DiskError> {
         self.leave().await;
         self.stopping.store(true, Ordering::SeqCst);
@@ -31,17 +32,17 @@ impl<R: Runtime> Broker<R> {
             checkpoints.push((partition.topic_id(), partition.name().partition, checkpoint));
         }
         if let Some(kv) = &self.kv {
-            // A key store that does not sync is rebuilt from the log.
+            // If the sync fails, the index store is rebuilt from the log.
             let _ = highwater_runtime::Kv::sync(kv).await;
         }
         self.metadata.quorum().stop().await;
         self.data_dir.close(checkpoints).await
     }
 
-    /// Writes down up to where every log is durable, so that recovery scans only what came after.
+    /// Checkpoints the durable end of every log, so that recovery scans only later data.
     pub(crate) async fn write_checkpoint(&self) {
-        if self.runtime.buggify("checkpoint.left-out") {
-            // Simulates that the newest checkpoint is old when the broker starts again.
+        if self.runtime.buggify("checkpoint.skipped") {
+            // Simulates a stale checkpoint at the next startup.
             return;
         }
         let catalog = self.catalog();
@@ -52,12 +53,12 @@ impl<R: Runtime> Broker<R> {
         }));
         if let Err(error) = self.data_dir.publish_checkpoint(checkpoints).await {
             self.runtime.log(format_args!(
-                "recovery will scan more than it needs: {error}"
+                "cannot write the checkpoint, so recovery will take longer: {error}"
             ));
         }
     }
 
-    /// The last run's checkpoints of the logs that this run could not open.
+    /// The previous run's checkpoints for the logs that this run could not open.
     fn checkpoints_of_missing(&self, catalog: &Catalog<R>) -> Vec<(TopicId, u32, LogCheckpoint)> {
         let missing = catalog.topics().flat_map(|topic| {
             let numbers = (0..).zip(&topic.partitions);

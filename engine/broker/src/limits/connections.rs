@@ -9,10 +9,10 @@ use highwater_runtime::{Listener, NetError, Runtime};
 
 use crate::Broker;
 
-/// How long to wait before accepting again when descriptors ran out.
+/// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause between two log lines about refused connections: a client may try again and again.
+/// Minimum interval between log lines about rejected connections: a client may retry continuously.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
 
 impl<R: Runtime> Broker<R> {
@@ -31,7 +31,7 @@ impl<R: Runtime> Broker<R> {
                     let max =
                         usize::try_from(self.settings().connections_max).unwrap_or(usize::MAX);
                     if self.connections.fetch_add(1, Ordering::AcqRel) >= max {
-                        // Dropping both halves closes it; the client tries again later.
+                        // Dropping both halves closes the connection; the client retries later.
                         self.connections.fetch_sub(1, Ordering::AcqRel);
                         self.log_full(max);
                         continue;
@@ -48,17 +48,17 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Clients connected at this moment.
+    /// The number of open client connections.
     pub fn connection_count(&self) -> usize {
         self.connections.load(Ordering::Acquire)
     }
 
-    /// Logs that a connection is refused because `max.connections` are open.
+    /// Logs that a connection was rejected because `max.connections` is reached.
     pub(crate) fn log_full(&self, max: usize) {
         if self.full.may_say(self.runtime.mono(), FULL_PAUSE).is_some() {
             self.runtime.log(format_args!(
-                "a connection is refused: {max} are open, which is max.connections; further ones \
-                 are not named for a minute"
+                "rejected a connection: {max} are open, which is max.connections; further \
+                 rejections are not logged for a minute"
             ));
         }
     }

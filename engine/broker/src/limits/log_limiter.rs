@@ -1,26 +1,26 @@
-//! A log line that clients can cause as often as they like, and must not fill the log with.
+//! Rate limiting for log lines that clients can trigger at will.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Lets one line pass in each pause and counts the others. Shared by all cores.
+/// Allows one log line per interval and counts the suppressed ones. Shared by all cores.
 #[derive(Default)]
 pub struct Seldom {
-    /// When the next line may pass, in milliseconds of the runtime's clock.
+    /// When the next line is allowed, in milliseconds of the runtime's clock.
     next_ms: AtomicU64,
     left_out: AtomicU64,
 }
 
 impl Seldom {
-    /// Whether a line may be logged at `now`: if so, how many were left out since the last one.
-    /// The next one may come after `pause`.
+    /// If a line may be logged at `now`, returns how many were suppressed since the last one. The
+    /// next line is allowed after `pause`.
     pub fn may_say(&self, now: Duration, pause: Duration) -> Option<u64> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (next, later) = (
             self.next_ms.load(Ordering::Relaxed),
             ms(now.saturating_add(pause)),
         );
-        // Of several cores that come at the same time, one logs.
+        // If several cores race, only one logs.
         let swap = || {
             let (done, failed) = (Ordering::Relaxed, Ordering::Relaxed);
             self.next_ms.compare_exchange(next, later, done, failed)
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_in_each_pause_passes_and_tells_of_the_others() {
+    fn one_line_per_interval_is_logged_with_the_suppressed_count() {
         let (seldom, pause) = (Seldom::default(), Duration::from_secs(10));
         let say = |seconds| seldom.may_say(Duration::from_secs(seconds), pause);
         let said: Vec<_> = [0, 0, 9, 10, 11, 30, 40].map(say).into();

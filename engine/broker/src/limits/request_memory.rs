@@ -1,45 +1,48 @@
-//! Bounds the memory and the time of requests that have begun to arrive.
+//! Bounds the memory and the time of partially received requests.
 //!
-//! No request is refused for want of memory. While the unfinished ones hold too much, connections
-//! stop reading, and TCP slows their clients down. The one that was counted first always goes on, so
-//! that no two wait for each other for ever; it must hurry then, because others wait for it.
+//! No request is rejected for lack of memory. While partial requests hold too much, connections
+//! stop reading, and TCP backpressure slows their clients. The oldest counted request always
+//! continues, which prevents deadlock; its client must then sustain a minimum rate, because others
+//! are waiting for it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// When all unfinished requests of one kind, ordinary or large, have so many bytes, only the first
-/// of them goes on. Each connection may exceed this by one read, and the first by its request.
+/// Limit on the bytes of all partial requests in one pool, ordinary or large. Above it only the
+/// oldest request continues. Each connection may exceed the limit by one read, and the oldest by
+/// its whole request.
 const BYTES_MAX: usize = 128 << 20;
 
-/// Larger requests are counted apart: ordinary ones never wait for them. Kafka's producers send up
-/// to 1 MiB unless told otherwise.
+/// Larger requests have their own pool, so that ordinary ones never wait for them. Kafka producers
+/// send up to 1 MiB by default.
 const ORDINARY_BYTES_MAX: usize = 2 << 20;
 
-/// Requests of which less has arrived are not counted: the memory suffices for one on every
-/// connection.
+/// A request is not counted until this many bytes have arrived: there is enough memory for that
+/// much on every connection.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 
-/// How long any request may take to arrive after its first bytes, besides what its length gives it.
+/// Base timeout for receiving a request after its first bytes. [`SPEED_MIN`] extends it in
+/// proportion to the length.
 const TIME_MIN: Duration = Duration::from_secs(60);
 
-/// The bytes a second that a client must send in the long run. Slower links bring small requests
-/// only, in [`TIME_MIN`].
+/// The minimum average rate of a client, in bytes per second. Slower links can only deliver small
+/// requests, within [`TIME_MIN`].
 const SPEED_MIN: usize = 32 << 10;
 
-/// A client for whose request others wait must send [`HURRY_BYTES`] in each such time.
+/// A client whose request blocks others must send [`HURRY_BYTES`] in each window of this length.
 const HURRY_TIME: Duration = Duration::from_secs(3);
 
 /// See [`HURRY_TIME`]: 1 MiB a second.
 const HURRY_BYTES: usize = 3 << 20;
 
-/// How often a connection that reads a counted request looks whether others wait for it.
+/// How often a connection that reads a counted request checks whether it blocks others.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often a connection that must not read looks whether there is room.
+/// How often a paused connection checks whether memory is available.
 const ROOM_PAUSE: Duration = Duration::from_millis(50);
 
-/// The unfinished requests of a broker.
+/// Memory accounting for a broker's partially received requests.
 #[derive(Default)]
 pub struct Arriving {
     ordinary: Arc<Mutex<Pool>>,
@@ -50,40 +53,40 @@ pub struct Arriving {
 #[derive(Default)]
 struct Pool {
     bytes: usize,
-    /// The bytes of each that have arrived.
+    /// The bytes received so far for each request.
     requests: BTreeMap<u64, usize>,
     next: u64,
 }
 
-/// What a connection does about the rest of its request. Afterwards it asks again.
+/// What a connection does next with a partial request. Afterwards it calls [`Arrival::next`] again.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// It reads once, for at most so long.
+    /// Read once, with this timeout.
     Read(Duration),
-    /// It reads nothing for so long.
+    /// Stop reading for this long.
     Pause(Duration),
-    /// It closes: the client is too slow.
+    /// Close the connection: the client is too slow.
     Close,
 }
 
-/// A request that has begun to arrive. Counts until this is dropped.
+/// A partially received request. It is counted until dropped.
 pub struct Arrival {
-    /// By when it must be there, apart from what its length gives it. Time in which the broker does
-    /// not read does not count.
+    /// The deadline, before the allowance for the request's length. Time during which the broker
+    /// does not read is excluded.
     due: Duration,
-    /// By when how many bytes must be there because others wait; `None` while nobody does.
+    /// While this request blocks others: a deadline, and the bytes that must have arrived by then.
     hurry: Option<(Duration, usize)>,
     share: Option<Share>,
 }
 
-/// A counted request's place in its pool.
+/// A counted request's entry in its pool.
 struct Share {
     pool: Arc<Mutex<Pool>>,
     number: u64,
 }
 
 impl Arrival {
-    /// The first bytes are there, at `now`.
+    /// Starts tracking a request whose first bytes arrived at `now`.
     pub fn begin(now: Duration) -> Self {
         Self {
             due: now + TIME_MIN,
@@ -92,7 +95,7 @@ impl Arrival {
         }
     }
 
-    /// What to do at `now`, when `arrived` of `len` bytes are there.
+    /// Decides what to do at `now`, when `arrived` of `len` bytes have been received.
     pub fn next(&mut self, all: &Arriving, now: Duration, arrived: usize, len: usize) -> Next {
         let due = self.due + Duration::from_secs((len / SPEED_MIN) as u64);
         if now >= due {
@@ -141,8 +144,8 @@ impl Arriving {
 }
 
 impl Share {
-    /// Notes that `arrived` bytes are there. Returns whether the pool has room for more, or this
-    /// request alone in it, and whether this is its first.
+    /// Records that `arrived` bytes have been received. Returns whether the pool has room (or holds
+    /// only this request), and whether this request is the oldest in it.
     fn update(&self, arrived: usize) -> (bool, bool) {
         let mut pool = lock(&self.pool);
         let before = pool.requests.insert(self.number, arrived);
@@ -177,7 +180,7 @@ mod tests {
         lock(pool).bytes
     }
 
-    /// Requests of `len` bytes of which all but one have arrived, until no more may be read.
+    /// Adds requests of `len` bytes, each missing its last byte, until reading pauses.
     fn fill(all: &Arriving, len: usize) -> Vec<Arrival> {
         let mut arrivals = Vec::new();
         loop {
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_the_time_that_its_length_gives_it_however_often_bytes_come() {
+    fn the_deadline_depends_on_the_length_however_often_bytes_arrive() {
         let all = Arriving::default();
         for (len, limit) in [(1_000, 60), (1 << 20, 60 + 32), (LARGE, 60 + 3_200)] {
             let mut arrival = Arrival::begin(START);
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_requests_stay_within_the_limit_and_leave_nothing() {
+    fn partial_requests_stay_within_the_limit_and_release_their_memory() {
         for len in [1 << 20, LARGE] {
             let all = Arriving::default();
             let arrivals = fill(&all, len);
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_goes_on_but_not_for_long_and_those_that_wait_lose_no_time() {
+    fn a_stalled_oldest_request_is_closed_and_paused_requests_lose_no_time() {
         let all = Arriving::default();
         let mut arrivals = fill(&all, LARGE);
         let mut last = arrivals.pop().expect("it waits");
@@ -251,7 +254,7 @@ mod tests {
         assert!(last.due >= now + TIME_MIN, "it has until {:?}", last.due);
     }
     #[test]
-    fn the_first_may_take_as_long_as_it_needs_at_the_least_speed() {
+    fn the_oldest_request_continues_while_it_sustains_the_minimum_rate() {
         let all = Arriving::default();
         let mut first = Arrival::begin(START);
         assert!(matches!(

@@ -1,34 +1,34 @@
-//! Bounds the memory of answers that clients have not read yet.
+//! Bounds the memory of responses that clients have not read yet.
 //!
-//! No request is refused. The more bytes are unsent, the less one more fetch may read. A connection
-//! that has not taken an answer after a minute is closed.
+//! No request is rejected. The more bytes are unsent, the less the next fetch may read. A
+//! connection that has not read a response after a minute is closed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// When all unsent answers together have so many bytes, one more fetch may read [`BYTES_MIN`] only.
+/// Once unsent responses total this many bytes, a fetch may read only [`BYTES_MIN`].
 const BYTES_MAX: usize = 256 << 20;
 
-/// What a fetch may always read, however much is unsent.
+/// The bytes that a fetch may always read, however much is unsent.
 const BYTES_MIN: usize = 64 << 10;
 
-/// Smaller answers are not counted: the memory suffices for one on every connection.
+/// Smaller responses are not counted: there is enough memory for one on every connection.
 const COUNTED_BYTES_MIN: usize = 16 << 10;
 
-/// The unsent answers of a broker.
+/// Memory accounting for a broker's unsent responses.
 #[derive(Debug, Default)]
 pub struct Unsent {
     bytes: AtomicUsize,
 }
 
 impl Unsent {
-    /// How many bytes one more answer may have: a quarter of what is left, so that several
+    /// The size limit for the next response: a quarter of the remaining budget, so that several
     /// connections get a share.
     pub fn room(&self) -> usize {
         let left = BYTES_MAX.saturating_sub(self.bytes.load(Ordering::Relaxed));
         (left / 4).max(BYTES_MIN)
     }
 
-    /// Counts an answer of `bytes` bytes as unsent until the returned value is dropped.
+    /// Counts a response of `bytes` bytes as unsent until the returned guard is dropped.
     pub fn hold(&self, bytes: usize) -> Option<Held<'_>> {
         (bytes >= COUNTED_BYTES_MIN).then(|| {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -40,7 +40,7 @@ impl Unsent {
     }
 }
 
-/// An answer that counts as unsent.
+/// Guard for a response that counts as unsent.
 #[derive(Debug)]
 pub struct Held<'a> {
     unsent: &'a Unsent,
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_shrink_while_others_are_unsent_and_grow_again() {
+    fn responses_shrink_while_others_are_unsent_and_grow_again() {
         let unsent = Unsent::default();
         assert_eq!(unsent.room(), 64 << 20);
         let held: Vec<_> = (0..100).map(|_| unsent.hold(unsent.room())).collect();
@@ -67,6 +67,6 @@ mod tests {
         assert!(bytes <= BYTES_MAX + 100 * BYTES_MIN, "{bytes} bytes");
         drop(held);
         assert_eq!(unsent.room(), 64 << 20);
-        assert!(unsent.hold(100).is_none(), "small answers are not counted");
+        assert!(unsent.hold(100).is_none(), "small responses are uncounted");
     }
 }

@@ -1,10 +1,11 @@
-//! How a node with an empty data folder finds its cluster, or founds one (ADR 13).
+//! Cluster bootstrap: a node with an empty data directory joins its cluster or creates one (ADR
+//! 13).
 //!
-//! One cluster must never become two. So a node with a list of nodes founds a cluster only if it is
-//! the first in the list, all other listed nodes answer that their folders are empty, and no node
-//! of a cluster has called any of them. Such a caller may have joined later, so that no list names
-//! it, and may hold what is left of the cluster. All other nodes wait for a cluster and ask to be
-//! taken in.
+//! One cluster must never split into two. So a node with a node list bootstraps a cluster only if
+//! it is first in the list, all other listed nodes report empty data directories, and no member of
+//! an existing cluster has connected to any of them. Such a member may have joined later, so that
+//! no list names it, and may hold the only remaining data. All other nodes wait for a cluster and
+//! ask to be added to its quorum.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,38 +21,38 @@ use crate::cluster::ClusterConfig;
 use crate::membership::registration::why;
 use crate::peer::{Peers, is_loopback_address};
 
-/// How long another node may take to answer [`Call::Look`].
+/// Timeout for a [`Call::Look`] request.
 const LOOK_LIMIT: Duration = Duration::from_secs(1);
 
-/// How long nodes that start together may take to find each other. Only after that is a missing
-/// node logged.
+/// How long nodes that start together may take to discover each other before a missing node is
+/// logged.
 const TOGETHER: Duration = Duration::from_secs(2);
 
-/// Within this time a node of a cluster calls a member that it misses: one attempt to connect, and
-/// the pause after it.
+/// A cluster member reconnects to an unreachable member within this time: one connection attempt
+/// plus the backoff.
 const MISSED_WITHIN: Duration = Duration::from_secs(5);
 
-/// The pause between two rounds of asking.
+/// Backoff between discovery rounds.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a node that was taken in waits for the cluster's metadata before it asks again.
+/// How long a node that was added to the quorum waits for metadata before it repeats the request.
 const TAKEN_IN_LIMIT: Duration = Duration::from_secs(10);
 
-/// The pause before a learner asks again to vote.
+/// Interval between a learner's requests to become a voter.
 const VOTER_PAUSE: Duration = Duration::from_millis(500);
 
-/// Why a node cannot name a controller to one that wants to join.
-const HAS_NO_CONTROLLER: &str =
-    "knows no controller; more than half of the nodes that vote must be up";
+/// Reasons why a node cannot direct a joining node to a controller.
+const HAS_NO_CONTROLLER: &str = "knows no controller; a majority of the voters must be up";
 const HAS_NAMESAKE: &str =
-    "has a controller with this node's number; if that runs, give this one another number";
+    "reports a controller with this node's id; if it is running, give this node another id";
 
-/// Answers other nodes while the broker starts, so that they learn whether this node has a cluster.
+/// Dispatches peer requests to the broker. Until the broker exists, it only reports whether this
+/// node belongs to a cluster.
 pub(crate) struct Gate<R: Runtime> {
     pub(crate) node: BrokerId,
-    /// Whether its data folder had no metadata when it started.
+    /// Whether the data directory had no metadata at startup.
     pub(crate) was_empty: bool,
-    /// Nodes of a cluster call this one as a member, although it has no cluster: see
+    /// Members of a cluster connect to this node although it has no cluster: see
     /// [`Peers::are_missing_this`].
     pub(crate) is_missed: Arc<AtomicBool>,
     pub(crate) broker: OnceLock<Arc<Broker<R>>>,
@@ -67,26 +68,26 @@ impl<R: Runtime> Gate<R> {
         })
     }
 
-    /// The broker answers from now on.
+    /// Routes all further requests to `broker`.
     pub(crate) fn open(&self, broker: &Arc<Broker<R>>) {
         let set = self.broker.set(Arc::clone(broker));
         assert!(set.is_ok(), "a broker starts once");
     }
 }
 
-/// What a node with an empty folder does.
+/// What a node with an empty data directory does at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Beginning {
-    /// It makes a new cluster.
+    /// Create a new cluster.
     Found,
-    /// It asks to be taken in.
+    /// Ask to be added to an existing quorum.
     Join,
-    /// It must not start: nodes of a cluster call it as a member, but the nodes in its list have no
-    /// cluster.
+    /// Do not start: members of a cluster treat this node as a member, but the nodes in its list
+    /// have no cluster.
     Missed,
 }
 
-/// Asks the other nodes until it is clear whether there is a cluster.
+/// Polls the other nodes until it is clear whether a cluster exists.
 pub(crate) async fn begin<R: Runtime>(
     runtime: &R,
     me: BrokerId,
@@ -116,7 +117,7 @@ pub(crate) async fn begin<R: Runtime>(
                 }) => return Beginning::Join,
                 Ok(Reply::Seen { cluster: None, .. }) => {}
                 Ok(Reply::Refused(PeerRefusal::Impossible(_))) => are_missed = true,
-                // That node is starting and has metadata: soon it answers with its cluster.
+                // That node is starting and has metadata: it will soon report its cluster.
                 Ok(_) => all_empty = false,
                 Err(error) => {
                     all_empty = false;
@@ -135,8 +136,8 @@ pub(crate) async fn begin<R: Runtime>(
                 Duration::ZERO
             }
         };
-        // Nodes of a cluster that was just founded call this one, too. Then a listed node soon
-        // answers with that cluster, so this waits.
+        // Members of a newly bootstrapped cluster connect to this node too. A listed node then soon
+        // reports that cluster, so wait before aborting.
         if since(all_empty && are_missed, &mut missed_since) >= MISSED_WITHIN {
             return Beginning::Missed;
         }
@@ -148,11 +149,12 @@ pub(crate) async fn begin<R: Runtime>(
     }
 }
 
-/// A node without a list of others founds a cluster, unless a node of a cluster calls it: then it
-/// was a member of that cluster before it lost its disk.
+/// A node without a list of other nodes bootstraps a cluster, unless a member of a cluster connects
+/// to it: it then belonged to that cluster before it lost its disk.
 async fn begin_alone<R: Runtime>(runtime: &R, peers: &Peers<R>) -> Beginning {
     runtime.log(format_args!(
-        "the folder is empty, and other nodes may know this one: they are given {} seconds to say so",
+        "the data directory is empty: waiting {} seconds in case an existing cluster contacts \
+         this node",
         MISSED_WITHIN.as_secs()
     ));
     let until = runtime.mono() + MISSED_WITHIN;
@@ -166,7 +168,7 @@ async fn begin_alone<R: Runtime>(runtime: &R, peers: &Peers<R>) -> Beginning {
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Asks the quorum's leader to be taken in, until this node has the cluster's metadata.
+    /// Asks the quorum leader to add this node, until this node has the cluster's metadata.
     pub(crate) async fn join(self: &Arc<Self>, config: &ClusterConfig) {
         let me = self.metadata.broker();
         let peers = self.cluster.peers.as_ref().expect("a cluster has peers");
@@ -178,7 +180,7 @@ impl<R: Runtime> Broker<R> {
             .collect();
         let (began, mut told) = (self.runtime.mono(), false);
         while !self.metadata.state().has_cluster_id() {
-            // Nodes that start together are taken in one at a time, so a short wait is not logged.
+            // Nodes that start together are added one at a time, so a short wait is not logged.
             let tells = !told && self.runtime.mono() >= began + TOGETHER;
             let mut next = None;
             for address in &addresses {
@@ -189,13 +191,14 @@ impl<R: Runtime> Broker<R> {
                 };
                 match peers.call_at(address, call, LOOK_LIMIT * 5).await {
                     Ok(Reply::Joined) => {
-                        // If this node asked again too soon, the cluster would think that it had
+                        // If this node retried too soon, the controller would conclude that it had
                         // lost its disk again.
                         let heard = within(&self.runtime, TAKEN_IN_LIMIT, self.has_cluster()).await;
                         if heard.is_none() && !std::mem::replace(&mut told, true) {
                             self.runtime.log(format_args!(
-                                "{address} has taken this node in, and nobody reaches it at {}: see whether that is \
-                                 its address in cluster.nodes, and open to the other nodes",
+                                "{address} added this node to the quorum, but no node reaches it \
+                                 at {}: check that this is its address in cluster.nodes and that \
+                                 the other nodes can connect to it",
                                 self.cluster.address
                             ));
                         }
@@ -210,8 +213,8 @@ impl<R: Runtime> Broker<R> {
                         if let Some((leader, address)) = leader.clone()
                             && leader != me
                         {
-                            // The leader may have joined later: then this node's list does not name
-                            // it.
+                            // The leader may have joined later, so that this node's list does not
+                            // name it.
                             peers.know(leader, &address);
                             next = Some(address);
                         } else if tells {
@@ -221,20 +224,20 @@ impl<R: Runtime> Broker<R> {
                                 None => HAS_NO_CONTROLLER,
                             };
                             self.runtime
-                                .log(format_args!("waiting to be taken in: {address} {why}"));
+                                .log(format_args!("waiting to join the cluster: {address} {why}"));
                         }
                     }
                     Ok(other) if tells => {
                         told = true;
                         self.runtime.log(format_args!(
-                            "{address} does not take this node in: {}",
+                            "{address} rejected this node's join request: {}",
                             why(&other)
                         ));
                     }
                     Err(error) if tells => {
                         told = true;
                         self.runtime
-                            .log(format_args!("waiting to be taken in: {error}"));
+                            .log(format_args!("waiting to join the cluster: {error}"));
                     }
                     Ok(_) | Err(_) => {}
                 }
@@ -247,14 +250,17 @@ impl<R: Runtime> Broker<R> {
         peers.belong_to(self.metadata.state().cluster_id());
     }
 
-    /// The data folder is an older copy: it lacks votes and metadata that others count on. So this
-    /// node is removed from the quorum and added again, as if the folder were empty, but it keeps
-    /// what it has.
+    /// Rejoins the quorum after the data directory was restored from an old copy, which lacks votes
+    /// and metadata that other nodes rely on.
+    ///
+    /// This node is removed from the quorum and added again as if the directory were empty, but it
+    /// keeps its data.
     pub(crate) async fn come_back(self: &Arc<Self>) {
-        self.runtime.mark("quorum.forgot");
+        self.runtime.mark("quorum.rejoining");
         self.cluster.lost_vote.store(true, Ordering::Relaxed);
         self.runtime.log(format_args!(
-            "the data folder is older than what this node had before: it is taken in again, and copies what it lacks"
+            "the data directory is an old copy: rejoining the quorum and replicating the missing \
+             data"
         ));
         let call = Call::Join {
             node: self.metadata.broker(),
@@ -262,8 +268,8 @@ impl<R: Runtime> Broker<R> {
             voter: false,
         };
         if let Ok(Reply::Joined) = self.ask_controller(call, LOOK_LIMIT * 5).await {
-            // If this node asked again too soon, the cluster would think that it had lost its disk
-            // again.
+            // If this node retried too soon, the controller would conclude that it had lost its
+            // disk again.
             let remembers = async {
                 while self.metadata.quorum().status().forgot {
                     within(&self.runtime, PAUSE, self.metadata.news()).await;
@@ -273,9 +279,9 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Takes the addresses of other nodes from metadata, because this node's list lacks those that
-    /// joined later. If the list has another address for a node, both are tried: either may be the
-    /// newer one.
+    /// Learns the addresses of other nodes from the metadata, because the configured list lacks
+    /// nodes that joined later. If the list has a different address for a node, both are tried:
+    /// either may be the newer one.
     pub(crate) fn know_members(&self) {
         let Some(peers) = &self.cluster.peers else {
             return;
@@ -287,8 +293,9 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Notes the address of a node that asks to join or to vote. It may have joined while this node
-    /// was down: this node's vote may be needed, but its metadata does not name the other node yet.
+    /// Records the address of a node that sent [`Call::Join`]. It may have joined while this node
+    /// was down: this node's vote may be needed although its metadata does not name the other node
+    /// yet.
     pub(crate) fn meet(&self, node: BrokerId, address: &str) {
         if let Some(peers) = &self.cluster.peers
             && node != self.metadata.broker()
@@ -303,8 +310,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Called after this process had to register again: another one may have taken its place for a
-    /// while, which costs the vote.
+    /// Requests promotion to voter again if needed. Called after this process had to re-register:
+    /// another process may have used its node id for a while, which demotes the node.
     pub(crate) fn reclaim_vote(&self) {
         let (members, me) = (
             self.metadata.quorum().status().members,
@@ -315,9 +322,10 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Asks for a vote until this node has one. If an operator takes its vote away, it asks
-    /// again only after its next start. In a quorum of two it goes on asking, and gets the vote
-    /// when there is a third node.
+    /// Requests promotion until this node is a voter.
+    ///
+    /// If an operator demotes the node, it asks again only after a restart. In a quorum of two it
+    /// keeps asking, and is promoted once there is a third node.
     pub(crate) async fn become_voter(self: Arc<Self>) {
         let me = self.metadata.broker();
         let mut asks = true;
@@ -349,7 +357,7 @@ mod tests {
     use crate::peer::{Caller, Service};
 
     #[test]
-    fn only_a_node_that_began_with_an_empty_folder_says_that_it_has_no_cluster() {
+    fn only_a_node_that_started_with_an_empty_data_directory_reports_no_cluster() {
         let world = TestRuntime::new(1);
         let caller = Caller {
             node: BrokerId(1),

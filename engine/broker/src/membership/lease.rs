@@ -1,8 +1,8 @@
-//! The leadership lease: until when nobody else can lead what this broker leads.
+//! The leadership lease: the time until which no other broker can lead this broker's partitions.
 //!
-//! The controller fences a broker after one session without a heartbeat, so the lease lasts one
-//! session from when the last answered heartbeat was sent. After that this broker may be deposed,
-//! whatever its metadata says.
+//! The controller fences a broker after one session timeout without a heartbeat, so the lease lasts
+//! one session timeout from when the last acknowledged heartbeat was sent. After that this broker
+//! may have been deposed, whatever its metadata shows.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,18 +15,19 @@ use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use crate::Broker;
 
-/// How long the lease of a leaving broker lasts.
+/// Lease duration during a controlled shutdown.
 const LEAVING_LEASE: Duration = Duration::from_millis(300);
 
-/// Others lead at most this long after the end of a lease, if a majority of the cluster is up.
+/// New leaders are elected at most this long after a lease expires, if a majority of the cluster is
+/// up.
 const SUCCESSION_LIMIT: Duration = Duration::from_secs(5);
 
-/// A controller that is silent for longer may be gone.
+/// A controller that has sent nothing for longer than this may be down.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
 impl<R: Runtime> Broker<R> {
-    /// The controller, if this node heard it lately. Metadata alone is not enough: on a node
-    /// without a vote it names the last controller even when that is gone.
+    /// The controller, if this node has heard from it recently. Metadata alone is not enough: on a
+    /// learner it names the last controller even when that is down.
     pub fn live_controller(&self) -> Option<BrokerId> {
         let controller = self.metadata.controller()?;
         if self.metadata.is_controller() {
@@ -39,11 +40,11 @@ impl<R: Runtime> Broker<R> {
         heard.then_some(controller)
     }
 
-    /// Renews the lease: the controller answered a heartbeat or registration that was sent at
-    /// `asked_at` or later.
+    /// Renews the lease after the controller acknowledged a heartbeat or registration that was sent
+    /// at or after `asked_at`.
     pub(crate) fn extend_lease(&self, asked_at: Duration) {
         let session = Duration::from_millis(self.settings().session_timeout_ms);
-        // The controller may give the leaderships of a leaving broker away at once.
+        // The controller may move the leaderships of a leaving broker immediately.
         let leaves = self.cluster.leaving.load(Ordering::Relaxed);
         let lease = if leaves {
             session.min(LEAVING_LEASE)
@@ -53,7 +54,8 @@ impl<R: Runtime> Broker<R> {
         self.set_lease(asked_at + lease);
     }
 
-    /// Called before this broker tells the controller that it leaves.
+    /// Shortens the lease to [`LEAVING_LEASE`]. Called before this broker requests a controlled
+    /// shutdown.
     pub(crate) fn shorten_lease(&self) {
         let until = self.cluster.awaited_until.lock();
         let mut until = until.expect("no panic holds this lock");
@@ -65,8 +67,8 @@ impl<R: Runtime> Broker<R> {
         *until.expect("no panic holds this lock") = time;
     }
 
-    /// When the controller's own lease ends: half a session after it last heard a majority, because
-    /// a new controller gives its predecessor half a session.
+    /// When the controller's own lease expires: half a session timeout after it last heard from a
+    /// majority, because a new controller gives its predecessor that long.
     fn controls_until(&self, now: Duration) -> Duration {
         let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
         let status = self.metadata.quorum().status();
@@ -79,7 +81,7 @@ impl<R: Runtime> Broker<R> {
         self.set_lease(self.controls_until(now));
     }
 
-    /// When the lease ends, as this broker knows it `now`.
+    /// When the lease expires, as known at `now`.
     fn awaited_until(&self, now: Duration) -> Duration {
         if self.metadata.is_controller() {
             return self.controls_until(now);
@@ -88,18 +90,18 @@ impl<R: Runtime> Broker<R> {
         *until.expect("no panic holds this lock")
     }
 
-    /// Whether the lease has ended: others may lead by now what this broker leads, and it has not
-    /// learned of it. It was cut off, or stood still.
+    /// Whether the lease has expired because this broker was isolated or paused. Other brokers may
+    /// then lead its partitions without its knowledge.
     ///
-    /// Always false for a lone broker.
+    /// Always false for a single-node broker.
     pub fn may_be_deposed(&self) -> bool {
         let now = self.runtime.mono();
         !self.cluster.is_alone() && now >= self.awaited_until(now)
     }
 
-    /// The broker that most probably leads `partition` now, if this broker led it and is cut off:
-    /// the first other complete replica that is not fenced. A client that is connected to no other
-    /// broker finds the others through it.
+    /// The most likely new leader of `partition`, if this broker led it and is isolated: the first
+    /// other unfenced replica in the ISR or ELR. A client that is connected only to this broker
+    /// discovers the others through it.
     pub fn heir(&self, partition: &PartitionState) -> Option<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there = |id: &BrokerId| state.broker(*id).is_some_and(|broker| !broker.fenced);
@@ -108,27 +110,27 @@ impl<R: Runtime> Broker<R> {
         others.find(|id| is_complete(id) && is_there(id)).copied()
     }
 
-    /// Whether the lease ended less than [`SUCCESSION_LIMIT`] ago. During that time clients that
-    /// ask for the leader are sent to [`Broker::heir`].
+    /// Whether the lease expired less than [`SUCCESSION_LIMIT`] ago. During that time clients that
+    /// ask for the leader are directed to [`Broker::heir`].
     ///
-    /// After it they are sent to this broker again: if no majority is left, its records can still
-    /// be read.
+    /// Afterwards they are directed to this broker again: if no majority is left, its records can
+    /// still be read.
     pub fn awaits_heirs(&self) -> bool {
         let now = self.runtime.mono();
         let until = self.awaited_until(now);
         !self.cluster.is_alone() && (until..until + SUCCESSION_LIMIT).contains(&now)
     }
 
-    /// Whether this broker resigned from this leadership and the controller agreed. Its own
-    /// metadata shows that only once its disk takes changes.
+    /// Whether this broker resigned as leader in `epoch` and the controller accepted. The local
+    /// metadata shows that only once the disk accepts writes again.
     pub fn gave_away(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
         let given_away = self.cluster.given_away.lock();
         let given_away = given_away.expect("no panic holds this lock");
         given_away.get(&(topic, partition)) == Some(&epoch)
     }
 
-    /// Ends leaderships that the controller took from this broker because it resigned: from now on
-    /// it serves no reader from these partitions and coordinates no group there.
+    /// Records resignations that the controller accepted. From now on this broker serves no reads
+    /// from these partitions and coordinates no groups on them.
     pub(crate) fn note_given_away<'a>(
         self: &Arc<Self>,
         changes: impl Iterator<Item = &'a InSyncChange>,
@@ -159,9 +161,9 @@ impl<R: Runtime> Broker<R> {
             .notify(|frontend| frontend.leadership_changed());
     }
 
-    /// Fails acks=all batches that wait for replicas while this broker is cut off: their producers
-    /// then ask another broker for the leader. Internal topics are left out, because groups go on
-    /// with what is in their log.
+    /// Fails delayed acks=all produces while this broker's lease is expired, so that their
+    /// producers look up the leader on another broker. Internal topics are skipped, because groups
+    /// continue from the contents of their log.
     pub(crate) fn let_producers_go(&self) {
         let catalog = self.catalog();
         let led = catalog.topics().filter(|topic| !topic.internal);

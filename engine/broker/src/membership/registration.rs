@@ -1,4 +1,5 @@
-//! This broker as a member of its cluster: it registers, sends heartbeats, and applies metadata.
+//! Broker membership: registration, heartbeats, metadata updates and controlled shutdown. Kafka:
+//! BrokerLifecycleManager.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,47 +15,48 @@ use highwater_types::BrokerId;
 use crate::Broker;
 use crate::peer::{Caller, PeerError, Probe};
 
-/// The pause before a controller is looked for again.
+/// Backoff between attempts to find the controller.
 pub(crate) const SEARCH_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long [`Broker::ask_controller`] relies on the controller that the quorum names before it
-/// asks other nodes. An election takes less.
+/// How long [`Broker::ask_controller`] relies on the controller known to the local quorum state
+/// before it asks other nodes. An election takes less.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
 
-/// How long each of those nodes may take to answer.
+/// Timeout for each of those discovery requests.
 const LOOK_LIMIT: Duration = Duration::from_millis(500);
 
-/// After this time without any known controller a call is given up, so that its caller learns of it
-/// in time.
+/// A request fails after this long without any known controller, so that the caller can react in
+/// time.
 const NOBODY_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long one question to a controller may take.
+/// Timeout for one request to the controller.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a stop waits for others to take over what this broker leads.
+/// How long a controlled shutdown waits for partition leaderships to move.
 const LEAVE_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long a stopping controller waits for another node to take over.
+/// How long a stopping controller waits for another voter to take over.
 const HEIR_LIMIT: Duration = Duration::from_secs(2);
 
-/// Why the controller gave no answer.
+/// Why a request to the controller got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    /// No controller was found in time: nobody has done what was asked.
+    /// No controller was found in time; the request was not executed.
     #[error("no controller is known: a majority of the cluster's nodes must be up")]
     NoController,
-    /// This node is the controller, and no majority answers it: what was asked may be done later.
-    #[error("this controller hears no majority of the cluster's nodes")]
+    /// This node is the controller and cannot reach a majority; the request may still take effect
+    /// later.
+    #[error("this controller cannot reach a majority of the cluster's nodes")]
     NoMajority,
-    /// The connection to it ended, or time ran out: it may have done what was asked.
+    /// The connection closed or the request timed out; it may have been executed.
     #[error(transparent)]
     Peer(#[from] PeerError),
 }
 
-/// A registered node that gets no metadata for this long logs that.
+/// A registered node logs a warning after receiving no metadata for this long.
 const UNREACHED: Duration = Duration::from_secs(10);
 
-/// Whether it does no harm when two controllers carry out `call`, one after the other.
+/// Whether it is safe for two successive controllers to both execute `call`.
 fn may_be_asked_twice(call: &Call) -> bool {
     matches!(
         call,
@@ -68,7 +70,7 @@ fn may_be_asked_twice(call: &Call) -> bool {
     )
 }
 
-/// A controller's refusal, in words.
+/// Formats a controller's rejection for a log line.
 pub(crate) fn why(reply: &Reply) -> String {
     match reply {
         Reply::Refused(PeerRefusal::Unavailable(why) | PeerRefusal::Impossible(why)) => why.clone(),
@@ -77,7 +79,7 @@ pub(crate) fn why(reply: &Reply) -> String {
 }
 
 impl<R: Runtime> Broker<R> {
-    /// The caller, when this node asks itself.
+    /// The [`Caller`] for requests that this node sends to itself.
     pub(crate) fn myself(&self) -> Caller {
         Caller {
             node: self.metadata.broker(),
@@ -86,12 +88,11 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Sends `call` to the controller, which may be this node, and looks for it for at most
-    /// `limit`. If `call` may be carried out twice, it goes to a new controller as soon as there is
-    /// one.
+    /// Sends `call` to the controller, which may be this node, searching for it for at most
+    /// `limit`. An idempotent `call` is resent as soon as there is a new controller.
     ///
     /// # Errors
-    /// [`AskError`]; after [`AskError::Peer`] it may have done what was asked.
+    /// [`AskError`]; after [`AskError::Peer`] the request may have been executed.
     pub async fn ask_controller(
         self: &Arc<Self>,
         call: Call,
@@ -111,8 +112,8 @@ impl<R: Runtime> Broker<R> {
                 found = self.look_for_controller().await;
                 look_at = self.runtime.mono() + LOOK_AFTER;
             }
-            // A controller that other nodes named counts more than the one that this node believes
-            // in, which may be gone. That holds until the quorum names another one here.
+            // A controller named by other nodes takes precedence over the locally known one, which
+            // may be down, until the local quorum state names a different one.
             let believed = self.metadata.controller();
             if believed != believed_then && believed.is_some() {
                 (found, believed_then) = (None, believed);
@@ -168,7 +169,7 @@ impl<R: Runtime> Broker<R> {
         peers.is_some_and(|peers| peers.address(node).is_some())
     }
 
-    /// Waits until the quorum has another leader than `believed`.
+    /// Waits until the quorum has a leader other than `believed`.
     async fn other_controller(&self, believed: Option<BrokerId>) {
         while self
             .metadata
@@ -179,9 +180,10 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Asks the other nodes who leads the quorum, and at which address. Normally the leader's own
-    /// messages say so. They do not arrive if the leader or this node has moved or joined, and the
-    /// other one does not know its address yet.
+    /// Asks the other nodes for the quorum leader and its address.
+    ///
+    /// Normally the leader's own messages identify it. They do not arrive if the leader or this
+    /// node has joined or changed its address, and the other one does not know that address yet.
     async fn look_for_controller(&self) -> Option<BrokerId> {
         let peers = self.cluster.peers.as_ref()?;
         for node in peers.known() {
@@ -210,18 +212,20 @@ impl<R: Runtime> Broker<R> {
         None
     }
 
-    /// Registers a lone broker with itself. If the disk refuses that, the broker keeps its leader
-    /// epochs. This is safe: such a disk takes no records either, and nobody else can have led
-    /// meanwhile.
+    /// Registers a single-node broker with itself.
+    ///
+    /// If the write fails, the broker keeps its leader epochs. This is safe: such a disk accepts no
+    /// records either, and no other broker can have been the leader in the meantime.
     pub(crate) async fn register_alone(&self, clean: bool) {
         let registration = Registered {
             broker: self.registered_as(false),
             clean,
-            // Its metadata is in the same folder, so an old copy of one is an old copy of both.
+            // The metadata is in the same data directory, so an old copy of one is an old copy of
+            // both.
             after: Vec::new(),
         };
         let start = registration.broker.incarnation;
-        // In a cluster, the next start must name this one.
+        // If the broker rejoins a cluster, its next incarnation must name this one.
         let was_in_cluster = !self.data_dir.starts().is_empty();
         if was_in_cluster {
             self.insist(|| self.data_dir.begin_start(start)).await;
@@ -230,7 +234,7 @@ impl<R: Runtime> Broker<R> {
             Ok(_) if was_in_cluster => self.data_dir.end_start(start).await,
             Ok(_) => {}
             Err(error) => self.runtime.log(format_args!(
-                "this start is not noted in the metadata: {error}"
+                "cannot record this incarnation in the metadata: {error}"
             )),
         }
     }
@@ -249,8 +253,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Registers with the controller and waits until this node has applied that commit. By then its
-    /// metadata has caught up, and no client gets an answer from an old state (kafka rule 130).
+    /// Registers with the controller and waits until this node has applied that commit. Its
+    /// metadata has then caught up, so no client is served stale metadata (kafka rule 130).
     pub(crate) async fn register(self: &Arc<Self>, clean: bool) {
         let state = self.registered_as(true);
         let registration = Registration {
@@ -279,8 +283,8 @@ impl<R: Runtime> Broker<R> {
                         if !told && self.runtime.mono() >= asked_at + UNREACHED {
                             told = true;
                             self.runtime.log(format_args!(
-                                "this node is registered, and hears of no metadata: see whether the others reach it \
-                                 at {}",
+                                "this node is registered but receives no metadata: check that the \
+                                 other nodes can reach it at {}",
                                 self.cluster.address
                             ));
                         }
@@ -292,7 +296,7 @@ impl<R: Runtime> Broker<R> {
                 Ok(other) if !told => {
                     told = true;
                     self.runtime.log(format_args!(
-                        "the controller does not register this node: {}",
+                        "the controller rejected this node's registration: {}",
                         why(&other)
                     ));
                 }
@@ -309,8 +313,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Repeats a change of the data folder without which this start must not go on, until the disk
-    /// takes it.
+    /// Retries a write to the data directory until it succeeds; for writes without which startup
+    /// must not continue.
     pub(crate) async fn insist<F>(&self, change: impl Fn() -> F)
     where
         F: Future<Output = Result<(), DiskError>>,
@@ -325,9 +329,10 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// The pause before the controller is asked again during a start. If this node is the
-    /// controller and has no space to commit anything, it hands control over here, because the task
-    /// that normally does so may not run yet.
+    /// Backs off before a request to the controller is retried during startup.
+    ///
+    /// If this node is the controller and has no disk space to commit, it transfers quorum
+    /// leadership here, because the task that normally does so may not be running yet.
     pub(crate) async fn ask_later(&self) {
         if self.metadata.is_controller() && !self.metadata.has_room() {
             self.hand_control_over();
@@ -335,7 +340,7 @@ impl<R: Runtime> Broker<R> {
         self.runtime.sleep(SEARCH_PAUSE).await;
     }
 
-    /// Which of the other nodes do not answer, as the end of a sentence.
+    /// Lists the nodes that do not respond, as a suffix for a log line.
     async fn silent_nodes(&self) -> String {
         let Some(peers) = &self.cluster.peers else {
             return String::new();
@@ -348,13 +353,13 @@ impl<R: Runtime> Broker<R> {
         }
         match silent.len() {
             0 => String::new(),
-            1 => format!("; node {} does not answer", silent[0]),
-            _ => format!("; nodes {} do not answer", silent.join(", ")),
+            1 => format!("; node {} does not respond", silent[0]),
+            _ => format!("; nodes {} do not respond", silent.join(", ")),
         }
     }
 
-    /// Sends heartbeats until the broker stops: regularly, and at once when metadata has taken
-    /// effect here or when there is a new controller.
+    /// Sends heartbeats until the broker stops: periodically, and immediately after metadata has
+    /// been applied locally or the controller has changed.
     pub(crate) async fn heartbeat(self: Arc<Self>) {
         let mut acted = 0;
         while !self.is_stopping() {
@@ -372,7 +377,7 @@ impl<R: Runtime> Broker<R> {
                 Ok(Reply::Heard { fenced: false, .. }) => self.extend_lease(asked_at),
                 Ok(Reply::Refused(PeerRefusal::StaleIncarnation)) => {
                     // An operator removed this broker, or its registration was lost with an
-                    // undecided commit.
+                    // uncommitted entry.
                     self.register(false).await;
                     self.reclaim_vote();
                     self.act_on_changes().await;
@@ -383,7 +388,7 @@ impl<R: Runtime> Broker<R> {
             let took = self.runtime.mono().saturating_sub(asked_at);
             let interval = Duration::from_millis(self.settings().heartbeat_interval_ms);
             let interval = interval.saturating_sub(took);
-            // A new controller has not heard this broker yet.
+            // A new controller has no heartbeat from this broker yet.
             let is_as_told = || {
                 self.metadata.acted().is_none_or(|now| now == acted)
                     && self.metadata.controller() == controller
@@ -397,12 +402,11 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Waits while a client names a newer leader epoch than this broker knows, for at most one
-    /// session.
+    /// Waits, for at most one session timeout, while a client names a newer leader epoch than this
+    /// broker knows.
     ///
-    /// Metadata soon brings that epoch. If not, either this broker is cut off
-    /// ([`Broker::may_be_deposed`]), or the epoch belongs to an earlier topic of the same name and
-    /// never comes.
+    /// The metadata normally delivers that epoch soon. If not, either this broker is isolated
+    /// ([`Broker::may_be_deposed`]), or the epoch belongs to an earlier topic of the same name.
     pub async fn catch_up(&self, is_behind: impl Fn() -> bool) {
         let session = Duration::from_millis(self.settings().session_timeout_ms);
         let deadline = self.runtime.mono() + session;
@@ -423,7 +427,7 @@ impl<R: Runtime> Broker<R> {
         self.ask_controller(Call::Heartbeat(beat), limit).await
     }
 
-    /// Applies metadata changes as they come, until the broker stops.
+    /// Applies metadata changes as they are committed, until the broker stops.
     pub(crate) async fn follow_metadata(self: Arc<Self>) {
         while !self.is_stopping() {
             if self.metadata.has_waiting_changes() {
@@ -436,8 +440,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Gives away all leaderships that others can take, and control of the cluster, before a clean
-    /// stop.
+    /// Controlled shutdown: hands over every partition leadership that another replica can take,
+    /// and then the controller role.
     pub(crate) async fn leave(self: &Arc<Self>) {
         if self.cluster.is_alone() {
             return;
@@ -463,9 +467,9 @@ impl<R: Runtime> Broker<R> {
         self.pass_control_on().await;
     }
 
-    /// Lets another voter take over at once if this node is the controller, so that the cluster
-    /// need not miss it first. If there is no other voter, all brokers first apply what is
-    /// committed, because nobody could send it to them later.
+    /// Transfers the controller role, if this node has it, so that the cluster need not wait for an
+    /// election timeout. If there is no other voter, waits for all brokers to apply the committed
+    /// metadata, because no node could send it to them later.
     async fn pass_control_on(self: &Arc<Self>) {
         let deadline = self.runtime.mono() + HEIR_LIMIT;
         while self.metadata.is_controller() && self.runtime.mono() < deadline {
@@ -477,7 +481,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Asks the voter with the most complete log to take over. False: there is no other voter.
+    /// Asks the voter with the most up-to-date log to take over. Returns false if there is no other
+    /// voter.
     pub(crate) fn hand_control_over(&self) -> bool {
         let status = self.metadata.quorum().status();
         let me = self.metadata.broker();
@@ -488,7 +493,7 @@ impl<R: Runtime> Broker<R> {
             .is_some()
     }
 
-    /// Starts what a member of a cluster does all the time.
+    /// Spawns the background tasks of a cluster member.
     pub(crate) fn take_part(self: &Arc<Self>) {
         if self.cluster.is_alone() {
             return;
@@ -505,7 +510,7 @@ impl<R: Runtime> Broker<R> {
         self.copy_from_leaders();
     }
 
-    /// Where clients reach `broker`.
+    /// The advertised host and port of `broker`.
     pub fn endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
         if broker == self.metadata.broker() {
             return Some(self.advertised());

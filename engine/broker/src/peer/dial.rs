@@ -1,4 +1,4 @@
-//! Making a connection: over the network, then through the handshake.
+//! Opens a peer connection: TCP connect, then the handshake.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use super::handshake::{self, Failed, is_loopback_address};
 use super::input::Input;
 use super::{Identity, PeerError, Refusal};
 
-/// A connection with a node that has proved itself.
+/// An authenticated connection to another node.
 pub(super) struct Dialed<R: Runtime> {
     pub input: Input<<R::Net as Net>::Reader>,
     pub output: <R::Net as Net>::Writer,
-    /// The other node.
+    /// The other node's hello.
     pub hello: Hello,
 }
 
-/// Connects to `address` within `limit`. If `expected` is given, no other node may answer there.
+/// Connects to `address` within `limit`. If `expected` is given, any other node is rejected.
 ///
 /// # Errors
 /// [`PeerError::Unreachable`] and [`PeerError::Refused`].
@@ -49,7 +49,7 @@ pub(super) async fn dial<R: Runtime>(
         Ok(dialed) => Ok(dialed),
         Err(Failed::Net(reason)) => {
             if reason == NetError::TimedOut {
-                runtime.mark("peer.unanswered");
+                runtime.mark("peer.connect-timeout");
             }
             Err(PeerError::Unreachable { address, reason })
         }

@@ -1,4 +1,4 @@
-//! Answers the calls of other nodes, and those that this node makes to itself.
+//! Dispatches peer requests, including those that this node sends to itself.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -16,8 +16,7 @@ use crate::peer::{Caller, Service};
 impl<R: Runtime> Service for Gate<R> {
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
         let (gate, from) = (Arc::clone(self), *from);
-        // Positions must count in the order in which they came, so they are taken before anything
-        // is awaited.
+        // Positions must be applied in arrival order, so they are recorded before the first await.
         if let (Call::Fetch(fetch), Some(broker)) = (&call, self.broker.get()) {
             broker.take_positions(&from, &fetch.positions, &fetch.forgotten);
         }
@@ -25,7 +24,7 @@ impl<R: Runtime> Service for Gate<R> {
             match (gate.broker.get(), call) {
                 (Some(broker), call) => broker.answer(&from, call).await,
                 (None, Call::Look) if gate.was_empty && gate.is_missed.load(Ordering::Relaxed) => {
-                    let why = "a cluster that it is not told of misses this node".to_owned();
+                    let why = "this node is a member of an unlisted cluster".to_owned();
                     Reply::Refused(PeerRefusal::Impossible(why))
                 }
                 (None, Call::Look) if gate.was_empty => Reply::Seen {
@@ -60,7 +59,7 @@ impl<R: Runtime> Service for Gate<R> {
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Answers a call of another node, or of this one.
+    /// Handles a request from another node or from this one.
     pub(crate) async fn answer(self: &Arc<Self>, from: &Caller, call: Call) -> Reply {
         let needs_controller = !matches!(
             call,
@@ -135,7 +134,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Whether a caller is the newest start of its broker.
+    /// Whether the caller is the currently registered incarnation of its broker.
     pub(crate) fn is_registered(&self, from: &Caller) -> bool {
         let state = self.metadata.state();
         let current = state.broker(from.node).map(|broker| broker.incarnation);

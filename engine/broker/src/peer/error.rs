@@ -1,4 +1,4 @@
-//! Why another node gave no answer, in words that say who acts next.
+//! Errors of peer connections and calls.
 
 use std::time::Duration;
 
@@ -6,59 +6,59 @@ use highwater_protocol_peer::{BadFrame, FrameTooLarge};
 use highwater_runtime::NetError;
 use highwater_types::BrokerId;
 
-/// A call that got no answer.
+/// Why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// Nothing was sent: wait until the node is known.
-    #[error("nobody has said yet where node {0} listens for other nodes")]
+    /// Nothing was sent: wait until the node's address is known.
+    #[error("the peer address of node {0} is not known yet")]
     NoAddress(BrokerId),
-    /// Nothing was sent: try again.
+    /// Nothing was sent: retry.
     #[error("{address} cannot be reached: {reason}")]
     Unreachable {
-        /// Where the node should listen.
+        /// The node's address.
         address: String,
-        /// What the network says.
+        /// The network error.
         reason: NetError,
     },
-    /// Nothing was sent: an operator must act.
-    #[error("no connection with {address}: {reason}")]
+    /// The handshake failed and nothing was sent: an operator must act.
+    #[error("handshake with {address} failed: {reason}")]
     Refused {
-        /// Where the node listens.
+        /// The node's address.
         address: String,
-        /// What is wrong.
+        /// Why the handshake failed.
         reason: Refusal,
     },
-    /// Whether the call was carried out is unknown.
-    #[error("the connection with {address} ended, maybe after it did what was asked: {reason}")]
+    /// The connection closed; the call may or may not have been executed.
+    #[error("connection to {address} lost, the request may have been executed: {reason}")]
     Broken {
-        /// Where the node listens, or where it called from.
+        /// The node's address, or the remote address of an inbound connection.
         address: String,
-        /// Why it ended.
+        /// Why the connection closed.
         reason: Ended,
     },
-    /// No answer in time.
-    #[error("{address} gave no answer within {limit:?}")]
+    /// No response arrived in time.
+    #[error("{address} did not respond within {limit:?}")]
     TimedOut {
-        /// Where the node listens.
+        /// The node's address.
         address: String,
-        /// How long the caller was ready to wait.
+        /// The caller's timeout.
         limit: Duration,
-        /// Whether anything was sent: if so, whether the call was carried out is unknown.
+        /// Whether anything was sent; if so, the call may have been executed.
         sent: bool,
     },
-    /// Nothing was sent: more waits for the node already than it takes. Try again.
-    #[error("too much waits for {address} already")]
+    /// Nothing was sent because the send queue or the in-flight limit is full: retry.
+    #[error("too many requests are pending for {address}")]
     Busy {
-        /// Where the node listens.
+        /// The node's address.
         address: String,
     },
-    /// Nothing was sent: ask for less at once.
+    /// Nothing was sent: split the request.
     #[error(transparent)]
     TooLarge(#[from] FrameTooLarge),
 }
 
 impl PeerError {
-    /// Whether the call may have been carried out all the same.
+    /// Whether the call may have been executed despite the error.
     pub fn may_have_acted(&self) -> bool {
         match self {
             Self::Broken { .. } => true,
@@ -72,98 +72,95 @@ impl PeerError {
     }
 }
 
-/// Why a connection that worked ended.
+/// Why an established connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Ended {
-    /// The other side closed it, or died.
-    #[error("it was closed")]
+    /// The peer closed the connection or died.
+    #[error("closed by the peer")]
     Closed,
-    /// Nothing arrives any more, not even pings: the other node or the network is down.
-    #[error("nothing came any more")]
+    /// Nothing arrives, not even pings: the peer or the network is down.
+    #[error("the peer stopped sending")]
     Silent,
-    /// The other side does not read.
-    #[error("the other side takes nothing any more")]
+    /// The peer does not read.
+    #[error("the peer stopped reading")]
     Stuck,
-    /// The other side is no node, or a broken one.
+    /// The peer sent a malformed frame.
     #[error("{0}")]
     Damaged(BadFrame),
-    /// A frame that only the other end of a connection sends: a call from the side that accepted
-    /// it, or a reply from the side that made it.
-    #[error("the other side took the wrong part")]
+    /// A frame in the wrong direction: a call from the accepting side, or a reply from the
+    /// connecting side.
+    #[error("the peer sent an unexpected kind of frame")]
     WrongPart,
-    /// The node listens elsewhere now.
-    #[error("the node has another address now")]
+    /// The node's address changed.
+    #[error("the node's address changed")]
     Moved,
-    /// No call or notice used it for a minute.
-    #[error("nobody used it")]
+    /// No call or notice used the connection for a minute.
+    #[error("the connection was idle")]
     Unused,
     /// This node dropped the connection.
-    #[error("this node closed it")]
+    #[error("closed by this node")]
     Dropped,
 }
 
-/// Why two nodes do not talk to each other.
+/// Why a handshake was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The other side does not speak the protocol between nodes.
+    /// The other side does not speak the peer protocol.
     #[error(
-        "no node speaks like that; nodes listen for each other on a port of their own, not on the \
-         one for clients"
+        "the other side does not speak the peer protocol; nodes connect to each other on a \
+         separate port, not on the client port"
     )]
     NoNode,
     /// The address is this node's own.
     #[error(
-        "it is this node itself: its own address stands for another node in the list, or it was started with the \
-         wrong number"
+        "this node connected to itself: its own address is listed for another node, or it was \
+         started with the wrong node id"
     )]
     Oneself,
-    /// Two nodes have one number.
-    #[error(
-        "another node says that it is node {0}, as this one does; start one of them with a number \
-         of its own"
-    )]
+    /// Two nodes have the same id.
+    #[error("another node also has node id {0}; start one of them with a unique id")]
     SameNumber(BrokerId),
-    /// There is no version that both speak.
+    /// The nodes have no protocol version in common.
     #[error(
-        "node {node} speaks versions {} to {} of the protocol between nodes and this one {} to {}; \
-         upgrade the older of them",
+        "node {node} supports peer protocol versions {} to {} and this node {} to {}; \
+         upgrade the older node",
         .theirs.0, .theirs.1, .ours.0, .ours.1
     )]
     Versions {
         /// The other node.
         node: BrokerId,
-        /// Its oldest and its newest version.
+        /// The other node's oldest and newest versions.
         theirs: (u16, u16),
-        /// This node's.
+        /// This node's oldest and newest versions.
         ours: (u16, u16),
     },
     /// The nodes have metadata of different clusters.
     #[error(
-        "node {0} belongs to another cluster, and each of the two has data of its own; leave it out, or \
-         have it join with an empty data folder"
+        "node {0} belongs to another cluster, and both clusters have their own data; remove it \
+         from the node list, or let it join with an empty data directory"
     )]
     OtherCluster(BrokerId),
-    /// The nodes know different secrets.
-    #[error("node {0} has another secret; start all nodes of a cluster with the same one")]
+    /// The nodes have different secrets.
+    #[error("node {0} has a different secret; start all nodes of a cluster with the same one")]
     OtherSecret(BrokerId),
-    /// The other node knows no secret.
-    #[error("node {0} has no secret and this one has; start it with the same one")]
+    /// The other node has no secret.
+    #[error("node {0} has no secret but this node does; start it with the same secret")]
     NoSecretThere(BrokerId),
-    /// This node knows no secret.
-    #[error("node {0} has a secret and this one has none; start this one with the same")]
+    /// This node has no secret.
+    #[error("node {0} has a secret but this node has none; use the same secret for both")]
     NoSecretHere(BrokerId),
     /// One of the nodes has an address that is not loopback, and no secret protects the connection.
     #[error(
-        "without a secret nodes talk over loopback addresses only; start all nodes of the cluster \
-         with the same secret"
+        "without a secret, nodes connect over loopback addresses only; start all nodes of the \
+         cluster with the same secret"
     )]
     NeedsSecret,
     /// Another node has taken over the address.
-    #[error("node {found} answers where node {expected} is said to listen")]
+    #[error("found node {found} at the address of node {expected}")]
     OtherNode {
         /// The node that was called.
         expected: BrokerId,
-        /// The node that answered.
+        /// The node that responded.
         found: BrokerId,
     },
 }

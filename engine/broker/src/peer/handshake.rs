@@ -1,4 +1,4 @@
-//! The start of a connection: both ends say who they are and prove that they know the secret.
+//! The peer handshake: both ends identify themselves and prove that they know the shared secret.
 //!
 //! ```text
 //!  connector                          acceptor
@@ -7,9 +7,9 @@
 //!  proof [32]                ------>
 //!                            <------  accepted u8 | proof [32]
 //! ```
-//! A proof is an HMAC over both hellos and the side that proves. Each hello has random bytes that
-//! its sender never sent before. So a recorded proof is wrong on any other connection, and a node's
-//! own proof, sent back to it, is wrong there, too. `docs/format/peer.md` says more.
+//! A proof is an HMAC over both hellos and the prover's role. Each hello contains a fresh nonce, so
+//! a recorded proof is invalid on any other connection, and a node's own proof is invalid when
+//! reflected back to it. See `docs/format/peer.md`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
@@ -26,7 +26,7 @@ use super::{Identity, Refusal};
 
 const PROOF_BYTES: usize = 32;
 
-/// Why there is no connection.
+/// Why a handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
     Net(NetError),
@@ -45,15 +45,15 @@ impl From<Refusal> for Failed {
     }
 }
 
-/// Which end of a connection gives a proof.
+/// The role of the end that computes a proof.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
     Connector,
     Acceptor,
 }
 
-/// The connector's part of the handshake. Answers the hello of the node that listens. If `expected`
-/// is given, any other node is refused.
+/// Runs the connector's side of the handshake and returns the acceptor's hello. If `expected` is
+/// given, any other node is rejected.
 ///
 /// # Errors
 /// [`Failed`]: drop the connection.
@@ -86,11 +86,11 @@ pub(super) async fn connect<R: Runtime>(
     }
 }
 
-/// The acceptor's part of the handshake, for a connection from `from`. Answers the other node's
-/// hello.
+/// Runs the acceptor's side of the handshake for a connection from `from`, and returns the
+/// connector's hello.
 ///
 /// # Errors
-/// [`Failed`]: drop the connection. The other side was told enough to know why.
+/// [`Failed`]: drop the connection. The peer has received enough to determine the reason.
 pub(super) async fn accept<R: Runtime>(
     runtime: &R,
     me: &Identity,
@@ -107,8 +107,8 @@ pub(super) async fn accept<R: Runtime>(
         return Err(Refusal::NeedsSecret.into());
     }
     let their_proof = read::<PROOF_BYTES>(input).await?;
-    // The connector proves first, so that a stranger gets no proof on which it could test guesses
-    // of the secret.
+    // The connector proves first, so that an unauthenticated client gets no proof against which to
+    // test guesses of the secret.
     let expected = proof(me, Side::Connector, &got, &sent);
     if expected.verify_slice(&their_proof).is_err() {
         send(output, &[&[0; 1 + PROOF_BYTES]]).await?;
@@ -154,8 +154,8 @@ fn hello<R: Runtime>(runtime: &R, me: &Identity) -> Hello {
     }
 }
 
-/// Checks the other node's hello. Both ends check the same two hellos, so neither has to tell the
-/// other why it refuses.
+/// Validates the peer's hello. Both ends check the same two hellos, so neither has to send the
+/// reason for a rejection.
 fn check(mine: &Hello, theirs: &[u8; HELLO_BYTES]) -> Result<Hello, Refusal> {
     let theirs = Hello::decode(theirs).ok_or(Refusal::NoNode)?;
     let node = theirs.node;
@@ -183,8 +183,8 @@ fn check(mine: &Hello, theirs: &[u8; HELLO_BYTES]) -> Result<Hello, Refusal> {
     }
 }
 
-/// The proof of `side`. Both hellos have the same fixed length, and so have both labels: different
-/// inputs never give the same bytes.
+/// Computes the proof of `side`. Hellos and labels have fixed lengths, so the HMAC input is
+/// unambiguous.
 pub(super) fn proof(
     me: &Identity,
     side: Side,
@@ -192,7 +192,7 @@ pub(super) fn proof(
     acceptor: &[u8; HELLO_BYTES],
 ) -> Hmac<Sha256> {
     let secret = me.secret.as_ref().map_or(&[][..], |secret| secret.bytes());
-    let mut mac = Hmac::new_from_slice(secret).expect("a key of any length is taken");
+    let mut mac = Hmac::new_from_slice(secret).expect("HMAC accepts a key of any length");
     mac.update(match side {
         Side::Connector => b"highwater connector",
         Side::Acceptor => b"highwater acceptor ",
@@ -207,7 +207,7 @@ async fn send(output: &mut impl Writer, parts: &[&[u8]]) -> Result<(), NetError>
     output.write_all(&mut parts).await
 }
 
-/// Reads a hello. Fails at the first byte that no hello can have.
+/// Reads a hello, failing at the first byte that does not match the magic.
 async fn read_hello(input: &mut Input<impl Reader>) -> Result<[u8; HELLO_BYTES], Failed> {
     loop {
         if !Hello::may_start_with(input.arrived()) {

@@ -1,4 +1,5 @@
-//! Makes the shared links. All of them run on one core and serve the users on all cores.
+//! Establishes the shared peer connections. They all run on one core and serve callers on all
+//! cores.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,25 +15,25 @@ use super::link::run_caller;
 use super::run::watch;
 use super::wire::Wire;
 
-/// How long a node may take to accept a connection and prove itself.
+/// Timeout for connecting, including the handshake.
 const DIAL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long to wait after a first failure; each further one doubles it.
+/// Reconnect backoff after the first failure; each further failure doubles it.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// How long to wait at most.
+/// Maximum reconnect backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A request for a link.
+/// A request to establish a connection.
 pub(super) struct Wanted {
     pub node: BrokerId,
     pub address: String,
-    /// Its queue may have messages already.
+    /// The connection's state; its send queue may already hold messages.
     pub wire: Arc<Wire>,
     pub pause: Arc<Pause>,
 }
 
-/// When an address may be tried again. Times are those of [`Runtime::mono`].
+/// Reconnect backoff for one address. Times are those of [`Runtime::mono`].
 #[derive(Default)]
 pub(super) struct Pause(Mutex<PauseState>);
 
@@ -59,7 +60,7 @@ impl Pause {
     }
 }
 
-/// Makes every requested link, until `Peers` is dropped.
+/// Establishes every requested connection, until `Peers` is dropped.
 pub(super) async fn make_links<R: Runtime>(
     runtime: R,
     me: Identity,
@@ -70,7 +71,7 @@ pub(super) async fn make_links<R: Runtime>(
     }
 }
 
-/// Makes one shared link and runs it until it ends.
+/// Establishes one shared connection and runs it until it closes.
 async fn link<R: Runtime>(runtime: R, me: Identity, wanted: Wanted) {
     let Wanted {
         node,
@@ -98,7 +99,7 @@ async fn link<R: Runtime>(runtime: R, me: Identity, wanted: Wanted) {
     watch(&runtime, Arc::clone(&wire));
     run_caller(&wire, dialed).await;
     let now = runtime.mono();
-    // A node that accepts connections and closes them at once is tried no more often than one that
+    // A node that accepts connections and closes them immediately gets the same backoff as one that
     // accepts none.
     if now.saturating_sub(made) < PAUSE_MAX {
         pause.grow(now);

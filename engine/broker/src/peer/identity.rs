@@ -1,4 +1,4 @@
-//! How a node identifies itself to the others, and the cluster's secret.
+//! A node's identity in the peer handshake, and the cluster's shared secret.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,24 +7,25 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use highwater_types::BrokerId;
 use sha2::{Digest, Sha256};
 
-/// What identifies a node to the others.
+/// The identity that a node presents to its peers.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    /// Its number.
+    /// The node id.
     pub node: BrokerId,
-    /// Which of its starts this is.
+    /// The node's incarnation id.
     pub incarnation: u64,
-    /// The secret that all nodes of the cluster share. A node without one talks on loopback
+    /// The secret that all nodes of the cluster share. A node without one connects over loopback
     /// addresses only.
     pub secret: Option<Secret>,
-    /// A hash of its cluster's id, 0 while it has no cluster; shared by all clones.
+    /// A hash of the cluster id, 0 while the node has no cluster; shared by all clones.
     pub cluster: Arc<AtomicU64>,
-    /// Whether a node of a cluster called while this one had no cluster; shared by all clones.
+    /// Whether a member of a cluster connected while this node had no cluster; shared by all
+    /// clones.
     pub is_missed: Arc<AtomicBool>,
 }
 
 impl Identity {
-    /// The node belongs to the cluster `id` from now on, and talks to no node of another one.
+    /// Sets the cluster id. From now on, nodes of other clusters are rejected.
     pub(crate) fn belong_to(&self, id: &str) {
         let hash = Sha256::digest(id);
         let mark = hash
@@ -39,8 +40,8 @@ impl Identity {
 pub(crate) struct Secret(Arc<[u8]>);
 
 impl Secret {
-    /// The secret `bytes`; `None` if there are none. Whoever receives a proof can test guesses on
-    /// it, so the secret should be long and random.
+    /// Wraps `bytes`; returns `None` if they are empty. Anyone who receives a proof can test
+    /// guesses against it, so the secret should be long and random.
     pub(crate) fn new(bytes: &[u8]) -> Option<Self> {
         (!bytes.is_empty()).then(|| Self(bytes.into()))
     }

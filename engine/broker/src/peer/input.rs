@@ -1,5 +1,5 @@
-//! Reads frames from a connection. Memory grows with the bytes that arrive, never with a claimed
-//! length.
+//! Reads frames from a peer connection. Memory grows with the bytes received, never with the
+//! declared length.
 
 use bytes::{Buf, Bytes, BytesMut};
 use highwater_protocol_peer::{PEER_LEN_BYTES, peer_frame_len};
@@ -7,17 +7,17 @@ use highwater_runtime::{NetError, Reader};
 
 use super::Ended;
 
-/// Bytes asked of the socket at once, at least: many small frames, or the start of a large one.
+/// Minimum size of a socket read: many small frames, or the start of a large one.
 const READ_BYTES_MIN: usize = 16 << 10;
 
-/// The most room that is reserved before a frame's bytes arrive, for a peer whose last frame was
-/// that large.
+/// Maximum capacity reserved before a frame's bytes arrive, for a peer whose last frame was that
+/// large.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Shorter frames are copied, so that keeping one does not keep the whole buffer.
+/// Shorter frames are copied, so that retaining one does not pin the whole buffer.
 const OWN_BUFFER_BYTES_MIN: usize = 4 << 10;
 
-/// The receiving half of a connection, and what has arrived and was not taken yet.
+/// The read half of a connection and its buffer of unconsumed bytes.
 pub(super) struct Input<I> {
     reader: I,
     bytes: BytesMut,
@@ -34,12 +34,12 @@ impl<I: Reader> Input<I> {
         }
     }
 
-    /// What has arrived.
+    /// The buffered bytes.
     pub(super) fn arrived(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Takes the first `N` bytes off, if so many have arrived.
+    /// Removes and returns the first `N` bytes, if that many are buffered.
     pub(super) fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
         let taken = *self.bytes.first_chunk()?;
         self.bytes.advance(N);
@@ -47,17 +47,17 @@ impl<I: Reader> Input<I> {
         Some(taken)
     }
 
-    /// Reads once, with room for the bytes that are missing to `len`. At least one must be missing.
+    /// Reads once, with capacity for `len` buffered bytes. Fewer than `len` must be buffered.
     ///
     /// # Errors
-    /// [`NetError::Closed`] when nothing comes any more.
+    /// [`NetError::Closed`] at end of stream.
     pub(super) async fn read_to(&mut self, len: usize) -> Result<(), NetError> {
         let missing = len - self.bytes.len();
         self.read(missing, missing).await
     }
 
-    /// Reads until a whole frame is there and takes it off, without its length; calls `heard`
-    /// whenever something came.
+    /// Reads a whole frame and returns it without its length prefix. Calls the callback after each
+    /// read.
     ///
     /// # Errors
     /// [`Ended`]: drop the connection.
@@ -70,8 +70,8 @@ impl<I: Reader> Input<I> {
                     return Ok(self.take_frame(needed));
                 }
             }
-            // Room for the missing bytes, but for no more than has arrived of this frame or came
-            // with the last one; always at least `READ_BYTES_MIN`.
+            // Reserve for the missing bytes, but no more than has arrived of this frame or the size
+            // of the last one; always at least `READ_BYTES_MIN`.
             let missing = needed - self.bytes.len();
             let hint = self.last_frame_len.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let room = missing.min(self.bytes.len()).max(hint);
@@ -93,14 +93,14 @@ impl<I: Reader> Input<I> {
         frame
     }
 
-    /// An idle connection keeps no buffer.
+    /// Frees the buffer if it is empty, so that an idle connection holds none.
     fn release(&mut self) {
         if self.bytes.is_empty() {
             self.bytes = BytesMut::new();
         }
     }
 
-    /// Waits until something has arrived, then reads once. Reserves `room` bytes if the buffer has
+    /// Waits until the socket is readable, then reads once. Reserves `room` bytes if the buffer has
     /// too little space for the `missing` ones.
     async fn read(&mut self, missing: usize, room: usize) -> Result<(), NetError> {
         self.reader.readable().await?;

@@ -1,5 +1,4 @@
-//! Decides whether a connection is alive, counted in ticks: pure, and without a timer for every
-//! read.
+//! Keepalive state of a peer connection. Pure and tick-based, so reads need no timer.
 
 use std::mem::take;
 use std::time::Duration;
@@ -7,46 +6,46 @@ use std::time::Duration;
 /// How often a connection is checked. A side that sent nothing since the last tick sends a ping.
 pub(super) const TICK: Duration = Duration::from_secs(2);
 
-/// Ticks without a byte, in or out, before a connection counts as dead: 8 to 10 s for one that
-/// falls silent, 6 to 8 s for one that takes nothing.
+/// Ticks without progress in one direction before a connection counts as dead: 8 to 10 s if the
+/// peer stops sending, 6 to 8 s if it stops reading.
 const DEAD_TICKS: u32 = 4;
 
-/// Ticks without a call or notice after which a connection counts as unused: a minute.
+/// Ticks without a call or notice after which a connection counts as idle: one minute.
 const UNUSED_TICKS: u32 = 30;
 
-/// What happened on a connection since the last tick, and for how many ticks nothing did.
+/// A connection's activity since the last tick, and its counts of inactive ticks.
 #[derive(Debug, Default)]
 pub(super) struct Pulse {
-    /// Bytes have arrived.
+    /// Bytes were received.
     pub heard: bool,
-    /// Bytes have been sent.
+    /// Bytes were sent.
     pub wrote: bool,
     /// A write waits for the other side to read.
     pub is_writing: bool,
-    /// This side sent a message or waits for an answer.
+    /// This side sent a message or is waiting for a response.
     pub used: bool,
     quiet_ticks: u32,
     stuck_ticks: u32,
     unused_ticks: u32,
 }
 
-/// What a tick finds.
+/// The outcome of a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Beat {
     /// Both directions work.
     Fine,
-    /// Nothing was sent: the other side must learn that this one is alive.
+    /// Nothing was sent: send a ping to show that this side is alive.
     Ping,
-    /// As [`Beat::Ping`], and nobody has used the connection for long.
+    /// Like [`Beat::Ping`], and the connection has been idle for [`UNUSED_TICKS`].
     Unused,
-    /// The other side sends nothing any more, not even pings.
+    /// The peer has stopped sending, even pings.
     Silent,
-    /// The other side reads nothing any more.
+    /// The peer has stopped reading.
     Stuck,
 }
 
 impl Pulse {
-    /// A [`TICK`] has passed.
+    /// Advances the state by one [`TICK`].
     pub(super) fn tick(&mut self) -> Beat {
         let wrote = take(&mut self.wrote);
         let count = |ticks: u32, goes_on: bool| if goes_on { ticks + 1 } else { 0 };
@@ -71,7 +70,7 @@ impl Pulse {
 mod tests {
     use super::*;
 
-    /// Ticks until the pulse is something else than fine or a ping.
+    /// Ticks until the outcome is neither [`Beat::Fine`] nor [`Beat::Ping`].
     fn ends(mut step: impl FnMut(&mut Pulse)) -> (usize, Beat) {
         let mut pulse = Pulse::default();
         for tick in 1..100 {
@@ -85,12 +84,12 @@ mod tests {
     }
 
     #[test]
-    fn a_side_that_says_nothing_is_dead_after_four_ticks() {
+    fn a_peer_that_sends_nothing_is_dead_after_four_ticks() {
         assert_eq!(ends(|pulse| pulse.wrote = true), (4, Beat::Silent));
     }
 
     #[test]
-    fn a_side_that_reads_nothing_is_dead_after_four_ticks() {
+    fn a_peer_that_reads_nothing_is_dead_after_four_ticks() {
         let got = ends(|pulse| (pulse.heard, pulse.is_writing) = (true, true));
         assert_eq!(got, (4, Beat::Stuck));
         let slow = |pulse: &mut Pulse| {
@@ -101,8 +100,8 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_connection_pings_until_nobody_has_used_it_for_a_minute() {
-        // Every other tick finds the ping that the one before sent.
+    fn an_unused_connection_pings_until_it_has_been_idle_for_a_minute() {
+        // Every other tick sees the ping that the previous tick sent.
         let mut pinged = false;
         let (ticks, beat) = ends(|pulse| {
             pinged = !pinged;

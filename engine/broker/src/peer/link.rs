@@ -1,4 +1,4 @@
-//! A connection to another node that only one user has.
+//! A dedicated connection to another node.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::run::{run, watch};
 use super::wire::{Message, NOTICES_BYTES_MAX, Waiting, Wire};
 use super::{Ended, PeerError};
 
-/// A connection of one user. Dropping it closes it.
+/// A peer connection with a single owner. Dropping it closes the connection.
 ///
 /// Calls and notices start at the other node in the order in which [`Link::call`] and
 /// [`Link::notify`] were called; no future needs to be polled for that.
@@ -24,7 +24,7 @@ pub(crate) struct Link<R: Runtime> {
 }
 
 impl<R: Runtime> Link<R> {
-    /// Takes a new connection over; its tasks run on this core.
+    /// Takes ownership of an established connection; its tasks run on this core.
     pub(super) fn new(runtime: &R, address: String, dialed: Dialed<R>) -> Self {
         let wire = Arc::new(Wire::new(address, false));
         let link = Self {
@@ -42,7 +42,7 @@ impl<R: Runtime> Link<R> {
         link
     }
 
-    /// Sends a call and waits for the answer, at most `limit`.
+    /// Sends a call and waits at most `limit` for the response.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -56,7 +56,7 @@ impl<R: Runtime> Link<R> {
         async move { asked?.answer(&runtime, limit).await }
     }
 
-    /// Like [`Link::call`], but while a long answer keeps arriving, waits for it up to `limit_max`.
+    /// Like [`Link::call`], but waits up to `limit_max` while a large response keeps arriving.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -77,8 +77,8 @@ impl<R: Runtime> Link<R> {
         self.wire.ask(message)
     }
 
-    /// Sends a notice. False: it is lost, because too much waits already or the link broke. A
-    /// notice that was taken arrives unless the link breaks.
+    /// Sends a notice. Returns false if it was dropped because the send queue is full or the
+    /// connection has failed. A queued notice is delivered unless the connection fails.
     pub(crate) fn notify(&self, notice: Notice) -> bool {
         Message::new(&Frame::Notice(notice))
             .is_ok_and(|message| self.wire.tell(message, NOTICES_BYTES_MAX))
@@ -87,12 +87,12 @@ impl<R: Runtime> Link<R> {
 
 #[cfg(test)]
 impl<R: Runtime> Link<R> {
-    /// Why the link broke, if it did.
+    /// The error that closed the connection, if any.
     pub(crate) fn error(&self) -> Option<PeerError> {
         self.wire.ended()
     }
 
-    /// Ready once the link broke.
+    /// Resolves once the connection has closed.
     pub(crate) async fn broken(&self) {
         self.wire.gone().await;
     }

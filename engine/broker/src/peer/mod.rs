@@ -2,12 +2,13 @@
 //!
 //! ```text
 //!  Peers -- call, notify --> Wire (queue, open calls) <--> run: frames out, frames in <--> socket
-//!  serve <-- accept -- run: frames in --> Service: a task a call, notices in order
+//!  serve <-- accept -- run: frames in --> Service: one task per call, notices in order
 //! ```
-//! [`Peers`] holds the connections to other nodes, [`serve`] answers theirs. Both ends first prove
-//! that they know the cluster's secret (`handshake`), then they exchange frames
-//! (`docs/format/peer.md`). Calls and notices of one connection start in the order in which they
-//! were sent; replies come in any order.
+//! [`Peers`] holds the outbound connections and [`serve`] handles the inbound ones. Both ends first
+//! prove that they know the cluster's secret (`handshake`), then exchange frames
+//! (`docs/format/peer.md`). A call is a request with a reply; a notice is a one-way message. The
+//! calls and notices of one connection start in the order in which they were sent; replies arrive
+//! in any order.
 
 mod dial;
 pub(crate) mod dispatch;

@@ -1,4 +1,4 @@
-//! Connections to all other nodes.
+//! The pool of outbound connections to the other nodes.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -19,29 +19,29 @@ use super::link::run_caller;
 use super::wire::{Message, NOTICES_BYTES_MAX, Waiting, Wire};
 use super::{Ended, Identity, Link, PeerError};
 
-/// The connections to all other nodes, shared by all cores.
+/// The outbound connections to all other nodes, shared by all cores.
 ///
-/// One shared link per node carries all calls and notices. It is made when it is first needed, and
-/// ends after a minute without use. Bulk data takes a connection of its own ([`Peers::dial`]),
-/// because heartbeats would wait behind it.
+/// One shared connection per node carries all calls and notices. It is opened on first use and
+/// closed after a minute of inactivity. Bulk data uses a dedicated connection ([`Peers::dial`]), so
+/// that heartbeats do not queue behind it.
 pub struct Peers<R: Runtime> {
     runtime: R,
     me: Identity,
     ids: AtomicU64,
     nodes: Mutex<BTreeMap<BrokerId, Node>>,
-    /// Requests for links. At most one per node waits: the next one comes after the last link has
-    /// ended.
+    /// Connection requests. At most one per node is pending: the next is sent only after the
+    /// previous connection has closed.
     wanted: UnboundedSender<Wanted>,
     said_too_large: AtomicBool,
 }
 
 struct Node {
     address: String,
-    /// Another address where the node may listen, tried in turn with `address`.
+    /// An alternative address, tried in turn with `address`.
     other: Option<String>,
-    /// The current link, or the last one.
+    /// The current or most recent connection.
     wire: Option<Arc<Wire>>,
-    /// How many links there have been.
+    /// The number of connections opened so far.
     links: u64,
     pause: Arc<Pause>,
 }
@@ -49,19 +49,19 @@ struct Node {
 /// The result of [`Peers::probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
-    /// It answers.
+    /// The node completed a handshake.
     Alive {
-        /// Which of its starts this is.
+        /// The node's incarnation id.
         incarnation: u64,
     },
-    /// Its machine answers, and nobody listens at any known address: the process is gone.
+    /// The host is up but the port is closed at every known address: the process is down.
     Refused,
-    /// Anything else: it may live.
+    /// Any other outcome: the node may still be alive.
     Silent,
 }
 
 impl Node {
-    /// After a failed attempt the next one goes to the other address, if there is one.
+    /// Switches to the alternative address, if there is one, after a failed attempt.
     fn turn(&mut self) {
         if let Some(other) = &mut self.other {
             std::mem::swap(&mut self.address, other);
@@ -70,7 +70,7 @@ impl Node {
 }
 
 impl<R: Runtime> Peers<R> {
-    /// Connections for `me`; no address is known yet. Shared links run on the core that calls this.
+    /// Creates a pool for `me` with no known addresses. Shared connections run on the calling core.
     pub(crate) fn new(runtime: R, me: Identity) -> Arc<Self> {
         let (wanted, links) = unbounded();
         let home = make_links(runtime.clone(), me.clone(), links);
@@ -85,12 +85,12 @@ impl<R: Runtime> Peers<R> {
         })
     }
 
-    /// This node belongs to the cluster `id`: see [`Identity::belong_to`].
+    /// Sets this node's cluster id: see [`Identity::belong_to`].
     pub(crate) fn belong_to(&self, id: &str) {
         self.me.belong_to(id);
     }
 
-    /// Whether a node of a cluster called this one as a member while it had no cluster.
+    /// Whether a member of a cluster connected to this node while it had no cluster.
     pub(crate) fn are_missing_this(&self) -> bool {
         self.me.is_missed.load(Ordering::Relaxed)
     }
@@ -99,7 +99,8 @@ impl<R: Runtime> Peers<R> {
         self.nodes.lock().expect("no panic holds this lock")
     }
 
-    /// `node` listens at `address` (`host:port`). A link to another address ends.
+    /// Sets the address (`host:port`) of `node`, and closes the shared connection if the address
+    /// changed.
     pub(crate) fn know(&self, node: BrokerId, address: &str) {
         let mut nodes = self.lock();
         if nodes
@@ -112,7 +113,7 @@ impl<R: Runtime> Peers<R> {
             address: address.to_owned(),
             other: None,
             wire: None,
-            // No two links to one node have one number.
+            // Connection ids for one node are never reused.
             links: nodes.get(&node).map_or(0, |known| known.links),
             pause: Arc::default(),
         };
@@ -123,8 +124,8 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
-    /// `node` may also listen at `address`: an operator's list may be older or newer than what the
-    /// node itself said.
+    /// Adds `address` as an alternative for `node`: the configured list may be older or newer than
+    /// the address that the node registered.
     pub(crate) fn may_be_at(&self, node: BrokerId, address: &str) {
         let mut nodes = self.lock();
         match nodes.get_mut(&node) {
@@ -137,7 +138,7 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
-    /// Where `node` listens, if that is known.
+    /// The address of `node`, if known.
     pub(crate) fn address(&self, node: BrokerId) -> Option<String> {
         self.lock().get(&node).map(|known| known.address.clone())
     }
@@ -147,8 +148,8 @@ impl<R: Runtime> Peers<R> {
         self.lock().keys().copied().collect()
     }
 
-    /// Sends a call to `to` over the shared link and waits for the answer, at most `limit`. The
-    /// call is queued before the future is polled, so calls keep their order.
+    /// Sends a call to `to` over the shared connection and waits at most `limit` for the response.
+    /// The call is queued before the future is polled, so calls keep their order.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -163,8 +164,8 @@ impl<R: Runtime> Peers<R> {
         async move { asked?.answer(&runtime, limit).await }
     }
 
-    /// Asks whoever listens at `address`, over a connection for this call alone, within `limit`
-    /// for the connection and `limit` for the answer.
+    /// Sends one call to whichever node listens at `address`, over a new connection. `limit`
+    /// applies separately to connecting and to the response.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -180,21 +181,21 @@ impl<R: Runtime> Peers<R> {
         let mut answer = pin!(wire.ask(message)?.answer(&self.runtime, limit));
         match first(answer.as_mut(), run_caller(&wire, dialed)).await {
             Either::First(answer) => answer,
-            // The wire has ended: the answer is there, or why there is none.
+            // The connection has closed, so the response or its error is ready.
             Either::Second(()) => answer.await,
         }
     }
 
-    /// Sends a notice to `to`. Never waits. The notice is lost if the node's address is unknown,
-    /// the node cannot be reached, or too much waits for it already.
+    /// Sends a notice to `to` without waiting. The notice is dropped if the node's address is
+    /// unknown, the node is unreachable, or the send queue is full.
     pub(crate) fn notify(&self, to: BrokerId, notice: Notice) {
         let message = match Message::new(&Frame::Notice(notice)) {
             Ok(message) => message,
             Err(error) => {
-                // Logged once: the same notice would come again and again.
+                // Logged once, because the same notice is resent repeatedly.
                 if !self.said_too_large.swap(true, Ordering::Relaxed) {
                     self.runtime
-                        .log(format_args!("node {to} does not get all metadata: {error}"));
+                        .log(format_args!("cannot send metadata to node {to}: {error}"));
                 }
                 return;
             }
@@ -204,17 +205,16 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
-    /// The number of the link that the next call to `to` takes. Calls over an earlier link may be
-    /// lost.
+    /// The id of the connection that the next call to `to` will use. Calls sent over an earlier
+    /// connection may have been lost.
     pub fn link_to(&self, to: BrokerId) -> u64 {
-        // Makes a new link if the last one has ended. If there is no address, the call itself says
-        // so.
+        // Opens a new connection if the last one has closed. A missing address is reported by the
+        // call itself.
         drop(self.wire(to));
         self.lock().get(&to).map_or(0, |node| node.links)
     }
 
-    /// Makes a connection to `to` for the caller alone, within `limit`; it lives on the caller's
-    /// core.
+    /// Opens a dedicated connection to `to` within `limit`. It runs on the caller's core.
     ///
     /// # Errors
     /// [`PeerError::NoAddress`], [`PeerError::Unreachable`], [`PeerError::Refused`].
@@ -223,7 +223,7 @@ impl<R: Runtime> Peers<R> {
         Ok(Link::new(&self.runtime, address, dialed))
     }
 
-    /// Finds out within `limit` whether `to` lives.
+    /// Checks within `limit` whether `to` is alive.
     pub(crate) async fn probe(&self, to: BrokerId, limit: Duration) -> Probe {
         let has_other = || {
             self.lock()
@@ -231,7 +231,7 @@ impl<R: Runtime> Peers<R> {
                 .is_some_and(|node| node.other.is_some())
         };
         match self.probe_one(to, limit).await {
-            // The failed attempt has chosen the node's other address for the next one.
+            // The failed attempt switched to the node's other address.
             Probe::Refused if has_other() => self.probe_one(to, limit).await,
             found => found,
         }
@@ -270,13 +270,13 @@ impl<R: Runtime> Peers<R> {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         let message = Message::new(&Frame::Call { id, call })?;
         match self.wire(to)?.ask(message.clone()) {
-            // The link ended after it was looked up, and sent nothing of this call.
+            // The connection closed after the lookup, and nothing of this call was sent.
             Err(PeerError::Broken { .. }) => self.wire(to)?.ask(message),
             asked => asked,
         }
     }
 
-    /// The link to `to`; a new one when the last one has ended.
+    /// The shared connection to `to`; opens a new one if the last has closed.
     fn wire(&self, to: BrokerId) -> Result<Arc<Wire>, PeerError> {
         let mut nodes = self.lock();
         let node = nodes.get_mut(&to).ok_or(PeerError::NoAddress(to))?;
@@ -296,7 +296,7 @@ impl<R: Runtime> Peers<R> {
         let wire = Arc::new(Wire::new(node.address.clone(), true));
         node.wire = Some(Arc::clone(&wire));
         node.links += 1;
-        // Fails only when the core that makes links is gone, and the process with it.
+        // Fails only if the core that runs the connections has stopped, and the process with it.
         let _ = self.wanted.unbounded_send(Wanted {
             node: to,
             address: node.address.clone(),

@@ -1,4 +1,4 @@
-//! Runs a connection: both directions in one task, until one of them ends.
+//! Drives a peer connection: both directions in one task, until either fails.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -15,12 +15,11 @@ use super::input::Input;
 use super::keepalive::TICK;
 use super::wire::Wire;
 
-/// Bytes of one write. A peer that takes less than this in 6 to 8 s (some 40 KB a second) counts as
-/// stuck.
+/// Bytes per write. A peer that reads less than this in 6 to 8 s (about 40 KB/s) times out.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Sends the messages of `wire` and passes every received frame to `take`, with its length, until
-/// the connection ends. Then `wire` has ended, too.
+/// Sends the queued messages of `wire` and passes each received frame, with its length, to `take`
+/// until the connection closes. `wire` is closed on return.
 pub(super) async fn run<I: Reader, O: Writer>(
     wire: &Wire,
     mut input: Input<I>,
@@ -34,8 +33,8 @@ pub(super) async fn run<I: Reader, O: Writer>(
     }
 }
 
-/// Checks `wire` at every [`TICK`] until it has ended. This is a task of its own, because the
-/// connection's task wakes often and would set the timer anew each time.
+/// Runs the keepalive check of `wire` every [`TICK`] until it closes. This is a separate task,
+/// because the connection's task wakes often and would reset the timer each time.
 pub(super) fn watch<R: Runtime>(runtime: &R, wire: Arc<Wire>) {
     let clock = runtime.clone();
     runtime.spawn("peer pulse", async move {
@@ -79,7 +78,7 @@ async fn write(wire: &Wire, output: &mut impl Writer) -> Ended {
     }
 }
 
-/// Writes `parts` in steps, so that a slow reader can be told from one that does not read.
+/// Writes `parts` in steps, to distinguish a slow reader from one that has stopped reading.
 async fn write_steps(
     wire: &Wire,
     output: &mut impl Writer,
@@ -106,8 +105,8 @@ async fn write_steps(
     Ok(())
 }
 
-/// Waits for the first of two futures. They take turns at being polled first: an executor that
-/// limits a task's input and output per poll would otherwise starve the second one.
+/// Waits for the first of two futures, alternating which is polled first. An executor with a
+/// per-poll I/O budget would otherwise starve the second one.
 async fn either<T>(a: impl Future<Output = T>, b: impl Future<Output = T>) -> T {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let mut a_first = false;

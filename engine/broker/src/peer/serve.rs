@@ -1,4 +1,5 @@
-//! Answering other nodes.
+//! The peer listener: accepts connections from other nodes and passes their requests to a
+//! [`Service`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,53 +24,53 @@ use super::run::{run, watch};
 use super::wire::{CALLS_MAX, Message, Wire};
 use super::{Ended, Identity, Refusal};
 
-/// How long a new connection may take for the handshake.
+/// Timeout for the handshake of a new connection.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 
-/// The most connections in the handshake at once. When more come, the oldest are closed.
+/// The maximum number of concurrent handshakes. Beyond it, the oldest connections are closed.
 const STRANGERS_MAX: usize = 256;
 
-/// Bytes that the open calls of one connection may hold; further calls are refused.
+/// Limit on the bytes of one connection's in-flight calls; further calls are rejected.
 const CALLS_BYTES_MAX: usize = 4 * PEER_FRAME_BYTES_MAX;
 
-/// Bytes of replies that may wait for a node to read them.
+/// Limit on the bytes of replies queued for one connection.
 const REPLIES_BYTES_MAX: usize = 4 * PEER_FRAME_BYTES_MAX;
 
-/// The pause after the machine had no resources for another connection.
+/// Backoff after `accept` failed for lack of resources.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The shortest time between two lines about refused nodes: they try again every second.
+/// Minimum interval between log lines about rejected connections: peers retry every second.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
-/// What a node answers. One value serves all connections.
+/// Handles peer requests. One instance serves all connections.
 pub(crate) trait Service: 'static {
-    /// Answers `call`. The future runs to its first wait before the connection's next call or
-    /// notice is taken, then as a task of its own. If the connection ends, the task goes on and its
-    /// reply is dropped.
+    /// Handles `call`. The future runs to its first await before the connection's next call or
+    /// notice starts, then continues as its own task. If the connection closes, the task keeps
+    /// running and its reply is dropped.
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static;
 
-    /// Takes a notice, in its order among calls and notices. Must not take long: it holds up the
-    /// connection.
+    /// Handles a notice, in order with the connection's other calls and notices. Must be quick: it
+    /// blocks the connection.
     fn notice(self: &Arc<Self>, from: &Caller, notice: Notice);
 
-    /// The connection has ended: no call or notice of it starts any more. Called once for every
-    /// connection, also for one over which nothing came.
+    /// Called once when a connection closes, even if it carried nothing. None of its calls or
+    /// notices starts afterwards.
     fn gone(self: &Arc<Self>, from: &Caller);
 }
 
-/// One connection that another node made.
+/// Identifies an inbound connection and the node that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
-    /// The node.
+    /// The node id.
     pub node: BrokerId,
-    /// Which of its starts this is.
+    /// The node's incarnation id.
     pub incarnation: u64,
-    /// Differs for every connection.
+    /// Unique for every connection.
     pub connection: u64,
 }
 
-/// Answers nodes that connect to `listener`, each connection in a task of this core, until the
-/// listener is gone. Connections live on then.
+/// Serves the nodes that connect to `listener`, each in a task on this core, until the listener
+/// closes. Established connections stay open after that.
 pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
     runtime: R,
     me: Identity,
@@ -108,16 +109,15 @@ struct Door<R: Runtime, S: Service> {
     runtime: R,
     me: Identity,
     service: Arc<S>,
-    /// When a refused node was last logged.
+    /// When a rejected connection was last logged.
     told: Cell<Option<Duration>>,
-    /// Connections in the handshake, in the order in which they came.
+    /// Connections that are in the handshake, in arrival order.
     strangers: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
 }
 
 impl<R: Runtime, S: Service> Door<R, S> {
-    /// Adds a connection to those in the handshake, and closes the oldest if there are too many: a
-    /// real node finishes within milliseconds. The receiver is ready when this connection must
-    /// close.
+    /// Registers a pending handshake, and closes the oldest if there are too many: a real node
+    /// finishes within milliseconds. The receiver resolves when this connection must close.
     fn queue(&self, number: u64) -> oneshot::Receiver<()> {
         let (stays, sent_away) = oneshot::channel();
         let mut strangers = self.strangers.borrow_mut();
@@ -126,7 +126,8 @@ impl<R: Runtime, S: Service> Door<R, S> {
             strangers.pop_first();
             drop(strangers);
             self.log_now_and_then(format_args!(
-                "more than {STRANGERS_MAX} connections to the port for nodes say nothing: the oldest are closed"
+                "more than {STRANGERS_MAX} connections to the peer port have not completed the \
+                 handshake: closing the oldest"
             ));
         }
         sent_away
@@ -152,7 +153,7 @@ impl<R: Runtime, S: Service> Door<R, S> {
 
     fn log_refused(&self, from: SocketAddr, reason: Refusal) {
         self.log_now_and_then(format_args!(
-            "connection from {from} to the port for nodes refused: {reason}"
+            "rejected a connection from {from} to the peer port: {reason}"
         ));
     }
 
@@ -180,7 +181,7 @@ impl<R: Runtime, S: Service> Door<R, S> {
         watch(&self.runtime, Arc::clone(&wire));
         let load = Rc::new(Cell::new(Load::default()));
         run(&wire, input, output, |frame, len| {
-            // This node may have become part of a cluster after the handshake.
+            // This node may have joined a cluster since the handshake.
             if hello.is_of_other_cluster(self.me.cluster.load(Ordering::Relaxed)) {
                 return Err(Ended::Dropped);
             }
@@ -206,7 +207,7 @@ impl<R: Runtime, S: Service> Door<R, S> {
     }
 }
 
-/// Runs `task` to its first wait here, and the rest of it in a task of its own.
+/// Polls `task` once inline, and spawns it if it is still pending.
 fn start<R: Runtime>(runtime: &R, task: impl Future<Output = ()> + 'static) {
     let mut task = Box::pin(task);
     // A wake-up from this poll is lost, but the spawned task polls again at once.
@@ -217,35 +218,35 @@ fn start<R: Runtime>(runtime: &R, task: impl Future<Output = ()> + 'static) {
 }
 
 fn too_many() -> Reply {
-    let why = "too many calls of this node wait for their answers".to_owned();
+    let why = "too many requests from this node are in flight".to_owned();
     Reply::Refused(PeerRefusal::Unavailable(why))
 }
 
 fn send_reply(wire: &Wire, id: u64, reply: Reply) {
     let message = Message::new(&Frame::Reply { id, reply }).unwrap_or_else(|error| {
         let reply = Reply::Refused(PeerRefusal::Impossible(error.to_string()));
-        Message::new(&Frame::Reply { id, reply }).expect("a refusal is small")
+        Message::new(&Frame::Reply { id, reply }).expect("a rejection fits into a frame")
     });
     if !wire.tell(message, REPLIES_BYTES_MAX) {
         wire.end(wire.broken(Ended::Stuck));
     }
 }
 
-/// What the open calls of one connection hold.
+/// The number and total size of one connection's in-flight calls.
 #[derive(Clone, Copy, Default)]
 struct Load {
     calls: usize,
     bytes: usize,
 }
 
-/// The share of one call, given back when it ends.
+/// One call's share of the [`Load`], released on drop.
 struct Open {
     load: Rc<Cell<Load>>,
     bytes: usize,
 }
 
 impl Open {
-    /// `None` when the other calls hold too much.
+    /// Returns `None` if the connection is at its limit.
     fn new(load: &Rc<Cell<Load>>, bytes: usize) -> Option<Self> {
         let Load { calls, bytes: held } = load.get();
         if calls >= CALLS_MAX || held >= CALLS_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Nodes on machines of their own that talk over a modelled network.
+//! Tests of peer connections between nodes on separate machines of a modelled network.
 
 mod calls;
 mod disconnects;

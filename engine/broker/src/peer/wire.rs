@@ -1,4 +1,4 @@
-//! A connection as its users see it: what waits to be sent, and which calls wait for answers.
+//! The shared state of a peer connection: its send queue and its in-flight calls.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -14,22 +14,21 @@ use highwater_runtime::task::{oneshot, within};
 use super::keepalive::{Beat, Pulse};
 use super::{Ended, PeerError};
 
-/// The most bytes that may wait to be sent after a notice was added; further notices are lost.
+/// Send queue limit in bytes for notices; a notice that would exceed it is dropped.
 pub(super) const NOTICES_BYTES_MAX: usize = 16 << 20;
 
-/// The most bytes that may wait to be sent after a call was added; further calls are refused.
+/// Send queue limit in bytes for calls; a call that would exceed it is rejected.
 const CALLS_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
 
-/// The most calls that may wait for their answers; further ones are refused. The other side has the
-/// same limit.
+/// The maximum number of in-flight calls; further ones are rejected. The peer has the same limit.
 pub(super) const CALLS_MAX: usize = 4096;
 
-/// Bytes handed to the socket at once, about: many small frames, or one that is large.
+/// Approximate bytes handed to the socket at once: many small frames, or one large one.
 const WRITE_BYTES: usize = 256 << 10;
 
 type Answer = Result<Reply, PeerError>;
 
-/// A frame that is ready to be sent.
+/// An encoded frame.
 #[derive(Clone)]
 pub(super) struct Message {
     /// The call's id, if the frame is a call.
@@ -50,11 +49,11 @@ impl Message {
     }
 }
 
-/// A connection, from before it is made until after it has ended. Shared by its users, on any
-/// core, and its task.
+/// The state of a connection, from before it is established until after it has closed. Shared
+/// between its callers, on any core, and its task.
 pub(super) struct Wire {
     address: String,
-    /// Whether the connection ends when it is unused for a minute. Its next user gets a new one.
+    /// Whether the connection closes after a minute of inactivity. The next caller opens a new one.
     ends_unused: bool,
     state: Mutex<State>,
 }
@@ -65,18 +64,18 @@ struct State {
     queue_bytes: usize,
     open: BTreeMap<u64, oneshot::Sender<Answer>>,
     pulse: Pulse,
-    /// How often bytes came.
+    /// The number of socket reads so far.
     reads: u64,
-    /// Why the connection ended. All open and later calls fail with this.
+    /// Why the connection closed. All in-flight and later calls fail with this error.
     ended: Option<PeerError>,
-    /// The connection's task, when it waits.
+    /// The waker of the connection's task, while it is waiting.
     task: Option<Waker>,
-    /// Woken when the connection ends.
+    /// Woken when the connection closes.
     watchers: Vec<oneshot::Sender<()>>,
 }
 
 impl State {
-    /// Whether `message` may join those that wait. An empty queue takes a message of any size.
+    /// Whether `message` fits into the send queue. An empty queue accepts a message of any size.
     fn has_room(&self, message: &Message, bytes_max: usize) -> bool {
         self.queue.is_empty() || self.queue_bytes + message.len <= bytes_max
     }
@@ -107,16 +106,16 @@ impl Wire {
         self.state.lock().expect("no panic holds this lock")
     }
 
-    /// What a caller gets when the connection ends for `reason`.
+    /// The error that callers get when the connection closes for `reason`.
     pub(super) fn broken(&self, reason: Ended) -> PeerError {
         let address = self.address.clone();
         PeerError::Broken { address, reason }
     }
 
-    /// Sends a call.
+    /// Queues a call.
     ///
     /// # Errors
-    /// [`PeerError::Busy`], or what ended the connection before: nothing was sent.
+    /// [`PeerError::Busy`], or the error that closed the connection. Nothing was sent.
     pub(super) fn ask(self: &Arc<Self>, message: Message) -> Result<Waiting, PeerError> {
         let id = message.id.expect("a call has an id");
         let mut state = self.lock();
@@ -135,8 +134,8 @@ impl Wire {
         Ok(Waiting { wire, id, answer })
     }
 
-    /// Queues a message that gets no answer. False: the connection has ended, or more than
-    /// `bytes_max` would wait.
+    /// Queues a message that expects no response. Returns false if the connection has closed or the
+    /// queue would exceed `bytes_max`.
     pub(super) fn tell(&self, message: Message, bytes_max: usize) -> bool {
         let mut state = self.lock();
         let takes = state.ended.is_none() && state.has_room(&message, bytes_max);
@@ -147,7 +146,7 @@ impl Wire {
         takes
     }
 
-    /// Passes the answer of a call to its caller, who may have given up.
+    /// Delivers a reply to its caller, which may have timed out.
     pub(super) fn answer(&self, id: u64, reply: Reply) {
         let sender = self.lock().open.remove(&id);
         if let Some(sender) = sender {
@@ -155,7 +154,7 @@ impl Wire {
         }
     }
 
-    /// The caller gives this call up. False: it had not been sent yet, and never will be.
+    /// Cancels a call. Returns false if it had not been sent yet, and so never will be.
     fn forget(&self, id: u64) -> bool {
         let mut state = self.lock();
         if state.open.remove(&id).is_none() {
@@ -169,7 +168,8 @@ impl Wire {
         false
     }
 
-    /// Ends the connection: all open and later calls fail with `error`. Only the first end counts.
+    /// Closes the connection: all in-flight and later calls fail with `error`. Later closes have no
+    /// effect.
     pub(super) fn end(&self, error: PeerError) {
         Self::end_locked(self.lock(), error);
     }
@@ -194,12 +194,12 @@ impl Wire {
         }
     }
 
-    /// Why the connection has ended, if it has.
+    /// The error that closed the connection, if any.
     pub(super) fn ended(&self) -> Option<PeerError> {
         self.lock().ended.clone()
     }
 
-    /// Ready once the connection has ended.
+    /// Resolves once the connection has closed.
     pub(super) async fn gone(&self) {
         let (sender, receiver) = oneshot::channel();
         {
@@ -213,7 +213,7 @@ impl Wire {
         let _ = receiver.await;
     }
 
-    /// As [`Wire::gone`], for the connection's task.
+    /// Like [`Wire::gone`], for the connection's task.
     pub(super) fn poll_gone(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.lock();
         if state.ended.is_some() {
@@ -223,7 +223,7 @@ impl Wire {
         Poll::Pending
     }
 
-    /// What is to be sent next, in order; for the connection's task.
+    /// Waits for the next bytes to send, in order; for the connection's task.
     pub(super) async fn next(&self) -> Vec<Bytes> {
         poll_fn(|cx| {
             let mut state = self.lock();
@@ -245,20 +245,20 @@ impl Wire {
         .await
     }
 
-    /// Bytes have come.
+    /// Records that bytes were received.
     pub(super) fn heard(&self) {
         let mut state = self.lock();
         state.pulse.heard = true;
         state.reads += 1;
     }
 
-    /// Bytes have left.
+    /// Records that bytes were sent.
     pub(super) fn wrote(&self) {
         self.lock().pulse.wrote = true;
     }
 
-    /// Called at every tick: sends a ping if nothing else was sent, and ends a dead connection.
-    /// False: the connection has ended.
+    /// Runs the keepalive check: sends a ping if nothing else was sent, and closes a dead
+    /// connection. Returns false if the connection has closed.
     pub(super) fn tick(&self) -> bool {
         let mut state = self.lock();
         if state.ended.is_some() {
@@ -280,25 +280,25 @@ impl Wire {
     }
 }
 
-/// An open call. Dropping it gives the answer up.
+/// An in-flight call. Dropping it cancels the call.
 pub(super) struct Waiting {
     wire: Arc<Wire>,
     id: u64,
     answer: oneshot::Receiver<Answer>,
 }
 
-/// Pings arrive while a caller waits. More reads than this within its limit mean that an answer is
-/// arriving.
+/// Pings arrive while a caller waits. More reads than this within one timeout mean that a response
+/// is arriving.
 const PINGS_MAX: u64 = 5;
 
 impl Waiting {
-    /// Waits for the answer, at most `limit`.
+    /// Waits at most `limit` for the response.
     ///
     /// # Errors
     /// See [`PeerError`].
     pub(super) async fn answer<R: Runtime>(mut self, runtime: &R, limit: Duration) -> Answer {
         match within(runtime, limit, &mut self.answer).await {
-            Some(answer) => answer.expect("an open call is answered, or fails with its connection"),
+            Some(answer) => answer.expect("a call completes or fails with its connection"),
             None => Err(PeerError::TimedOut {
                 address: self.wire.address.clone(),
                 limit,
@@ -309,8 +309,8 @@ impl Waiting {
 }
 
 impl Waiting {
-    /// Like [`Waiting::answer`], but goes on waiting while a long answer arrives over a slow link,
-    /// at most `limit_max`.
+    /// Like [`Waiting::answer`], but waits up to `limit_max` while a large response is arriving
+    /// over a slow link.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -324,7 +324,7 @@ impl Waiting {
         loop {
             let reads = self.wire.lock().reads;
             if let Some(answer) = within(runtime, limit, &mut self.answer).await {
-                return answer.expect("an open call is answered, or fails with its connection");
+                return answer.expect("a call completes or fails with its connection");
             }
             let comes = self.wire.lock().reads > reads + PINGS_MAX;
             if !comes || runtime.mono() > until {

@@ -1,5 +1,5 @@
-//! Logs metadata changes for the operator: one line for each change that takes effect. In a cluster
-//! only the controller does.
+//! Logs metadata changes for the operator, one line per applied change. In a cluster only the
+//! controller logs them.
 
 use std::fmt::Write as _;
 
@@ -41,7 +41,7 @@ impl<R: Runtime> Broker<R> {
                 let (name, count) = (self.name_of(*id), *first as usize + added.len());
                 let partitions = partitions(count);
                 self.runtime
-                    .log(format_args!("topic {name} grown: {partitions}"));
+                    .log(format_args!("topic {name} expanded to {partitions}"));
             }
             MetadataRecord::TopicConfigured { id, changes } if !changes.is_empty() => {
                 let (name, what) = (self.name_of(*id), settings(changes));
@@ -56,7 +56,7 @@ impl<R: Runtime> Broker<R> {
             }
             MetadataRecord::BrokerRemoved { broker } => {
                 self.runtime
-                    .log(format_args!("broker {broker} is removed from the cluster"));
+                    .log(format_args!("broker {broker} was removed from the cluster"));
             }
             MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::BrokerConfigured { .. }
@@ -69,16 +69,15 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Logs which settings of the file and the command line do not count, because others were made
-    /// while a broker ran.
+    /// Logs the settings from the file and the command line that dynamic settings override.
     pub(crate) fn log_overridden_settings(&self) {
         let state = self.metadata.state();
         let layers = state.layers(self.metadata.broker(), self.metadata.statics());
         for one in layers.overridden() {
             let (key, value) = (one.key, &one.value);
             self.runtime.log(format_args!(
-                "{key}={value}, which was set while a broker ran, stands above the value that this one was started \
-                 with: `highwater config set --delete {key}` takes it back"
+                "the dynamic setting {key}={value} overrides the value that this broker was \
+                 started with: run `highwater config set --delete {key}` to remove it"
             ));
         }
     }
@@ -86,7 +85,7 @@ impl<R: Runtime> Broker<R> {
     fn name_of(&self, id: TopicId) -> String {
         let state = self.metadata.state();
         let topic = state.topic_by_id(id);
-        // Deleted since it changed: only the id is left.
+        // The topic has been deleted since the change: only its id is left.
         topic.map_or_else(|| id.kafka_text(), |topic| topic.name.to_string())
     }
 }
@@ -96,7 +95,7 @@ fn partitions(count: usize) -> String {
     format!("{count} partition{plural}")
 }
 
-/// `a=1, b back to its default`.
+/// Formats setting changes, for example `a=1, b back to its default`.
 fn settings(changes: &[ConfigChange]) -> String {
     let mut text = String::new();
     for ConfigChange { key, value } in changes {

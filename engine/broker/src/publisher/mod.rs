@@ -1,4 +1,4 @@
-//! Applies committed metadata changes to this broker's partitions, in the order of their commits.
+//! The metadata publisher: applies committed changes to this broker's partitions, in commit order.
 
 pub(crate) mod change_log;
 pub(crate) mod topics;
@@ -15,7 +15,7 @@ impl<R: Runtime> Broker<R> {
     /// Applies committed metadata changes. Returns when all that were committed before the call
     /// have taken effect.
     ///
-    /// The work runs in its own task: if the client disconnects, no topic is left half made.
+    /// The work runs in its own task, so a client disconnect cannot leave a topic half created.
     pub async fn act_on_changes(self: &Arc<Self>) {
         let (done, acted) = oneshot::channel();
         let broker = Arc::clone(self);
@@ -29,10 +29,10 @@ impl<R: Runtime> Broker<R> {
                 broker.apply(&commits).await;
             }
             drop(changes);
-            // Wakes the heartbeat, which tells the controller. It answers admin requests only when
-            // all live brokers have applied the change.
+            // Wakes the heartbeat task, which reports the progress. The controller responds to
+            // admin requests only after all live brokers have applied the change.
             broker.metadata.tell_acted();
-            // The caller may be gone; the changes have taken effect all the same.
+            // The caller may have been cancelled; the changes have taken effect regardless.
             let _ = done.send(());
         });
         // The sender is dropped only with the whole process.

@@ -1,4 +1,4 @@
-//! Applies committed metadata to partitions: makes, reconfigures and deletes them.
+//! Applies committed metadata to partitions: creates, reconfigures and deletes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,16 +15,17 @@ use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 use crate::Broker;
 use crate::catalog::{Catalog, Place, TopicEntry};
 
-/// About how many names of deleted topics are remembered.
+/// Approximate limit on the number of remembered names of deleted topics.
 const DELETED_MAX: usize = 10_000;
 
 impl<R: Runtime> Broker<R> {
-    /// Applies commits: brings each topic that a record names in line with the current metadata.
-    /// Topics that change together share their waits for the disk. New partitions are durable when
-    /// this returns, so a topic serves as soon as CreateTopics has answered success.
+    /// Applies `commits` by reconciling each affected topic with the current metadata.
     ///
-    /// A partition that cannot be made (a full disk) is logged and tried again every few seconds;
-    /// until then it answers with a storage error.
+    /// Topics that change together share their disk waits. New partitions are durable when this
+    /// returns, so a topic is ready as soon as CreateTopics has succeeded.
+    ///
+    /// A partition that cannot be created (a full disk) is logged and retried every few seconds;
+    /// until then requests for it fail with KAFKA_STORAGE_ERROR.
     pub(crate) async fn apply(self: &Arc<Self>, commits: &[Commit]) {
         let mut changed: BTreeSet<TopicId> = BTreeSet::new();
         let (mut settings_changed, mut brokers_came) = (false, false);
@@ -50,8 +51,8 @@ impl<R: Runtime> Broker<R> {
                 }
                 MetadataRecord::BrokerChanged { broker, fenced, .. } => {
                     self.broker_changed(*broker);
-                    // Partitions forgot the positions that this broker reported while it was
-                    // fenced. It does not report them again, so they are counted again below.
+                    // Partitions dropped the positions that this broker reported while it was
+                    // fenced. It does not report them again, so they are reapplied below.
                     brokers_came |= !fenced;
                 }
                 MetadataRecord::BrokerRemoved { broker } => self.broker_changed(*broker),
@@ -61,7 +62,7 @@ impl<R: Runtime> Broker<R> {
             }
         }
         if commits.iter().any(|commit| commit.everything) {
-            // This node was behind and got the whole state: anything may differ.
+            // This node was behind and installed a snapshot: anything may have changed.
             let state = self.metadata.state();
             changed.extend(state.topics().map(|topic| topic.id));
             changed.extend(self.catalog().topics().map(|topic| topic.id));
@@ -83,8 +84,8 @@ impl<R: Runtime> Broker<R> {
             .notify(|frontend| frontend.leadership_changed());
     }
 
-    /// Splits `changed` into topics that metadata knows and topics that must go: deleted ones, and
-    /// an older topic whose name was created again.
+    /// Splits `changed` into topics that exist in the metadata and topics to delete: deleted ones,
+    /// and older topics whose name has been reused.
     fn live_and_gone(&self, changed: BTreeSet<TopicId>) -> (Vec<Arc<Topic>>, BTreeSet<TopicId>) {
         let (state, catalog) = (self.metadata.state(), self.catalog());
         let (mut live, mut gone) = (Vec::new(), BTreeSet::new());
@@ -141,8 +142,8 @@ impl<R: Runtime> Broker<R> {
                         differs = true;
                     }
                     (Place::Missing, false) => {
-                        // Otherwise the unreadable folder would still be there if the replica comes
-                        // back.
+                        // Otherwise the unreadable directory would still exist if the partition
+                        // were reassigned back.
                         moved.push((partition_name(&topic.name, index), topic.id));
                         entry.partitions[index] = Place::Elsewhere;
                         differs = true;
@@ -165,7 +166,7 @@ impl<R: Runtime> Broker<R> {
         self.delete_folders(&moved).await;
     }
 
-    /// Makes this broker's replica of a partition. It is not durable yet.
+    /// Creates this broker's replica of a partition. It is not durable yet.
     async fn make_partition(
         &self,
         entry: &TopicEntry<R>,
@@ -190,14 +191,14 @@ impl<R: Runtime> Broker<R> {
             }
             Err(error) => {
                 self.runtime
-                    .log(format_args!("cannot make partition {name}: {error}"));
+                    .log(format_args!("cannot create partition {name}: {error}"));
                 Place::Missing
             }
         }
     }
 
-    /// Called when a broker registered, was fenced or unfenced, or was removed. While it is fenced
-    /// or gone, partitions forget what it reported of its replicas.
+    /// Called when a broker registered, was fenced or unfenced, or was removed. If it is fenced or
+    /// removed, partitions drop the follower positions that it reported.
     fn broker_changed(&self, id: BrokerId) {
         let state = self.metadata.state();
         if state.broker(id).is_none_or(|broker| broker.fenced) && !self.cluster.is_alone() {
@@ -248,7 +249,7 @@ impl<R: Runtime> Broker<R> {
         }
         for (name, topic) in folders {
             if let Some(kv) = &self.kv {
-                // Entries that stay take space and are never used.
+                // Leftover entries take space but are never used.
                 let _ = highwater_log::forget_partition(kv, *topic, name.partition);
             }
         }
@@ -256,19 +257,20 @@ impl<R: Runtime> Broker<R> {
             self.log_leftover(&name, &error);
         }
         if let Err(error) = self.data_dir.remove_deleted() {
-            self.runtime
-                .log(format_args!("files of deleted topics stay: {error}"));
+            self.runtime.log(format_args!(
+                "cannot remove files of deleted topics: {error}"
+            ));
         }
-        // The checkpoint must forget these replicas. If one comes back and this broker crashes, its
-        // new log would otherwise look as if it had lost the old one's records.
+        // These replicas must be removed from the checkpoint. If one is reassigned back and this
+        // broker crashes, its new log would otherwise appear to have lost the old one's records.
         self.write_checkpoint().await;
     }
 
-    /// Logs a folder that could not be removed. It is harmless: no partition of this broker uses
+    /// Logs a directory that could not be removed. It is harmless: no partition of this broker uses
     /// it.
     fn log_leftover(&self, name: &TopicPartition, error: &DiskError) {
         self.runtime.log(format_args!(
-            "folder of deleted {name} stays until a restart: {error}"
+            "cannot remove the directory of deleted partition {name} until a restart: {error}"
         ));
     }
 
@@ -285,7 +287,7 @@ impl<R: Runtime> Broker<R> {
         self.reconfigure(entries.collect());
     }
 
-    /// Gives live partitions their topics' new settings.
+    /// Applies new topic settings to the open partitions.
     fn reconfigure(&self, topics: Vec<(Arc<TopicEntry<R>>, TopicSettings)>) {
         let mut changed = Vec::new();
         for (entry, settings) in topics {

@@ -1,9 +1,9 @@
-//! Logs that lost synced records while this broker was down: the front is gone, the log was cut at
-//! damage or where nobody knew what had been synced, or it cannot be read at all.
+//! Reports logs that lost fsynced records while this broker was down: the head is missing, the log
+//! was truncated at corruption or without a checkpoint, or it cannot be read at all.
 //!
-//! The replica copies what it lacks from others. Until then metadata must not name it as one that
-//! may lead: the others would cut their logs down to what it has. So this broker tells the
-//! controller before it is unfenced.
+//! The replica fetches the missing records from other replicas. Until then it must not be eligible
+//! for leadership, or the others would truncate their logs to match it. So this broker reports the
+//! loss to the controller before it is unfenced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,23 +21,23 @@ use crate::lifecycle::start::StartReport;
 use crate::membership::registration::{AskError, CALL_LIMIT, why};
 use crate::peer::Caller;
 
-/// After this many unexpected answers a report is given up.
+/// A report is abandoned after this many unexpected responses.
 const ASKED_MAX: u32 = 100;
 
-/// The pause before a log that could not be read is tried again.
+/// Delay before retrying a log that could not be read.
 const UNREAD_PAUSE: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Broker<R> {
-    /// Reports logs that lack their front, that may lack other records, or that cannot be read.
-    /// Returns once the controller has committed that to the metadata, or the report was given up.
+    /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
+    /// once the controller has committed the report, or the report was abandoned.
     pub(crate) async fn tell_lost(self: &Arc<Self>, report: &StartReport) {
-        if self.cluster.is_alone() || self.runtime.buggify("bug.lost-front-untold") {
-            // If the file stays, the next start forgets it.
+        if self.cluster.is_alone() || self.runtime.buggify("bug.lost-head-unreported") {
+            // If the file cannot be removed, the next startup removes it.
             let _ = self.data_dir.forget_doubts().await;
             return;
         }
         if report.unread.iter().any(|place| self.others_have(place)) {
-            // The device may have failed only once.
+            // The I/O error may have been transient.
             self.runtime.sleep(UNREAD_PAUSE).await;
             self.open_missing().await;
         }
@@ -51,10 +51,10 @@ impl<R: Runtime> Broker<R> {
         let count = lost.len();
         if count > 0 && self.report_until_heard(&Call::Lost(lost)).await {
             self.insist(|| self.data_dir.forget_doubts()).await;
-            self.runtime.mark("replica.lost-front");
+            self.runtime.mark("replica.lost-head");
             self.runtime.log(format_args!(
-                "the disk lost records of {count} partitions, or may have: this broker leads them once it has them \
-                 from another replica"
+                "the disk lost, or may have lost, records of {count} partitions: this broker \
+                 cannot lead them until it has caught up from another replica"
             ));
         }
         let catalog = self.catalog();
@@ -64,23 +64,24 @@ impl<R: Runtime> Broker<R> {
         let unread: Vec<(TopicId, u32)> = unread.collect();
         let count = unread.len();
         if count > 0 && self.report_until_heard(&Call::Unread(unread)).await {
-            self.runtime.mark("replica.unread");
+            self.runtime.mark("replica.unreadable");
             self.runtime.log(format_args!(
-                "the disk does not give {count} partitions: other brokers lead them"
+                "cannot open {count} partitions (I/O error): other brokers lead them"
             ));
         }
     }
 
-    /// Repeats `call` until the controller has committed it, however long there is no controller.
-    /// False: the broker is stopping, or controllers only gave unexpected answers, like those of an
-    /// older version.
+    /// Retries `call` until the controller has committed it, however long there is no controller.
+    ///
+    /// Returns false if the broker is stopping, or after [`ASKED_MAX`] unexpected responses, such
+    /// as those of an older controller.
     pub(crate) async fn report_until_heard(self: &Arc<Self>, call: &Call) -> bool {
         let (mut answer, mut failed) = (String::new(), 0);
         while failed < ASKED_MAX {
             answer = match self.ask_controller(call.clone(), CALL_LIMIT).await {
                 Ok(Reply::Registered { .. }) => return true,
-                // Such answers do not count, however long they come: this broker must not be
-                // unfenced as if its replicas were complete.
+                // These never count as failures: this broker must not be unfenced as if its
+                // replicas had all committed records.
                 Ok(other @ Reply::Refused(PeerRefusal::Unavailable(_))) => why(&other),
                 Err(error @ (AskError::NoController | AskError::NoMajority)) => error.to_string(),
                 Ok(other) => {
@@ -98,20 +99,21 @@ impl<R: Runtime> Broker<R> {
             self.ask_later().await;
         }
         self.runtime.log(format_args!(
-            "the controller did not hear what the disk lacks here: {answer}"
+            "cannot report this broker's data loss to the controller: {answer}"
         ));
         false
     }
 
-    /// Whether another replica is complete. If this one is the only one, the partition waits for
-    /// its device.
+    /// Whether another replica is in the ISR or ELR. If this replica is the only one, the partition
+    /// stays offline until its disk works again.
     fn others_have(&self, place: &(TopicId, u32)) -> bool {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let known = state.partition_by_id(*place);
         known.is_some_and(|known| known.complete().any(|one| one != me))
     }
 
-    /// The controller's side: takes what `from` lost into account.
+    /// Handles [`Call::Lost`] and [`Call::Unread`] on the controller: commits the loss that `from`
+    /// reports.
     pub(crate) async fn take_lost(
         &self,
         from: &Caller,

@@ -1,10 +1,13 @@
-//! After a crash of all replicas, the longer of two complete logs leads (ADR 17).
+//! Unclean recovery: after all replicas crash, the longer of two logs in the ISR or ELR leads (ADR
+//! 17).
 //!
-//! A start after a crash cannot tell a torn write from synced records that the disk lost, nor its
-//! own folder from a snapshot of it. If this replica led, the others would cut what it lacks. So
-//! while metadata still counts it as complete, it compares its log end with that of another complete
-//! replica before it is unfenced. All of them share the committed records: the longer log has these
-//! if either has. Source: KIP-966, "unclean recovery".
+//! After a crash, startup cannot distinguish a torn write from fsynced records that the disk lost,
+//! nor the data directory from a snapshot of it. If such a replica became the leader, the others
+//! would truncate the records that it lacks. So while it is still in the ISR or ELR, it compares
+//! its log end offset with that of another replica in the ISR or ELR before the broker is unfenced.
+//! All of them share the committed records, so the longer log has them if either does.
+//!
+//! Source: KIP-966, "unclean recovery".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,23 +26,24 @@ use crate::controller::{PROBE_LIMIT, refused};
 use crate::membership::registration::SEARCH_PAUSE;
 use crate::peer::Caller;
 
-/// How long this broker waits for another one that runs and has not opened its logs yet. One that
-/// does not run is given a session.
+/// How long to wait for a broker that is running but still opening its logs. A broker that is down
+/// gets one session timeout.
 const OPENING_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long an answer may take.
+/// Timeout for a [`Call::Ends`] request.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
-/// Where logs end that have not been compared yet.
+/// Log end offsets that have not been compared yet.
 type Ends = BTreeMap<PartitionKey, Offset>;
 
 impl<R: Runtime> Broker<R> {
-    /// Returns once each log that counts as complete is as long as another complete one, no longer
-    /// counts as complete, or has waited for the others in vain.
+    /// Runs unclean recovery. Returns once each local replica in the ISR or ELR is at least as long
+    /// as another such replica, has been removed from the ISR and ELR, or has timed out waiting for
+    /// the others.
     pub(crate) async fn compare_ends(self: &Arc<Self>) {
         self.cluster.gives_ends.store(true, Ordering::Release);
         let is_sure = self.cluster.is_alone() || self.data_dir.kept_everything();
-        if is_sure || self.runtime.buggify("bug.ends-not-compared") {
+        if is_sure || self.runtime.buggify("bug.log-ends-not-compared") {
             return;
         }
         let mut ends = self.doubtful_ends();
@@ -61,15 +65,17 @@ impl<R: Runtime> Broker<R> {
         }
         self.runtime.mark("replica.end-unconfirmed");
         self.runtime.log(format_args!(
-            "partitions without another complete replica to compare with: {}. This broker goes on with what its \
-             disk has",
+            "unclean recovery: no other ISR or ELR replica to compare with for {} partitions; \
+             continuing with the local logs",
             ends.len()
         ));
     }
 
-    /// The ends of the logs to compare. A log that acknowledges from memory stays complete only if
-    /// the page cache has survived, and should not give way to records that are in memory alone: it
-    /// is left out, unless the checkpoint is lost, too.
+    /// Returns the end offsets of the logs to compare.
+    ///
+    /// A log with `durability=replicated` stays in the ISR or ELR only if the page cache survived,
+    /// and should not yield to records that exist only in memory. It is skipped unless the
+    /// checkpoint was lost too.
     fn doubtful_ends(&self) -> Ends {
         let (catalog, is_blind) = (self.catalog(), self.data_dir.checkpoint_was_damaged());
         let topics = catalog.topics();
@@ -80,7 +86,8 @@ impl<R: Runtime> Broker<R> {
             .collect()
     }
 
-    /// Keeps the `ends` of which this and another replica are complete; returns those others.
+    /// Retains the partitions in `ends` for which both this and another replica are in the ISR or
+    /// ELR, and returns those other replicas.
     fn witnesses(&self, ends: &mut Ends) -> BTreeSet<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let mut all = BTreeSet::new();
@@ -95,8 +102,8 @@ impl<R: Runtime> Broker<R> {
         all
     }
 
-    /// Takes those out of `ends` that reach as far as the logs of `other`, and tells the controller
-    /// of those that do not. Returns whether `other` is still opening its logs.
+    /// Removes from `ends` the logs that are at least as long as those of `other`, and reports the
+    /// shorter ones to the controller. Returns whether `other` is still opening its logs.
     async fn compare_with(self: &Arc<Self>, other: BrokerId, ends: &mut Ends) -> bool {
         let state = self.metadata.state();
         let is_shared = |key: &PartitionKey| {
@@ -117,7 +124,8 @@ impl<R: Runtime> Broker<R> {
             }
         }
         if !behind.is_empty() {
-            // These stay in `ends` until metadata shows it: `other` may not be complete any more.
+            // These stay in `ends` until the metadata reflects the report: `other` may have left
+            // the ISR and ELR by then.
             self.runtime.mark("replica.behind");
             let call = Call::Behind {
                 ahead: other,
@@ -128,7 +136,8 @@ impl<R: Runtime> Broker<R> {
         false
     }
 
-    /// Asks over a connection of its own: a node of an older version ends it at this call.
+    /// Requests log end offsets over a dedicated connection, because an older node closes the
+    /// connection on this request.
     async fn ask_ends(&self, other: BrokerId, keys: &[PartitionKey]) -> Option<Reply> {
         let peers = self.cluster.peers.as_ref().filter(|_| !keys.is_empty())?;
         let link = peers.dial(other, PROBE_LIMIT).await.ok()?;
@@ -136,8 +145,8 @@ impl<R: Runtime> Broker<R> {
         reply.ok()
     }
 
-    /// Answers [`Call::Ends`], but not before the controller knows what this disk lost: nobody may
-    /// give way to a replica that is about to be no longer complete.
+    /// Handles [`Call::Ends`]. Rejects the request until this broker has reported its data loss to
+    /// the controller: no replica may yield to one that is about to leave the ISR and ELR.
     pub(crate) fn give_ends(&self, keys: &[PartitionKey]) -> Reply {
         if !self.cluster.gives_ends.load(Ordering::Acquire) {
             let why = "the node is opening its logs".to_owned();
@@ -148,7 +157,8 @@ impl<R: Runtime> Broker<R> {
         Reply::Ends(keys.iter().map(end).collect())
     }
 
-    /// The controller's side: `from` gives way to `ahead` in `partitions`.
+    /// Handles [`Call::Behind`] on the controller: `from` has shorter logs than `ahead` in
+    /// `partitions`.
     pub(crate) async fn take_behind(
         &self,
         from: &Caller,

@@ -1,18 +1,18 @@
-//! Replaces a damaged sealed segment with a copy from another in-sync replica, while the broker
-//! serves.
+//! Online repair: replaces a corrupt sealed segment with a copy from another in-sync replica.
 //!
 //! ```text
-//!  suspected (read, scrub) --> checked --> copied from a replica with a good copy --> in place
-//!                                 ^                      |  no replica has one
-//!                                 +---- pause -----------+
+//!  suspected (read, scrub) --> verified --> copied from an intact replica --> replaced
+//!                                 ^                      |  no replica is intact
+//!                                 +---- backoff ---------+
 //! ```
-//! If all other in-sync replicas have deleted the damaged records, because an earlier leader did,
-//! this leader deletes them, too.
+//! If all other in-sync replicas have deleted the corrupt records, because an earlier leader did,
+//! this leader deletes them too.
 //!
-//! A segment may not be on record: its leader has not reported it yet, or this replica's segments
-//! start at other offsets. Then it is rebuilt from another replica's batches: see `gather`.
+//! A segment may be absent from the metadata: its leader has not reported it yet, or this replica
+//! has different segment boundaries. It is then rebuilt from another replica's batches: see
+//! [`Source`].
 //!
-//! One task repairs one segment after the other, so there are never two new copies of one segment.
+//! A single task repairs segments one at a time, so a segment never has two replacement files.
 
 pub(crate) mod rebuild;
 pub(crate) mod report_sealed;
@@ -35,29 +35,29 @@ use crate::peer::{Link, PeerError};
 use crate::repair::rebuild::{Front, Source};
 use crate::repair::scrub::differs;
 
-/// How often the task checks whether a failed repair is due again.
+/// How often the task checks whether a failed repair is due for a retry.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The first and the longest pause before a failed repair is tried again.
+/// Initial and maximum backoff before a failed repair is retried.
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// The pause after which a device that gave an error is read again.
+/// Delay before a read that failed with an I/O error is retried.
 const READ_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a connection, and each answer, may take.
+/// Timeouts for connecting and for each response.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
 const PIECE_LIMIT: Duration = Duration::from_secs(10);
 
-/// About how many bytes of batches another replica gets at once.
+/// Approximate size in bytes of a response to [`Call::Records`].
 const RECORDS_BYTES: usize = 1 << 20;
 
-/// When a segment that could not be repaired is tried again.
+/// Retry state of a segment that could not be repaired.
 pub(crate) struct GivenUp {
     again_at: Duration,
     pause: Duration,
-    /// The replicas that were in sync at the last try. Another one is tried at once: it may have
-    /// the only good copy, and not for long.
+    /// The other ISR members at the last attempt. A new member is tried immediately: it may have
+    /// the only intact copy, and not for long.
     sources: Vec<BrokerId>,
 }
 
@@ -69,20 +69,20 @@ pub(crate) type Unrepaired = BTreeMap<(PartitionKey, SegmentNo), GivenUp>;
 pub(crate) enum CopyError {
     #[error(transparent)]
     Peer(#[from] PeerError),
-    #[error("it does not have the segment")]
+    #[error("the replica does not have the segment")]
     Absent,
-    #[error("it cannot: {0}")]
+    #[error("the replica rejected the request: {0}")]
     Refused(String),
     #[error("the segment is not committed yet")]
     Uncommitted,
-    #[error("there it is {0}")]
+    #[error("the replica's copy is {0}")]
     Damaged(#[from] Damage),
     #[error(transparent)]
     Replace(#[from] ReplaceError),
 }
 
 impl<R: Runtime> Broker<R> {
-    /// Checks suspected segments and repairs the damaged ones, until the broker stops.
+    /// Verifies suspected segments and repairs the corrupt ones, until the broker stops.
     pub(crate) async fn repair(self: Arc<Self>) {
         let bell = Arc::clone(&self.cluster.damage);
         while !self.is_stopping() {
@@ -91,8 +91,8 @@ impl<R: Runtime> Broker<R> {
             for key in bell.take() {
                 let taken = self.catalog().with_key(key).map(|one| one.take_suspects());
                 for no in taken.unwrap_or_default() {
-                    // A segment that waits for its next try keeps waiting when a reader finds the
-                    // damage again.
+                    // A segment in backoff stays in backoff when a reader hits the corruption
+                    // again.
                     if !self.is_given_up(key, no) && !suspects.contains(&(key, no)) {
                         suspects.push((key, no));
                     }
@@ -113,7 +113,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Whether segment `no` is damaged and waits for another try.
+    /// Whether segment `no` is corrupt and waiting for a repair retry.
     pub(crate) fn is_given_up(&self, key: PartitionKey, no: SegmentNo) -> bool {
         let unrepaired = self.cluster.unrepaired.lock();
         unrepaired
@@ -121,7 +121,7 @@ impl<R: Runtime> Broker<R> {
             .contains_key(&(key, no))
     }
 
-    /// The partitions with damaged segments that wait for another try.
+    /// The partitions with corrupt segments that are waiting for a repair retry.
     pub(crate) fn unrepaired_partitions(&self) -> BTreeSet<PartitionKey> {
         let unrepaired = self.cluster.unrepaired.lock();
         let unrepaired = unrepaired.expect("no panic holds this lock");
@@ -165,7 +165,7 @@ impl<R: Runtime> Broker<R> {
         );
     }
 
-    /// Checks a segment and copies it anew if it is damaged; answers whether it is good now.
+    /// Verifies a segment and replaces it if it is corrupt. Returns whether it is intact now.
     async fn repair_segment(
         self: &Arc<Self>,
         partition: &Arc<Partition<R>>,
@@ -175,7 +175,7 @@ impl<R: Runtime> Broker<R> {
         if let Some(Err(damage)) = &found
             && matches!(damage.reason, DamageReason::Disk(_))
         {
-            // A device may fail once and give the bytes the next time.
+            // The I/O error may be transient.
             self.runtime.sleep(READ_PAUSE).await;
             found = self.examine(partition, no, Duration::ZERO).await;
         }
@@ -185,8 +185,8 @@ impl<R: Runtime> Broker<R> {
             (Some(Ok(content)), Some(record)) => match differs(&content, &record) {
                 None => return true,
                 Some(_) if partition.is_leader() => {
-                    // After an unclean election the leader's log is the true one, so the record is
-                    // replaced.
+                    // After an unclean election the leader's log is authoritative, so the checksum
+                    // in the metadata is replaced.
                     let sealed = SealedSegment {
                         bytes: content.bytes,
                         crc: content.crc,
@@ -195,15 +195,15 @@ impl<R: Runtime> Broker<R> {
                     self.tell(vec![report(partition, sealed)]).await;
                     return true;
                 }
-                // The header was rebuilt, so the checksum cannot match the record (see
-                // `copy_unrecorded`). A follower does not report the new one.
+                // The header was rebuilt, so the checksum cannot match the metadata (see
+                // [`Broker::copy_unrecorded`]). A follower does not report the new one.
                 Some(_) if has_no_birth(partition, no) => return true,
                 Some(damage) => damage,
             },
             (Some(Err(damage)), _) => damage,
         };
         partition.distrust(no);
-        self.runtime.mark("segment.damaged");
+        self.runtime.mark("segment.corrupt");
         let name = partition.name();
         let mut why = "no other replica is in sync".to_owned();
         for front in [Front::Whole, Front::LeftOut] {
@@ -216,7 +216,7 @@ impl<R: Runtime> Broker<R> {
                     Ok(()) => {
                         self.runtime.mark("segment.repaired");
                         self.runtime.log(format_args!(
-                            "{name}/{no}.msg was {damage}; copied anew from broker {replica}{front}"
+                            "{name}/{no}.msg was {damage}; repaired from broker {replica}{front}"
                         ));
                         return true;
                     }
@@ -227,10 +227,10 @@ impl<R: Runtime> Broker<R> {
         if let Some(start) = partition.outlived(damage.from)
             && partition.trim(Some(start), PIECE_LIMIT).await.is_ok()
         {
-            self.runtime.mark("segment.outlived");
+            self.runtime.mark("segment.corrupt-deleted");
             self.runtime.log(format_args!(
-                "{name}/{no}.msg is {damage}; all other replicas have deleted the records before offset {start}, and \
-                 now they are deleted here"
+                "{name}/{no}.msg is {damage}; all other replicas have deleted the records before \
+                 offset {start}, so this broker deleted them too"
             ));
             let range = partition.sealed_range(no);
             return range.is_none_or(|(_, end)| end <= start);
@@ -241,18 +241,18 @@ impl<R: Runtime> Broker<R> {
 
     fn unrepaired(&self, partition: &Partition<R>, no: SegmentNo, damage: &Damage, why: &str) {
         let name = partition.name();
-        // Logged once: further tries say nothing new.
+        // Logged only on the first failure.
         if !self.is_given_up(partition.key(), no) {
             self.runtime.mark("segment.unrepaired");
             self.runtime.log(format_args!(
-                "{name}/{no}.msg is {damage}. It stays so, and its damaged records are not served, until \
-                 a healthy replica can be copied: {why}. It is tried again"
+                "{name}/{no}.msg is {damage}. Repair failed and will be retried; the corrupt \
+                 records are not served until a healthy replica can be copied: {why}"
             ));
         }
     }
 
-    /// The replicas to copy from: the other in-sync ones. A replica that is not in sync may have
-    /// other records, and the checksum on record may be one of theirs.
+    /// The replicas to repair from: the other ISR members. A replica outside the ISR may have
+    /// different records, and the checksum in the metadata may be theirs.
     fn other_replicas(&self, key: PartitionKey) -> Vec<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let known = state.partition_by_id(key);
@@ -261,7 +261,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Replaces segment `no` with a copy from `replica`. The old file stays until the new one is
-    /// complete, has the expected checksum, and is on the platter.
+    /// complete, has the expected checksum, and is durable.
     async fn copy_segment(
         self: &Arc<Self>,
         partition: &Arc<Partition<R>>,
@@ -277,7 +277,7 @@ impl<R: Runtime> Broker<R> {
             front,
         };
         if front == Front::LeftOut {
-            self.runtime.mark("segment.front-left-out");
+            self.runtime.mark("segment.head-skipped");
             return self.copy_unrecorded(&source, no, record.is_some()).await;
         }
         let same = match record {
@@ -285,16 +285,16 @@ impl<R: Runtime> Broker<R> {
             None => Err(CopyError::Absent),
         };
         let new = match (same, record) {
-            // The other replica's file may be damaged in other places: the good batches of both are
-            // used.
+            // The other replica's file may be corrupt at other positions: combine the intact
+            // batches of both.
             (Err(error), Some(record)) if !matches!(error, CopyError::Peer(_)) => {
                 match source.gathered(record).await {
-                    // The damaged header held the segment's creation time, so the file on record
-                    // cannot be rebuilt.
+                    // The corrupt header held the segment's creation time, so the file described in
+                    // the metadata cannot be reproduced.
                     Err(CopyError::Replace(ReplaceError::Other { .. }))
                         if has_no_birth(partition, no) =>
                     {
-                        self.runtime.mark("segment.header-made-anew");
+                        self.runtime.mark("segment.header-rebuilt");
                         return self.copy_unrecorded(&source, no, true).await;
                     }
                     found => found,
@@ -309,7 +309,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Rebuilds segment `no` from the other replica's batches although the result cannot match the
-    /// checksum on record; a leader then reports the new one.
+    /// checksum in the metadata. A leader then reports the new checksum.
     async fn copy_unrecorded(
         self: &Arc<Self>,
         source: &Source<'_, R>,
@@ -326,7 +326,8 @@ impl<R: Runtime> Broker<R> {
         Ok(())
     }
 
-    /// Sends another replica whole batches from `from` on, whichever segments have them here.
+    /// Handles [`Call::Records`]: returns whole batches starting at `from`, regardless of segment
+    /// boundaries.
     pub(crate) fn give_records(&self, key: PartitionKey, from: Offset) -> Reply {
         let partition = self.catalog().with_key(key).cloned();
         let found = partition.map(|one| one.with_log(|log| log.repair_read(from, RECORDS_BYTES)));
@@ -340,7 +341,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Sends another replica bytes of a sealed segment as they are in the file: the receiver checks
+    /// Handles [`Call::Segment`]: returns raw bytes of a sealed segment file. The receiver verifies
     /// them.
     pub(crate) async fn give_segment(&self, fetch: SegmentFetch) -> Reply {
         let unavailable = |error: DiskError| {
@@ -365,7 +366,7 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-/// Builds a new file for the segment on `record` from the bytes of another replica's file.
+/// Builds a replacement for the segment described by `record` from another replica's segment file.
 async fn copied<R: Runtime>(
     link: &Link<R>,
     partition: &Partition<R>,
@@ -379,7 +380,7 @@ async fn copied<R: Runtime>(
     Ok(new.finish().await?)
 }
 
-/// The next bytes of a segment of another replica, from `at` on.
+/// Fetches the next chunk of another replica's segment file, starting at byte `at`.
 async fn piece<R: Runtime>(
     link: &Link<R>,
     partition: &Partition<R>,
@@ -398,8 +399,8 @@ async fn piece<R: Runtime>(
     answered(link, Call::Segment(fetch)).await
 }
 
-/// Whether the creation time of segment `no` is unknown, because its header could not be read at
-/// the start.
+/// Whether the creation time of segment `no` is unknown because its header was unreadable at
+/// startup.
 fn has_no_birth<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
     partition.with_log(|log| {
         log.segments()
@@ -407,7 +408,7 @@ fn has_no_birth<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
     })
 }
 
-/// Whether this broker leads the partition and the log start lies inside segment `no`.
+/// Whether this broker leads the partition and the log start offset lies inside segment `no`.
 fn is_front_deleted<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
     let start = partition.offsets().start;
     let range = partition.sealed_range(no);

@@ -1,13 +1,14 @@
-//! Rebuilds a damaged segment batch by batch from a replica whose segments start at other offsets.
+//! Rebuilds a corrupt segment batch by batch from a replica with different segment boundaries.
 //!
-//! All replicas have the same batches below the high watermark, although their segments may start
-//! elsewhere and have other numbers. Only below the log start may the other replica lack some: it
-//! may have been created after they were deleted. There the good batches of the damaged segment are
-//! used first. If neither replica has them any more, one placeholder batch takes their offsets.
+//! All replicas have the same batches below the high watermark, although their segments may have
+//! different start offsets and numbers. Only below the log start offset may the other replica lack
+//! some: it may have been created after they were deleted. In that range the intact batches of the
+//! corrupt segment are preferred. If neither replica has them, one placeholder batch covers their
+//! offsets.
 //!
 //! ```text
-//!  segment:   [98 ........ 110 ........ 116)    log start 110, a batch at 98 is damaged
-//!  gathered:  [placeholder | the other replica's]
+//!  segment:   [98 ........ 110 ........ 116)    log start 110, the batch at 98 is corrupt
+//!  rebuilt:   [placeholder | the other replica's]
 //! ```
 
 use std::fmt;
@@ -24,21 +25,21 @@ use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
 use crate::peer::Link;
 use crate::repair::{CopyError, answered};
 
-/// What becomes of records below the log start.
+/// How a rebuild treats records below the log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Front {
     /// One of the two replicas must have them.
     Whole,
-    /// Where neither replica has them, a placeholder takes their offsets.
+    /// If neither replica has them, a placeholder batch covers their offsets.
     LeftOut,
 }
 
 impl fmt::Display for Front {
-    /// The end of the log line about a segment that was repaired in this way.
+    /// The suffix of the log line for a segment that was repaired in this mode.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Whole => "",
-            Self::LeftOut => ", without records that were deleted and nobody has any more",
+            Self::LeftOut => ", omitting deleted records that no replica has",
         })
     }
 }
@@ -51,8 +52,8 @@ pub(crate) struct Source<'a, R: Runtime> {
 }
 
 impl<R: Runtime> Source<'_, R> {
-    /// The size and checksum that segment `no` gets from this source. A replacement file needs both
-    /// before its first byte is written.
+    /// Computes the size and checksum that segment `no` will have when rebuilt from this source. A
+    /// replacement file needs both before its first byte is written.
     pub(crate) async fn summed(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
         let range = self.partition.sealed_range(no);
         let (start, end) = range.ok_or(CopyError::Absent)?;
@@ -71,7 +72,7 @@ impl<R: Runtime> Source<'_, R> {
         })
     }
 
-    /// A new file for the segment `wanted`.
+    /// Builds a replacement file for the segment `wanted`.
     pub(crate) async fn gathered(
         &self,
         wanted: SealedSegment,
@@ -94,17 +95,17 @@ impl<R: Runtime> Source<'_, R> {
         header.ok_or(CopyError::Absent)
     }
 
-    /// Whole batches from `from` on, at least one.
+    /// Returns at least one whole batch, starting at `from`.
     async fn records(&self, from: Offset) -> Result<Bytes, CopyError> {
         let records = self.found(from).await?;
-        // A log that was cut inside the batch at `from` does not have that batch.
+        // A log that was truncated inside the batch at `from` does not have that batch.
         (!records.is_empty())
             .then_some(records)
             .ok_or(CopyError::Absent)
     }
 
-    /// Batches from `from` on. From the log start on, the other replica is asked first. Below it,
-    /// this replica's own good batches come first.
+    /// Reads batches starting at `from`. At or above the log start offset the other replica is
+    /// tried first; below it, the intact local batches are.
     async fn found(&self, from: Offset) -> Result<Bytes, CopyError> {
         let start = self.partition.offsets().start;
         let own = || {
@@ -113,8 +114,7 @@ impl<R: Runtime> Source<'_, R> {
         };
         if from >= start {
             return match self.other(from).await {
-                // The other replica cannot read its batch either: this replica's own one may be
-                // good.
+                // The other replica cannot read its batch either; the local one may be intact.
                 Err(CopyError::Refused(why)) => own().ok_or(CopyError::Refused(why)),
                 found => found,
             };
@@ -131,7 +131,7 @@ impl<R: Runtime> Source<'_, R> {
         }
     }
 
-    /// The other replica's batches from `from` on.
+    /// Fetches the other replica's batches starting at `from`.
     async fn other(&self, from: Offset) -> Result<Bytes, CopyError> {
         let (topic, partition) = self.partition.key();
         let call = Call::Records {
@@ -143,7 +143,7 @@ impl<R: Runtime> Source<'_, R> {
     }
 }
 
-/// A batch without records that takes the offsets from `from` up to the first batch in `next`.
+/// Builds an empty batch that covers the offsets from `from` up to the first batch in `next`.
 fn placeholder(from: Offset, next: &[u8]) -> Option<Bytes> {
     let next = BatchHead::parse(next, Position(0)).ok().flatten()?;
     let offsets = next.base_offset().0.checked_sub(from.0)?;
@@ -171,13 +171,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_placeholder_takes_the_offsets_up_to_the_next_batch_and_no_more() {
+    fn a_placeholder_covers_exactly_the_offsets_up_to_the_next_batch() {
         let mut next = StagedBatch::marker(BatchKind::Placeholder, 7);
         next.assign(Offset(110), LeaderEpoch(3));
         let bytes = placeholder(Offset(98), next.bytes()).expect("twelve offsets");
-        let batch = StoredBatch::parse(&bytes, Position(0)).expect("good");
+        let batch = StoredBatch::parse(&bytes, Position(0)).expect("valid");
         let batch = batch.expect("whole");
-        batch.verify().expect("as a reader checks it");
+        batch.verify().expect("the batch passes verification");
         let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
         assert_eq!((base, end), (Offset(98), Offset(110)));
         assert_eq!(batch.head.facts.leader_epoch, LeaderEpoch(3));

@@ -1,5 +1,5 @@
-//! Leaders report sealed segments to the controller, so that every replica can be compared with
-//! them.
+//! Leaders report the checksums of sealed segments to the controller, so that every replica can be
+//! verified against them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::peer::dispatch::refusal;
 /// for one commit.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the controller may take to answer.
+/// Timeout for the request to the controller.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The most partitions in one call.
+/// The maximum number of partitions in one request.
 const REPORTS_MAX: usize = 2_000;
 
 impl<R: Runtime> Broker<R> {
@@ -57,7 +57,8 @@ impl<R: Runtime> Broker<R> {
         catalog.partitions().filter_map(news).collect()
     }
 
-    /// Sends `reports`. Each counts only if its leader epoch is still the current one.
+    /// Sends `reports` to the controller, which accepts each only if its leader epoch is still
+    /// current.
     pub(crate) async fn tell(self: &Arc<Self>, reports: Vec<SealedReport>) {
         if !reports.is_empty() {
             // A lost report is repeated later.
@@ -65,8 +66,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Computes the report for `news`. Damaged segments are left out, and checked soon. `None`: no
-    /// new segment is left to report.
+    /// Builds the report for a partition's unreported segments. Corrupt segments are omitted and
+    /// queued for repair. Returns `None` if that leaves no new segment to report.
     async fn report(&self, partition: &Partition<R>, news: &Unrecorded) -> Option<SealedReport> {
         let mut segments = Vec::with_capacity(news.segments.len());
         for no in &news.segments {
@@ -93,8 +94,9 @@ impl<R: Runtime> Broker<R> {
         if self.is_given_up(partition.key(), no) {
             return None;
         }
-        // Every frame is checked, even those that this process wrote: they may have been damaged on
-        // disk since, and a wrong checksum on record would make healthy replicas look damaged.
+        // Every frame is verified, even those that this process wrote: they may have been corrupted
+        // on disk since, and a wrong checksum in the metadata would make healthy replicas look
+        // corrupt.
         let Ok(content) = self.examine(partition, no, Duration::ZERO).await? else {
             partition.suspect_segment(no);
             return None;
@@ -109,7 +111,7 @@ impl<R: Runtime> Broker<R> {
         })
     }
 
-    /// The controller's side: commits the reports of a leader together.
+    /// Handles [`Call::Sealed`] on the controller: commits a leader's reports together.
     pub(crate) async fn take_sealed(&self, from: &Caller, reports: Vec<SealedReport>) -> Reply {
         if !self.is_registered(from) {
             return Reply::Refused(PeerRefusal::StaleIncarnation);

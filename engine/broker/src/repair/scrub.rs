@@ -1,4 +1,5 @@
-//! Reads every sealed segment from time to time and compares it with what its leader reported.
+//! The scrubber: periodically reads every sealed segment and compares it with the checksum that its
+//! leader reported.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +14,15 @@ use crate::Broker;
 /// How often the task checks whether the next round is due.
 const TICK: Duration = Duration::from_secs(1);
 
-/// When the first round begins after a start, if the interval is not shorter.
+/// Delay between startup and the first round, unless the scrub interval is shorter.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
 
-/// The pause after each MiB: clients need the disk more.
+/// Pause after each MiB, which leaves disk bandwidth to clients.
 const PACE: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Broker<R> {
-    /// Reads all sealed segments once in `log.scrub.interval.seconds`, until the broker stops.
-    /// Damaged ones are left to [`Broker::repair`].
+    /// Reads all sealed segments once every `log.scrub.interval.seconds`, until the broker stops.
+    /// Corrupt ones are passed to [`Broker::repair`].
     pub(crate) async fn scrub(self: Arc<Self>) {
         let started = self.runtime.mono();
         let mut begun = None;
@@ -68,8 +69,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Reads a sealed segment from the disk and checks all its frames, with a pause after each MiB.
-    /// `None`: it is gone.
+    /// Reads a sealed segment from disk and verifies all its frames, sleeping for `pace` after each
+    /// MiB. Returns `None` if the segment no longer exists.
     pub(crate) async fn examine(
         &self,
         partition: &Partition<R>,
@@ -91,18 +92,18 @@ impl<R: Runtime> Broker<R> {
             match reading.step().await {
                 Ok(None) => {
                     self.runtime.sleep(pace).await;
-                    // A deleted file keeps its space taken while it is read, so stop.
+                    // Stop if the segment was deleted: an open file keeps its disk space.
                     partition.sealed_range(no)?;
                 }
                 Ok(Some(content)) => return Some(Ok(content)),
-                // When it was deleted meanwhile there is nothing to repair.
+                // A segment that was deleted in the meantime needs no repair.
                 Err(damage) => return partition.sealed_range(no).map(|_| Err(damage)),
             }
         }
     }
 
-    /// What the cluster has on record of segment `no`. `None` also if this replica's segment has
-    /// another number or other offsets: then only the checksums of its frames show damage.
+    /// The metadata entry for segment `no`. Returns `None` also if the local segment has a
+    /// different number or offset range; only its frame checksums can then reveal corruption.
     pub(crate) fn on_record(
         &self,
         partition: &Partition<R>,
@@ -116,7 +117,8 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-/// How a segment whose frames are all good differs from what is on record, if it does.
+/// Compares the size and checksum of a segment whose frames are all valid with its metadata entry,
+/// and returns the mismatch, if any.
 pub(crate) fn differs(content: &Content, record: &SealedSegment) -> Option<Damage> {
     let same = (content.bytes, content.crc) == (record.bytes, record.crc);
     (!same).then_some(Damage {

@@ -1,4 +1,5 @@
-//! Leaders ask the controller for another in-sync set, or resign.
+//! AlterIsr on the leader: sends ISR changes and resignations to the controller. Kafka:
+//! AlterPartitionManager.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,21 +14,22 @@ use highwater_types::BrokerId;
 use crate::Broker;
 use crate::catalog::{Place, TopicEntry};
 
-/// How often all partitions are checked for a wish: replicas that lag do not ring the bell.
+/// How often all partitions are checked for ISR changes: a lagging follower triggers no
+/// notification.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long the controller may take to answer.
+/// Timeout for the request to the controller.
 const LIMIT: Duration = Duration::from_secs(3);
 
 /// How long a broker with a full disk keeps the leaderships that it gets back after it resigned.
 const FULL_PAUSE: Duration = Duration::from_secs(10);
 
-/// The most wishes in one call.
+/// The maximum number of ISR changes in one request.
 const WISHES_MAX: usize = 10_000;
 
 impl<R: Runtime> Broker<R> {
-    /// Sends the partitions' wishes to the controller until the broker stops: at once where a
-    /// replica has caught up, else every [`INTERVAL`].
+    /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
+    /// follower has caught up, otherwise every [`INTERVAL`].
     pub(crate) async fn pass_wishes_on(self: Arc<Self>) {
         let bell = Arc::clone(&self.cluster.wishes);
         let mut swept = self.runtime.mono();
@@ -39,8 +41,7 @@ impl<R: Runtime> Broker<R> {
             let catalog = self.catalog();
             let mut wishes = Vec::new();
             let state = self.metadata.state();
-            // The controller refuses brokers that are fenced or leaving, and with them the whole
-            // change.
+            // The controller rejects the whole change if it includes a fenced or leaving broker.
             let stays = |id| {
                 let broker = state.broker(id);
                 broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
@@ -59,8 +60,8 @@ impl<R: Runtime> Broker<R> {
             }
             drop(catalog);
             if is_sweep {
-                // Other brokers may be full, too, and give the leaderships back: the pause keeps
-                // them from going round in circles.
+                // Other brokers may be full too and hand the leaderships back. The pause keeps them
+                // from bouncing between brokers.
                 let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
                 let is_full = self.disk_is_full() && is_due;
                 if is_full {
@@ -74,15 +75,16 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// After a restore, a lone broker's metadata can be older than its logs. Raises leader epochs
-    /// until every log accepts its leadership, and skips producer ids that the logs contain.
+    /// Raises leader epochs until every log accepts its leadership, and skips the producer ids that
+    /// the logs contain. After a restore, a single-node broker's metadata can be older than its
+    /// logs.
     pub(crate) async fn outgrow_logs(&self) {
         let catalog = self.catalog();
         let end = self.metadata.producer_ids_end();
         let newest =
             |partition: &Arc<Partition<R>>| partition.with_log(|log| log.newest_producer(end));
         if let Some(newest) = catalog.partitions().filter_map(newest).max() {
-            // If the disk refuses this commit, it takes no records either.
+            // If this commit fails, the disk accepts no records either.
             let _ = self.metadata.skip_producer_ids(newest).await;
         }
         drop(catalog);
@@ -112,14 +114,15 @@ impl<R: Runtime> Broker<R> {
     async fn resign_from_unwritable(self: &Arc<Self>, is_full: bool) {
         let changes = self.unwritable_and_led(is_full);
         if !changes.is_empty() {
-            self.runtime.mark("partition.unwritable-given-away");
-            // The metadata shows the result. If nothing changed, the next sweep asks again.
+            self.runtime.mark("partition.unwritable-resigned");
+            // The metadata shows the result. If nothing changed, the next periodic check retries.
             let _ = self.alter(changes).await;
         }
     }
 
-    /// Leaderships to give up because another live replica can lead: partitions that could not be
-    /// opened or whose followers are stuck on damage here; with `is_full`, all of them.
+    /// Returns resignations for partitions that another live replica can lead: those that could not
+    /// be opened, those whose followers are blocked by local corruption, and with `is_full` all of
+    /// them.
     fn unwritable_and_led(&self, is_full: bool) -> Vec<InSyncChange> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there =
@@ -163,7 +166,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Partitions that this broker leads and whose followers wait for uncommitted records that are
-    /// damaged here. No other replica has these records, so only another leader can go on.
+    /// corrupt here. No other replica has these records, so only a new leader can make progress.
     fn stuck(&self) -> BTreeSet<PartitionKey> {
         let unrepaired = self.unrepaired_partitions();
         let catalog = self.catalog();
@@ -174,8 +177,8 @@ impl<R: Runtime> Broker<R> {
         unrepaired.into_iter().filter(is_stuck).collect()
     }
 
-    /// Whether this broker still leads the partition, and not only in its own metadata. Asks the
-    /// controller for a change that changes nothing, which it accepts only from the current leader.
+    /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR
+    /// change, which the controller accepts only from the current leader.
     pub async fn certainly_leads(self: &Arc<Self>, key: PartitionKey) -> bool {
         let state = self.metadata.state();
         let topic = state.topic_by_id(key.0);
@@ -193,8 +196,8 @@ impl<R: Runtime> Broker<R> {
         answers.is_some_and(|answers| answers == [Ok(())])
     }
 
-    /// Asks the controller for `changes` and returns its answer to each. `None`: no answer came in
-    /// time.
+    /// Sends `changes` to the controller and returns the result of each, or `None` if no response
+    /// arrived in time.
     async fn alter(
         self: &Arc<Self>,
         changes: Vec<InSyncChange>,
@@ -205,7 +208,7 @@ impl<R: Runtime> Broker<R> {
             _ => return None,
         };
         let agreed = changes.iter().zip(&answers);
-        // "Fenced": the leadership has ended already, but the answer that said so was lost.
+        // `Fenced`: the leadership has already ended, but that response was lost.
         let is_over = |answer| matches!(answer, &Ok(()) | &Err(AlterRefusal::Fenced));
         let me = self.metadata.broker();
         let resigns = |change: &InSyncChange| change.in_sync.iter().all(|(id, _)| *id != me);
@@ -223,36 +226,37 @@ impl<R: Runtime> Broker<R> {
             in_sync: wish.in_sync.clone(),
         });
         let mut changes: Vec<InSyncChange> = changes.collect();
-        if self.runtime.buggify("bug.start-read-late") {
-            // Planted: names each member's current start, not the one in which it caught up
-            // (KAFKA-15221).
+        if self.runtime.buggify("bug.incarnation-read-late") {
+            // Planted bug: sends each member's current incarnation, not the one in which it caught
+            // up (KAFKA-15221).
             let state = self.metadata.state();
             for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);
             }
         }
         let Some(answers) = self.alter(changes).await else {
-            self.runtime.mark("in-sync.unanswered");
+            self.runtime.mark("isr.no-response");
             for (partition, wish) in wishes {
                 partition.answered(wish.leader_epoch, WishAnswer::Unanswered);
             }
             return;
         };
-        if self.runtime.buggify("in-sync.answer-late") {
-            // Unlikely: metadata has changed again by the time that the answer counts.
+        if self.runtime.buggify("isr.response-delayed") {
+            // Rare case: the metadata changes again before the response is processed.
             self.runtime.sleep(2 * INTERVAL).await;
         }
         for ((partition, wish), answer) in wishes.into_iter().zip(answers) {
             let answer = match answer {
                 Ok(()) => WishAnswer::Heard,
                 Err(AlterRefusal::Ineligible) => WishAnswer::Refused,
-                // Newer metadata is on its way. Until it is here, both in-sync sets count.
+                // Newer metadata is on its way. Until it arrives, both the old and the proposed ISR
+                // count.
                 Err(AlterRefusal::Unknown | AlterRefusal::Fenced | AlterRefusal::Outdated) => {
                     WishAnswer::Heard
                 }
             };
             if answer == WishAnswer::Refused {
-                self.runtime.mark("in-sync.refused");
+                self.runtime.mark("isr.rejected");
             }
             partition.answered(wish.leader_epoch, answer);
         }

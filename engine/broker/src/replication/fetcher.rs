@@ -1,8 +1,9 @@
-//! The follower's end of replication: a task for each leader that this broker copies from.
+//! The replica fetcher: one task for each leader that this broker follows. Kafka:
+//! ReplicaFetcherThread.
 //!
 //! ```text
-//!  positions that moved --Fetch--> leader --News--> partitions append --> their positions move
-//!                        Progress (what was synced while a Fetch is under way)
+//!  changed positions --Fetch--> leader --response--> partitions append --> positions change
+//!                     Progress (offsets fsynced while a Fetch is in flight)
 //! ```
 
 use std::collections::BTreeSet;
@@ -20,29 +21,29 @@ use highwater_types::{BrokerId, ReplicaPosition};
 use crate::Broker;
 use crate::peer::Link;
 
-/// The most bytes of records that one fetch asks for, and the least over a slow link.
+/// The maximum record bytes per fetch, and the lower bound to which that shrinks on a slow link.
 const FETCH_BYTES: u32 = 4 << 20;
 const FETCH_BYTES_MIN: u32 = 64 << 10;
 
-/// How long a leader may hold a fetch while it has no news.
+/// How long the leader may delay a fetch while it has nothing to return.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 
-/// How much longer than [`FETCH_WAIT`] an answer may take.
+/// How much longer than [`FETCH_WAIT`] a response may take.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
 
-/// How long an answer may take while its bytes keep arriving: a batch has up to 56 MiB, and links
-/// may be slow.
+/// Timeout for a response whose bytes keep arriving: a batch can be 56 MiB, and links may be slow.
 const FETCH_MAX: Duration = Duration::from_secs(100);
 
-/// How long connecting to a leader may take.
+/// Timeout for connecting to a leader.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
 
-/// The pause after a failure. A partition that its leader could not read waits four times as long.
+/// Backoff after a failure. A partition that the leader could not read backs off four times as
+/// long.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Broker<R> {
-    /// Starts a copying task for each leader that has none yet, and has the partitions that follow
-    /// this leader ring the task's bell.
+    /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's [`Bell`] to
+    /// the partitions that follow that leader.
     pub(crate) fn copy_from_leaders(self: &Arc<Self>) {
         if self.cluster.is_alone() {
             return;
@@ -68,7 +69,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Copies from `leader` until nothing here follows it.
+    /// Fetches from `leader` until no local partition follows it.
     async fn copy_from(self: Arc<Self>, leader: BrokerId, bell: Arc<Bell>) {
         let peers = self.cluster.peers.clone().expect("a cluster has peers");
         let mut bytes_max = FETCH_BYTES;
@@ -91,13 +92,13 @@ impl<R: Runtime> Broker<R> {
             }
             match peers.dial(leader, DIAL_LIMIT).await {
                 Ok(link) => self.copy_over(leader, &link, &bell, &mut bytes_max).await,
-                // If the leader is gone, metadata soon names another one.
+                // If the leader is down, the metadata soon names a new one.
                 Err(_) => self.runtime.sleep(PAUSE).await,
             }
         }
     }
 
-    /// Copies over one connection until it breaks or nothing is left to copy.
+    /// Fetches over one connection until it fails or no partition is left to fetch.
     async fn copy_over(
         self: &Arc<Self>,
         leader: BrokerId,
@@ -106,12 +107,12 @@ impl<R: Runtime> Broker<R> {
         bytes_max: &mut u32,
     ) {
         let mut followed: BTreeSet<PartitionKey> = BTreeSet::new();
-        // The leader knows no positions over this connection yet, so all of them are reported.
+        // The leader has no positions for this connection yet, so all of them are reported.
         for partition in self.catalog().partitions() {
             bell.ring(partition.key());
         }
-        // Positions sent as notices while a fetch is open. Notices may be lost, and a leader that
-        // does not know a position sends nothing, so the next fetch repeats them.
+        // Positions sent as notices while a fetch is in flight. Notices may be lost, and the leader
+        // sends nothing for a position that it does not know, so the next fetch repeats them.
         let mut noticed: BTreeSet<PartitionKey> = BTreeSet::new();
         let mut left: Vec<PartitionKey> = Vec::new();
         while !self.is_stopping() {
@@ -123,8 +124,8 @@ impl<R: Runtime> Broker<R> {
             if followed.is_empty() && positions.is_empty() {
                 return;
             }
-            // Unlikely: one batch per answer.
-            let is_little = self.runtime.buggify("copy.little-at-a-time");
+            // Rare case: one batch per response.
+            let is_little = self.runtime.buggify("fetcher.single-batch");
             let fetch = ReplicaFetch {
                 bytes_max: if is_little { 1 } else { *bytes_max },
                 wait_ms: u32::try_from(FETCH_WAIT.as_millis()).expect("it is short"),
@@ -138,7 +139,7 @@ impl<R: Runtime> Broker<R> {
                 match first(answer.as_mut(), bell.rung()).await {
                     Either::First(Ok(Reply::News(news))) => break news,
                     Either::First(_) => {
-                        // The link may be too slow for answers of this size.
+                        // The link may be too slow for responses of this size.
                         *bytes_max = (*bytes_max / 4).max(FETCH_BYTES_MIN);
                         return self.runtime.sleep(PAUSE).await;
                     }
@@ -148,8 +149,7 @@ impl<R: Runtime> Broker<R> {
                         let keys: Vec<_> = positions.iter().map(key_of).collect();
                         noticed.extend(&keys);
                         if !keys.is_empty() && !link.notify(Notice::Progress(positions)) {
-                            // Too much waits to be sent already: these positions are reported
-                            // again.
+                            // The send queue is full: report these positions again.
                             self.runtime.sleep(PAUSE).await;
                             keys.into_iter().for_each(|key| bell.ring(key));
                         }
@@ -182,8 +182,8 @@ impl<R: Runtime> Broker<R> {
                 continue;
             }
             followed.insert(key);
-            // A partition has no position while its disk recovers. It rings the bell when it is
-            // back.
+            // A partition has no position while it recovers from a disk error. It notifies the
+            // ready set when it is back online.
             positions.extend(partition.and_then(|partition| partition.position()));
         }
         (positions, forgotten)

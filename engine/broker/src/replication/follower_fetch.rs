@@ -1,5 +1,5 @@
-//! The leader's end of replication: answers a follower's fetch as soon as there is something new
-//! for its replicas.
+//! Follower fetches on the leader: responds as soon as there is new data for any of the follower's
+//! partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -14,38 +14,38 @@ use highwater_types::{LeaderEpoch, ReplicaPosition, TopicId};
 use crate::Broker;
 use crate::peer::Caller;
 
-/// The least room, in bytes, for another partition's records in an answer.
+/// The minimum remaining space, in bytes, for adding another partition to a response.
 const ROOM_MIN: usize = 1 << 10;
 
-/// How long a replica may take to report a new position after an answer. After that the answer
-/// counts as lost, and its contents are sent again.
+/// How long a follower may take to report a new position after a response. After that the response
+/// is considered lost and its contents are sent again.
 const TOLD_LIMIT: Duration = Duration::from_secs(6);
 
-/// The replicas that copy over one connection.
+/// The fetch session of one follower connection.
 pub(crate) struct Supply {
     from: Caller,
-    /// Larger for a newer connection. Positions are counted in this order, so that those of a
-    /// node's newest connection count last.
+    /// Larger for a newer connection. Positions are applied in this order, so that those of a
+    /// node's newest connection win.
     number: u64,
-    /// Rung by every partition that they copy.
+    /// Notified by every partition in the session.
     bell: Arc<Bell>,
     positions: Mutex<Positions>,
 }
 
-/// The positions of the replicas behind one connection.
+/// The follower positions reported over one connection.
 #[derive(Default)]
 struct Positions {
     known: BTreeMap<PartitionKey, ReplicaPosition>,
-    /// The last position of each replica that was sent something, and when. It counts again if no
-    /// newer one comes within [`TOLD_LIMIT`].
+    /// For each partition that was included in a response: its last position, and the time of the
+    /// response. The position is restored if no newer one arrives within [`TOLD_LIMIT`].
     sent: BTreeMap<PartitionKey, (ReplicaPosition, Duration)>,
-    /// The partition that got news last.
+    /// The partition that was most recently included in a response.
     last: Option<PartitionKey>,
 }
 
 impl Positions {
-    /// Puts back into `known` the positions of replicas that were sent something before `time` and
-    /// have reported nothing since. Answers their partitions.
+    /// Restores to `known` the positions that got a response before `time` and have not been
+    /// updated since. Returns their partitions.
     fn take_back(&mut self, time: Duration) -> Vec<PartitionKey> {
         let is_old = |_: &PartitionKey, (_, at): &mut (ReplicaPosition, Duration)| *at < time;
         let old: Vec<_> = self.sent.extract_if(.., is_old).collect();
@@ -56,9 +56,10 @@ impl Positions {
     }
 }
 
-/// The partitions `rung` in the order in which they get room in an answer: first those after
-/// `last`, which had it before. So a replica that lacks much keeps no other one waiting: that one
-/// would leave the in-sync set, and its producers would wait until then.
+/// Orders the ready partitions round-robin, starting after `last`.
+///
+/// This keeps a partition with a large backlog from starving the others, whose followers would drop
+/// out of the ISR while their producers wait.
 fn in_turn(rung: &BTreeSet<PartitionKey>, last: Option<PartitionKey>) -> Vec<PartitionKey> {
     let (first, second): (Vec<_>, Vec<_>) = rung.iter().partition(|key| Some(**key) > last);
     [first, second].concat()
@@ -83,9 +84,9 @@ impl<R: Runtime> Broker<R> {
         Arc::clone(supply)
     }
 
-    /// The connection is gone. Its replicas report over another one, or have already. Those
-    /// positions are counted again, because older ones of this connection may have been counted
-    /// after them.
+    /// Drops the session of a closed connection. The positions from the follower's other
+    /// connections are applied again, because stale ones from this connection may have overwritten
+    /// them.
     pub(crate) fn forget_supply(&self, from: &Caller) {
         {
             let supplies = self.cluster.supplies.lock();
@@ -95,8 +96,8 @@ impl<R: Runtime> Broker<R> {
         self.recount(|supply| supply.from.node == from.node, |_| true);
     }
 
-    /// Takes the positions that replicas report, and drops the partitions that they no longer
-    /// follow.
+    /// Records the positions that a follower reports, and removes the partitions that it no longer
+    /// follows.
     pub(crate) fn take_positions(
         &self,
         from: &Caller,
@@ -114,13 +115,13 @@ impl<R: Runtime> Broker<R> {
             of.known.insert(key, *position);
             of.sent.remove(&key);
         }
-        // Counted under the lock, so that no older position is counted after this one.
+        // Applied under the lock, so that an older position cannot overwrite this one.
         self.count(&supply, positions);
     }
 
-    /// Counts the known positions again after a metadata change. Replicas may have reported them
-    /// before this broker knew of the replica, of the partition, or of its own leadership, and they
-    /// do not report them twice.
+    /// Applies the known follower positions again after a metadata change. A follower may have
+    /// reported them before this broker knew of the replica, the partition or its own leadership,
+    /// and does not report them twice.
     pub(crate) fn count_again(&self, concerns: impl Fn(TopicId) -> bool) {
         self.recount(|_| true, concerns);
     }
@@ -140,9 +141,10 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Counts `positions` in the partitions that this broker leads. They count only if they come
-    /// from the registered start of the replica's broker: those of an earlier start are void, and
-    /// those of a newer one wait until it is registered.
+    /// Applies `positions` to the partitions that this broker leads.
+    ///
+    /// Only the follower's registered incarnation counts: positions from an earlier one are
+    /// ignored, and those from a newer one wait until it is registered.
     fn count<'a>(&self, supply: &Supply, positions: impl IntoIterator<Item = &'a ReplicaPosition>) {
         let Caller {
             node, incarnation, ..
@@ -166,7 +168,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Answers a fetch as soon as a replica lacks something, or when its wait is over.
+    /// Handles [`Call::Fetch`]: responds as soon as any partition has something to return, or when
+    /// the fetch's wait time expires.
     pub(crate) async fn supply(self: &Arc<Self>, from: &Caller, fetch: &ReplicaFetch) -> Reply {
         let supply = self.supply_of(from);
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
@@ -182,19 +185,19 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Has the next answer repeat what was sent more than [`TOLD_LIMIT`] ago to replicas that have
-    /// reported nothing since.
+    /// Makes the next response repeat data that was sent more than [`TOLD_LIMIT`] ago to a follower
+    /// that has reported no position since.
     fn take_back(&self, supply: &Supply) {
         let time = self.runtime.mono().saturating_sub(TOLD_LIMIT);
         let positions = supply.positions.lock();
         let old = positions.expect("no panic holds this lock").take_back(time);
         for key in old {
-            self.runtime.mark("replica.told-again");
+            self.runtime.mark("replica.response-resent");
             supply.bell.ring(key);
         }
     }
 
-    /// What the replicas of one connection lack, at most about `bytes_max` of it.
+    /// Reads the data that one session's follower is missing, up to about `bytes_max` bytes.
     fn news_of(&self, supply: &Supply, bytes_max: usize) -> Vec<ReplicaNews> {
         let (catalog, asker) = (self.catalog(), supply.from.node);
         let now = self.runtime.mono();
@@ -205,7 +208,7 @@ impl<R: Runtime> Broker<R> {
                 continue;
             };
             if room < ROOM_MIN && !all.is_empty() {
-                // No room is left: a later answer has this partition's news.
+                // The response is full: leave this partition for a later one.
                 supply.bell.ring(key);
                 continue;
             }
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_does_not_say_what_it_got_stands_where_it_stood() {
+    fn an_unacknowledged_response_restores_the_previous_position() {
         let key = (TopicId([7; 16]), 0);
         let position = ReplicaPosition {
             topic: key.0,

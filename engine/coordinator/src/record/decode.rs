@@ -1,4 +1,4 @@
-//! Reading records back. The bytes are checked, never trusted.
+//! Decodes `__consumer_offsets` records, treating all input as untrusted.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{
 use crate::Protocol;
 
 impl Key {
-    /// Reads a key.
+    /// Decodes a record key.
     ///
     /// # Errors
     /// [`RecordError`]: the partition's groups must not be served.
@@ -35,7 +35,7 @@ impl Key {
 }
 
 impl GroupValue {
-    /// Reads a group's value.
+    /// Decodes the value of a group record.
     ///
     /// # Errors
     /// [`RecordError`]: the partition's groups must not be served.
@@ -88,7 +88,7 @@ impl MemberValue {
 }
 
 impl Committed {
-    /// Reads an offset's value.
+    /// Decodes the value of an offset record.
     ///
     /// # Errors
     /// [`RecordError`]: the partition's groups must not be served.
@@ -107,11 +107,11 @@ impl Committed {
     }
 }
 
-/// Bytes not read yet.
+/// The remaining input.
 struct Input(Bytes);
 
 impl Input {
-    /// Checks the version and starts behind it.
+    /// Checks the version byte and returns the input after it.
     fn versioned(bytes: &Bytes) -> Result<Self, RecordError> {
         let mut input = Self(bytes.clone());
         match input.u8()? {
@@ -153,7 +153,7 @@ impl Input {
         if len > self.0.len() {
             return Err(RecordError::Damaged);
         }
-        // Copied: the state must not keep a whole segment's view alive for a few bytes.
+        // Copy, so that a few bytes of state do not keep the view of a whole segment alive.
         Ok(Bytes::copy_from_slice(&self.0.split_to(len)))
     }
 

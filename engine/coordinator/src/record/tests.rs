@@ -1,4 +1,4 @@
-//! Golden bytes of group records, and what cuts of them become.
+//! Tests of the group record format: golden bytes, truncations and mutations.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -87,7 +87,7 @@ fn a_committed_offset_has_these_bytes() {
 }
 
 #[test]
-fn every_cut_and_every_longer_value_is_damaged() {
+fn truncated_and_extended_records_are_corrupt() {
     let group = group_value().record(&text("g"));
     let offset = committed().record(&text("g"), &text("t"), 0);
     for (record, is_group) in [(group, true), (offset, false)] {
@@ -100,12 +100,12 @@ fn every_cut_and_every_longer_value_is_damaged() {
             assert_eq!(
                 decode(value.slice(..cut)),
                 Err(RecordError::Damaged),
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
         for cut in 0..record.key.len() {
             let got = Key::decode(&record.key.slice(..cut));
-            assert_eq!(got, Err(RecordError::Damaged), "key cut at {cut}");
+            assert_eq!(got, Err(RecordError::Damaged), "key truncated at {cut}");
         }
         let mut longer = value.to_vec();
         longer.push(0);
@@ -114,7 +114,7 @@ fn every_cut_and_every_longer_value_is_damaged() {
 }
 
 #[test]
-fn a_newer_version_is_named() {
+fn a_newer_version_is_reported() {
     assert_eq!(
         Key::decode(&Bytes::from_static(&[2, 1])),
         Err(RecordError::Newer(2))
@@ -122,7 +122,7 @@ fn a_newer_version_is_named() {
 }
 
 #[test]
-fn damaged_records_never_panic() {
+fn corrupt_records_never_panic() {
     let group = group_value().record(&text("g"));
     let offset = committed().record(&text("g"), &text("t"), 0);
     for record in [group, offset] {
@@ -143,7 +143,7 @@ fn damaged_records_never_panic() {
     }
 }
 
-/// Changes some bytes, often lengths, to values that hurt.
+/// Mutates a few bytes, often length fields, favouring boundary values.
 fn mutated(bytes: &[u8], random: &mut ChaCha8Rng) -> Bytes {
     let mut bytes = bytes.to_vec();
     for _ in 0..1 + random.next_u32() % 3 {
@@ -165,7 +165,7 @@ fn mutated(bytes: &[u8], random: &mut ChaCha8Rng) -> Bytes {
 }
 
 #[test]
-fn mutated_keys_and_values_never_panic_and_what_is_taken_is_canonical() {
+fn mutated_keys_and_values_never_panic_and_accepted_ones_are_canonical() {
     let group = Key::Group(text("g"));
     let offset = Key::Offset {
         group: text("g"),
@@ -200,5 +200,5 @@ fn mutated_keys_and_values_never_panic_and_what_is_taken_is_canonical() {
             taken += 1;
         }
     }
-    assert!(taken > 1000 && taken < 299_000, "{taken} taken");
+    assert!(taken > 1000 && taken < 299_000, "{taken} accepted");
 }

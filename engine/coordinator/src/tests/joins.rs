@@ -1,4 +1,4 @@
-//! Scripts of rebalances.
+//! Tests of rebalances.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::world::*;
 use crate::*;
 
 #[test]
-fn one_member_joins_syncs_and_beats() {
+fn one_member_joins_syncs_and_heartbeats() {
     let mut world = World::new();
     let (id, generation) = world.stable();
     assert_eq!(generation, 1);
@@ -35,7 +35,7 @@ fn a_first_join_of_version_4_is_given_an_id_to_join_with() {
 }
 
 #[test]
-fn an_id_that_nobody_joins_with_holds_a_rebalance_only_for_a_session() {
+fn a_pending_member_delays_a_rebalance_for_at_most_a_session_timeout() {
     let mut world = World::new();
     let (id, _) = world.stable();
     let token = world.join(Join {
@@ -46,14 +46,14 @@ fn an_id_that_nobody_joins_with_holds_a_rebalance_only_for_a_session() {
     let token = world.join(join(&id));
     assert!(
         !world.answers.contains_key(&token),
-        "the promised member is waited for"
+        "the rebalance waits for the pending member"
     );
     world.pass(10_000);
     assert_eq!(world.joined(token).generation, 2);
 }
 
 #[test]
-fn an_unknown_member_id_is_refused() {
+fn an_unknown_member_id_is_rejected() {
     let mut world = World::new();
     let token = world.join(join("nobody"));
     assert_eq!(world.joined(token).error, Some(GroupError::UnknownMember));
@@ -63,7 +63,7 @@ fn an_unknown_member_id_is_refused() {
 }
 
 #[test]
-fn session_timeouts_outside_the_range_are_refused() {
+fn session_timeouts_outside_the_range_are_rejected() {
     let mut world = World::new();
     for session_timeout_ms in [-1, 0, 5_999, 1_800_001] {
         let token = world.join(Join {
@@ -78,7 +78,7 @@ fn session_timeouts_outside_the_range_are_refused() {
 }
 
 #[test]
-fn the_initial_delay_is_extended_while_members_come() {
+fn the_initial_delay_is_extended_while_members_arrive() {
     let config = Config {
         initial_rebalance_delay_ms: 3_000,
         ..Config::default()
@@ -101,7 +101,7 @@ fn the_initial_delay_is_extended_while_members_come() {
 }
 
 #[test]
-fn a_new_member_starts_a_rebalance_and_both_get_shares_of_one_generation() {
+fn a_new_member_starts_a_rebalance_and_both_get_assignments_of_one_generation() {
     let mut world = World::new();
     let (old, _) = world.stable();
     let newcomer = world.join(join(""));
@@ -174,7 +174,7 @@ fn an_assignment_that_is_not_durable_in_time_starts_the_rebalance_again() {
 }
 
 #[test]
-fn a_silent_member_is_dropped_and_the_rest_rebalances() {
+fn a_session_timeout_removes_the_member_and_starts_a_rebalance() {
     let mut world = World::new();
     let (old, _) = world.stable();
     let newcomer = world.join(join(""));
@@ -198,7 +198,7 @@ fn a_silent_member_is_dropped_and_the_rest_rebalances() {
 }
 
 #[test]
-fn members_that_could_not_reach_the_coordinator_keep_their_places() {
+fn members_keep_their_sessions_after_a_coordinator_outage() {
     let mut world = World::new();
     let (id, generation) = world.stable();
     world.pass_unseen(60_000);
@@ -206,7 +206,11 @@ fn members_that_could_not_reach_the_coordinator_keep_their_places() {
     world.pass(1_000);
     assert_eq!(world.heartbeat(&id, generation), Ok(()));
     world.pass(60_000);
-    assert_eq!(world.state(), GroupState::Empty, "it may be silent, too");
+    assert_eq!(
+        world.state(),
+        GroupState::Empty,
+        "the session still expires"
+    );
 }
 
 #[test]
@@ -234,13 +238,13 @@ fn members_that_do_not_sync_in_time_are_dropped() {
     });
     let id = world.joined(token).member_id.to_string();
     world.pass(4_000);
-    assert_eq!(world.heartbeat(&id, 1), Ok(()), "it beats, but never syncs");
+    assert_eq!(world.heartbeat(&id, 1), Ok(()), "heartbeat without a sync");
     world.pass(4_000);
     assert_eq!(world.state(), GroupState::Empty);
 }
 
 #[test]
-fn a_lost_join_answer_is_given_again() {
+fn a_lost_join_response_is_sent_again() {
     let mut world = World::new();
     let token = world.join(join(""));
     let id = world.joined(token).member_id.to_string();
@@ -260,7 +264,7 @@ fn a_lost_join_answer_is_given_again() {
 }
 
 #[test]
-fn protocols_without_a_common_one_are_refused_and_votes_decide() {
+fn incompatible_protocols_are_rejected_and_votes_select_the_protocol() {
     let mut world = World::new();
     let protocols = |names: &[&str]| {
         let own = |name: &&str| Protocol {
@@ -300,7 +304,7 @@ fn protocols_without_a_common_one_are_refused_and_votes_decide() {
 }
 
 #[test]
-fn a_full_group_refuses_one_more() {
+fn a_full_group_rejects_another_member() {
     let config = Config {
         initial_rebalance_delay_ms: 0,
         group_size_max: 1,
@@ -324,7 +328,7 @@ fn fixed(member: &str) -> Join {
 }
 
 #[test]
-fn a_static_member_that_comes_back_keeps_the_generation_and_fences_its_old_self() {
+fn a_rejoining_static_member_keeps_the_generation_and_fences_its_old_id() {
     let mut world = World::new();
     let token = world.join(fixed(""));
     let old = world.joined(token).member_id.to_string();
@@ -349,7 +353,7 @@ fn a_static_member_that_comes_back_keeps_the_generation_and_fences_its_old_self(
 }
 
 #[test]
-fn an_old_client_is_not_told_to_lead_when_it_comes_back() {
+fn a_rejoining_static_leader_on_an_old_client_is_not_reported_as_leader() {
     let mut world = World::new();
     let token = world.join(fixed(""));
     let old = world.joined(token).member_id.to_string();
@@ -377,7 +381,7 @@ fn a_static_member_may_be_removed_by_its_instance_alone() {
 }
 
 #[test]
-fn a_restart_keeps_members_generation_and_shares() {
+fn a_restart_keeps_members_generation_and_assignments() {
     let mut world = World::new();
     let (id, generation) = world.stable();
     world.restart();
@@ -388,12 +392,12 @@ fn a_restart_keeps_members_generation_and_shares() {
     assert_eq!(
         world.state(),
         GroupState::Empty,
-        "a recovered member may be silent, too"
+        "a recovered member's session still expires"
     );
 }
 
 #[test]
-fn who_waits_is_sent_away_when_the_coordinator_is_lost() {
+fn waiting_requests_fail_when_the_coordinator_is_unloaded() {
     let mut world = World::new();
     let (id, _) = world.stable();
     let waiting = world.join(join(""));
@@ -419,7 +423,7 @@ fn who_waits_is_sent_away_when_the_coordinator_is_lost() {
 }
 
 #[test]
-fn what_a_member_may_tell_and_a_group_may_hold_is_bounded() {
+fn member_metadata_and_group_record_sizes_are_bounded() {
     let config = Config {
         initial_rebalance_delay_ms: 0,
         member_bytes_max: 100,
@@ -451,5 +455,5 @@ fn what_a_member_may_tell_and_a_group_may_hold_is_bounded() {
     let share = "x".repeat(300);
     let token = world.sync(&id, 1, &[(&id, &share)]);
     assert_eq!(world.synced(token), Err(GroupError::NotWritten));
-    assert!(world.log.is_empty(), "nothing is written of it");
+    assert!(world.log.is_empty(), "nothing is appended");
 }

@@ -1,4 +1,4 @@
-//! How much clients may bring into groups.
+//! Tests of the coordinator's resource limits.
 
 use super::world::*;
 use crate::*;
@@ -18,7 +18,7 @@ fn the_id_of_a_member_with_the_longest_name_fits_into_a_string() {
 }
 
 #[test]
-fn a_member_that_names_more_assignors_than_allowed_is_refused() {
+fn a_member_with_too_many_protocols_is_rejected() {
     let mut world = World::new();
     let names = |count: usize| Join {
         protocols: (0..count)
@@ -37,7 +37,7 @@ fn a_member_that_names_more_assignors_than_allowed_is_refused() {
 }
 
 #[test]
-fn groups_that_nothing_is_written_of_are_limited() {
+fn groups_without_a_record_are_limited() {
     let mut world = World::with(Config {
         unwritten_groups_max: 2,
         ..Config::default()
@@ -55,8 +55,8 @@ fn groups_that_nothing_is_written_of_are_limited() {
     assert_eq!(begin(&mut world, "a"), Some(begun));
     assert_eq!(begin(&mut world, "b"), Some(begun));
     assert_eq!(begin(&mut world, "c"), Some(full));
-    assert_eq!(begin(&mut world, "a"), Some(begun), "it is there");
-    // Group `a` gets a record. The others are dropped when their promised ids expire.
+    assert_eq!(begin(&mut world, "a"), Some(begun), "already exists");
+    // Group `a` gets a record. The others are dropped when their pending members expire.
     let commit = Commit {
         group: text("a"),
         ..commit("", -1, "t", 5)
@@ -69,7 +69,7 @@ fn groups_that_nothing_is_written_of_are_limited() {
 }
 
 #[test]
-fn members_of_all_groups_share_a_bound_on_what_they_tell() {
+fn members_of_all_groups_share_a_metadata_size_limit() {
     let own = join("").bytes();
     let mut world = World::with(Config {
         told_bytes_max: 2 * own,
@@ -83,7 +83,7 @@ fn members_of_all_groups_share_a_bound_on_what_they_tell() {
     world.join(named("a"));
     let refused = world.join(named("b"));
     assert_eq!(world.joined(refused).error, Some(GroupError::GroupFull));
-    // Their sessions end, and their metadata no longer counts.
+    // Their sessions expire, and their metadata no longer counts.
     world.pass(400_000);
     let token = world.join(named("b"));
     world.pass(3_000);
@@ -91,7 +91,7 @@ fn members_of_all_groups_share_a_bound_on_what_they_tell() {
 }
 
 #[test]
-fn a_commit_of_which_nothing_is_taken_leaves_no_group() {
+fn a_fully_rejected_commit_creates_no_group() {
     let mut world = World::new();
     let mut refused = commit("", -1, "t", 5);
     refused.offsets[0].metadata = text(&"m".repeat(5_000));

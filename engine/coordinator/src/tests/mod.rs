@@ -1,4 +1,4 @@
-//! Scripts that drive a coordinator and a log that keeps its records.
+//! Tests that drive a coordinator against an in-memory log.
 
 mod joins;
 mod limits;

@@ -1,4 +1,4 @@
-//! Scripts of committed offsets: which commits are taken, and when offsets are shown and deleted.
+//! Tests of committed offsets: validation, visibility, deletion and expiry.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::*;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 #[test]
-fn offsets_from_outside_need_an_empty_group() {
+fn commits_without_group_management_need_an_empty_group() {
     let mut world = World::new();
     assert_eq!(
         world.commit(commit("", 3, "t", 5)),
@@ -54,7 +54,7 @@ fn a_commit_is_accepted_while_members_rejoin() {
 }
 
 #[test]
-fn an_offset_is_answered_and_shown_when_its_record_is_durable() {
+fn a_commit_is_acknowledged_and_visible_once_its_record_is_durable() {
     let mut world = World::new();
     world.syncs_at_once = false;
     let token = world.token();
@@ -72,7 +72,7 @@ fn an_offset_is_answered_and_shown_when_its_record_is_durable() {
 }
 
 #[test]
-fn a_refused_commit_says_so_and_changes_nothing() {
+fn a_failed_commit_returns_an_error_and_changes_nothing() {
     let mut world = World::new();
     world.commit(commit("", -1, "t", 5)).unwrap();
     world.refuses = true;
@@ -84,7 +84,7 @@ fn a_refused_commit_says_so_and_changes_nothing() {
 }
 
 #[test]
-fn long_metadata_is_refused_for_its_partition_alone() {
+fn long_metadata_is_rejected_for_its_partition_only() {
     let mut world = World::new();
     let mut both = commit("", -1, "t", 5);
     both.offsets.push(CommitOffset {
@@ -125,13 +125,13 @@ fn offsets_expire_a_week_after_the_group_became_empty() {
     assert_eq!(
         world.state(),
         GroupState::Dead,
-        "and the group goes with them"
+        "the group is deleted with its offsets"
     );
     assert!(world.replayed().records().is_empty());
 }
 
 #[test]
-fn offsets_from_outside_expire_a_week_after_their_commit() {
+fn offsets_without_group_management_expire_a_week_after_their_commit() {
     let mut world = World::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.pass(4 * DAY_MS);
@@ -141,7 +141,7 @@ fn offsets_from_outside_expire_a_week_after_their_commit() {
 }
 
 #[test]
-fn a_commit_may_name_its_own_retention() {
+fn a_commit_may_set_its_own_retention() {
     let mut world = World::new();
     let brief = Commit {
         retention_ms: Some(1_000),
@@ -153,7 +153,7 @@ fn a_commit_may_name_its_own_retention() {
 }
 
 #[test]
-fn a_deleted_topic_takes_its_offsets_along_even_those_on_their_way() {
+fn deleting_a_topic_deletes_its_offsets_including_pending_commits() {
     let mut world = World::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.commit(commit("", -1, "b", 6)).unwrap();
@@ -168,7 +168,7 @@ fn a_deleted_topic_takes_its_offsets_along_even_those_on_their_way() {
 }
 
 #[test]
-fn a_topic_deletion_that_is_not_written_is_tried_again() {
+fn a_failed_deletion_of_topic_offsets_is_retried() {
     let mut world = World::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.refuses = true;
@@ -180,7 +180,7 @@ fn a_topic_deletion_that_is_not_written_is_tried_again() {
 }
 
 #[test]
-fn a_deletion_that_is_tried_again_spares_what_was_committed_since() {
+fn a_retried_deletion_skips_offsets_committed_since() {
     let mut world = World::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.commit(commit("", -1, "b", 6)).unwrap();
@@ -214,7 +214,7 @@ fn only_an_empty_group_is_deleted() {
 }
 
 #[test]
-fn a_group_joined_while_its_deletion_is_written_goes_on_without_offsets() {
+fn a_group_joined_during_its_deletion_continues_without_offsets() {
     let mut world = World::new();
     world.commit(commit("", -1, "t", 5)).unwrap();
     world.syncs_at_once = false;
@@ -231,7 +231,7 @@ fn a_group_joined_while_its_deletion_is_written_goes_on_without_offsets() {
 }
 
 #[test]
-fn offsets_of_a_topic_that_is_read_are_not_deleted() {
+fn offsets_of_a_subscribed_topic_are_not_deleted() {
     let mut world = World::new();
     world.commit(commit("", -1, "t", 5)).unwrap();
     world.commit(commit("", -1, "u", 6)).unwrap();
@@ -252,7 +252,7 @@ fn offsets_of_a_topic_that_is_read_are_not_deleted() {
 }
 
 #[test]
-fn a_rewrite_holds_everything_and_what_was_on_its_way() {
+fn a_rewrite_contains_the_full_state_including_pending_appends() {
     let mut world = World::new();
     let (id, _) = world.stable();
     world.commit(commit(&id, 1, "t", 5)).unwrap();
@@ -264,14 +264,14 @@ fn a_rewrite_holds_everything_and_what_was_on_its_way() {
     world.sync_all();
     assert_eq!(world.trims.len(), 1);
     let left: BTreeSet<AppendId> = world.log.iter().map(|(id, _)| *id).collect();
-    assert!(left.len() < written.len(), "what was before it is gone");
+    assert!(left.len() < written.len(), "earlier records are deleted");
     world.restart();
     assert_eq!(world.offset("t"), Some(6));
     assert_eq!(world.heartbeat(&id, 1), Ok(()));
 }
 
 #[test]
-fn a_rewrite_that_is_cut_short_takes_nothing_back() {
+fn a_partial_rewrite_reverts_nothing() {
     for event in [
         |token| Event::Commit(token, commit("", -1, "t", 6)),
         |token| Event::DeleteGroup(token, text("g")),
@@ -299,7 +299,7 @@ fn a_rewrite_that_is_cut_short_takes_nothing_back() {
             assert_eq!(
                 replayed(&all[..cut]),
                 replayed(&all[..before]),
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
     }

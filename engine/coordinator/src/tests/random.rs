@@ -1,4 +1,4 @@
-//! Random clients, syncs, refusals and crashes from a seed. Invariants are checked throughout.
+//! Seeded random tests with clients, fsyncs and crashes; invariants are checked throughout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ impl Draw {
     }
 }
 
-/// What a client believes.
+/// A client's view of its membership.
 #[derive(Clone, Debug, Default)]
 struct Client {
     id: String,
@@ -39,11 +39,11 @@ struct Client {
 
 #[derive(Default)]
 struct Seen {
-    /// The member that was told to lead, by generation.
+    /// The group leader, by generation.
     leaders: BTreeMap<i32, String>,
     /// Which member got a partition, by generation and partition.
     owners: BTreeMap<(i32, String), String>,
-    /// The newest offset that was acknowledged.
+    /// The latest acknowledged offset.
     acked: i64,
     generation_max: i32,
 }
@@ -95,7 +95,7 @@ fn run(seed: u64) {
                 for client in &mut clients {
                     (client.joining, client.syncing) = (None, None);
                 }
-                // Generations that were announced but not written are used again.
+                // Generations that were announced but not written are reused.
                 let kept = world
                     .coordinator
                     .groups
@@ -179,7 +179,7 @@ fn collect(
         let Answer::Commit(results) = answer else {
             continue;
         };
-        let offset = commits.remove(&token).expect("a commit is answered once");
+        let offset = commits.remove(&token).expect("a commit gets one response");
         if results[0].is_ok() {
             assert!(
                 offset > seen.acked,
@@ -191,7 +191,7 @@ fn collect(
     let shown = world.offset("t").unwrap_or(0);
     assert_eq!(
         shown, seen.acked,
-        "seed {seed}: the offset shown is not the one acknowledged"
+        "seed {seed}: the visible offset is not the acknowledged one"
     );
 }
 
@@ -225,7 +225,7 @@ fn take_join(client: &mut Client, answer: &JoinAnswer, seen: &mut Seen, seed: u6
         assert_eq!(
             names.len(),
             answer.members.len(),
-            "seed {seed}: a member twice"
+            "seed {seed}: duplicate member"
         );
         let leader = seen
             .leaders
@@ -254,7 +254,7 @@ fn take_sync(
                 .owners
                 .entry((client.generation, share))
                 .or_insert(who.clone());
-            assert_eq!(*owner, who, "seed {seed}: one share for two members");
+            assert_eq!(*owner, who, "seed {seed}: one assignment for two members");
         }
         Ok(_) | Err(GroupError::RebalanceInProgress | GroupError::NotWritten) => {}
         Err(_) => forget(client),
@@ -262,7 +262,7 @@ fn take_sync(
 }
 
 #[test]
-fn random_groups_keep_their_promises() {
+fn random_groups_keep_their_invariants() {
     for seed in 0..40 {
         run(seed);
     }

@@ -1,4 +1,4 @@
-//! A coordinator with a log beside it: records become durable when the test says so.
+//! Test harness: a coordinator with an in-memory log whose durability the test controls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use crate::*;
 
 pub(crate) struct World {
     pub(crate) coordinator: Coordinator,
-    /// Every record that was appended, with the number of its append.
+    /// All appended records, each with the id of its append.
     pub(crate) log: Vec<(AppendId, Record)>,
-    /// The newest append, and whether appends become durable at once.
+    /// The latest append.
     pub(crate) last: Option<AppendId>,
     pub(crate) durable: Option<AppendId>,
     pub(crate) syncs_at_once: bool,
@@ -21,7 +21,7 @@ pub(crate) struct World {
     pub(crate) answers: BTreeMap<Token, Answer>,
     pub(crate) trims: Vec<AppendId>,
     tokens: u64,
-    /// The append numbers of this coordinator start here: each restart begins a new count.
+    /// The offset added to this coordinator's append ids, which restart at 0 after each restart.
     base: u64,
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn text(text: &str) -> Arc<str> {
     Arc::from(text)
 }
 
-/// A consumer's metadata that names `topics`.
+/// Encodes a consumer subscription to `topics`.
 pub(crate) fn subscription(topics: &[&str]) -> Bytes {
     let mut out = vec![0, 1];
     out.extend_from_slice(&(topics.len() as i32).to_be_bytes());
@@ -122,7 +122,7 @@ impl World {
         Token(self.tokens)
     }
 
-    /// Handles an event, and does what the coordinator asks for.
+    /// Handles an event and performs the resulting effects.
     pub(crate) fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.coordinator.handle(self.now, event, &mut effects);
@@ -131,7 +131,7 @@ impl World {
             match effect {
                 Effect::Answer(token, answer) => {
                     let before = self.answers.insert(token, answer);
-                    assert!(before.is_none(), "{token:?} was answered twice");
+                    assert!(before.is_none(), "{token:?} got two responses");
                 }
                 Effect::Append(id, _) if self.refuses => {
                     assert!(refused.is_none(), "one event of a test appends once");
@@ -159,7 +159,7 @@ impl World {
         self.check_replay();
     }
 
-    /// Everything appended so far is durable.
+    /// Makes all appends so far durable.
     pub(crate) fn sync_all(&mut self) {
         if self.durable < self.last {
             self.durable = self.last;
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// Checks that the shown state is the one that the durable records give.
+    /// Checks that the visible state equals a replay of the durable records.
     pub(crate) fn check_replay(&self) {
         let replayed = self.replayed();
         for listed in self.coordinator.list() {
@@ -185,7 +185,7 @@ impl World {
         );
     }
 
-    /// A coordinator from the durable records.
+    /// Builds a coordinator from the durable records.
     pub(crate) fn replayed(&self) -> Coordinator {
         let mut replay = Replay::default();
         for (id, record) in &self.log {
@@ -202,7 +202,7 @@ impl World {
         replay.finish(config, self.now)
     }
 
-    /// A crash: only what is durable is left.
+    /// Simulates a crash, which keeps only the durable records.
     pub(crate) fn restart(&mut self) {
         self.coordinator = self.replayed();
         let durable = self.durable;
@@ -211,7 +211,7 @@ impl World {
         self.last = durable;
     }
 
-    /// Lets time pass, and timers fire when they are due.
+    /// Advances time, firing timers when they are due.
     pub(crate) fn pass(&mut self, ms: u64) {
         let end = self.now.mono_ms + ms;
         while let Some(at_ms) = self
@@ -225,7 +225,7 @@ impl World {
         self.advance_to(end);
     }
 
-    /// Lets time pass, and no timer fires.
+    /// Advances time without firing timers.
     pub(crate) fn pass_unseen(&mut self, ms: u64) {
         self.advance_to(self.now.mono_ms + ms);
     }
@@ -248,7 +248,7 @@ impl World {
         token
     }
 
-    /// The answer to a join, which must be there.
+    /// Takes the response to a JoinGroup request, which must have arrived.
     pub(crate) fn joined(&mut self, token: Token) -> JoinAnswer {
         match self.answers.remove(&token) {
             Some(Answer::Join(answer)) => answer,
@@ -329,7 +329,7 @@ impl World {
             .map_or(GroupState::Dead, |group| group.state)
     }
 
-    /// A stable group of one dynamic member; answers its id and generation.
+    /// Creates a stable group with one dynamic member; returns the member id and the generation.
     pub(crate) fn stable(&mut self) -> (String, i32) {
         let token = self.join(join(""));
         let answer = self.joined(token);

@@ -1,39 +1,41 @@
-//! Buffers for the records of answers, reused once an answer was sent.
+//! A pool of buffers for the records in Fetch responses.
 //!
-//! A new buffer of 1 MiB costs as much as the rest of a fetch: the operating system zeroes its
-//! pages one by one, and takes them back when the buffer is dropped.
+//! Allocating a 1 MiB buffer costs as much as the rest of a fetch: the operating system zeroes its
+//! pages one by one, and reclaims them when the buffer is dropped.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
 
-/// Smaller buffers are not kept: the allocator reuses their memory by itself.
+/// Smaller buffers are not pooled: the allocator reuses their memory anyway.
 const POOLED_BYTES_MIN: usize = 64 << 10;
 
-/// Larger buffers are not kept: an answer rarely needs one.
+/// Larger buffers are not pooled: responses rarely need them.
 const POOLED_BYTES_MAX: usize = 4 << 20;
 
-/// How many bytes of free buffers are kept at most.
+/// Maximum total capacity of the free buffers, in bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
-/// The answer buffers of a broker. Clones share them.
+/// A broker's pool of response buffers. Clones share the pool.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buffers {
     kept: Arc<Mutex<Kept>>,
 }
 
-/// The free buffers. The one that came back last is used first: the CPU may still cache its memory.
+/// The free buffers. The most recently returned is reused first, as it may still be in the CPU
+/// cache.
 #[derive(Debug, Default)]
 struct Kept {
     free: Vec<BytesMut>,
-    /// Bytes of `free`, below [`KEPT_BYTES_MAX`].
+    /// Total capacity of `free`; at most [`KEPT_BYTES_MAX`].
     bytes: usize,
-    /// The smallest length of `free` since the last sweep: so many buffers were not needed.
+    /// The minimum length of `free` since the last [`Buffers::release_idle`]: the number of buffers
+    /// that stayed idle.
     unneeded: usize,
 }
 
-/// An answer's buffer. It returns to the free ones when the last view of it is dropped.
+/// A response buffer. It returns to the pool when the last reference to its bytes is dropped.
 #[derive(Debug)]
 pub(crate) struct Buffer {
     bytes: BytesMut,
@@ -41,13 +43,13 @@ pub(crate) struct Buffer {
 }
 
 impl Buffers {
-    /// An empty buffer with room for `bytes` bytes, and maybe more.
+    /// Returns an empty buffer with a capacity of at least `bytes`.
     pub(crate) fn take(&self, bytes: usize) -> Buffer {
         let kept = match bytes {
             POOLED_BYTES_MIN..=POOLED_BYTES_MAX => self.lock().take(bytes),
             _ => None,
         };
-        // Rounded up, so that the next answer, which has about as many bytes, can use it too.
+        // Round up, so that the next response of a similar size can reuse the buffer.
         let make = || match bytes {
             POOLED_BYTES_MIN..=POOLED_BYTES_MAX => bytes.next_power_of_two(),
             _ => bytes,
@@ -90,7 +92,7 @@ impl Kept {
 }
 
 impl Buffer {
-    /// The bytes, for the connection's writer.
+    /// Converts the buffer to [`Bytes`] for the connection's writer.
     pub(crate) fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_comes_back_when_the_last_view_of_it_goes() {
+    fn a_buffer_returns_to_the_pool_when_its_last_reference_is_dropped() {
         let buffers = Buffers::default();
         let mut buffer = buffers.take(100_000);
         buffer.extend_from_slice(b"records");
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_that_is_too_small_stays_for_others() {
+    fn a_buffer_that_is_too_small_stays_in_the_pool() {
         let buffers = Buffers::default();
         drop(buffers.take(POOLED_BYTES_MIN));
         let large = buffers.take(1 << 20);
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_ready_is_bounded_and_goes_when_nobody_needs_it() {
+    fn the_pool_is_bounded_and_releases_idle_buffers() {
         let buffers = Buffers::default();
         let all: Vec<_> = (0..40).map(|_| buffers.take(1 << 20)).collect();
         drop(all);
@@ -171,7 +173,7 @@ mod tests {
         drop(buffers.take(10));
         assert_eq!((kept(&buffers), buffers.lock().bytes), (16, 16 << 20));
         buffers.release_idle();
-        assert_eq!(kept(&buffers), 16, "all were in use since the last look");
+        assert_eq!(kept(&buffers), 16, "none was idle the whole time");
         drop([buffers.take(1 << 20), buffers.take(1 << 20)]);
         buffers.release_idle();
         assert_eq!((kept(&buffers), buffers.lock().bytes), (2, 2 << 20));

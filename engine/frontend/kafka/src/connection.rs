@@ -1,15 +1,17 @@
-//! One connection: frames in, answers out, in the order of the requests.
+//! A client connection: reads request frames and writes responses in request order.
 //!
 //! ```text
-//!  socket -> frame -> dispatch -> waiting answers (in order) -> socket
+//!  socket -> frame -> dispatch -> pending responses (in order) -> socket
 //! ```
-//! Only a Produce lets the connection read the next request before its answer is ready: batches of
-//! one connection then share a sync. Any other request starts after all earlier answers were sent,
-//! and ends before the next request starts. So a client sees its requests take effect in their
-//! order, an answer never waits for a later request, and one connection holds one large answer at
-//! most. Memory grows with the bytes that arrived, never with a claimed length; `arriving` bounds it
-//! for all connections together. The broker closes a connection whose client is too slow with a
-//! frame, or does not read its answers.
+//! Only Produce requests are pipelined: the connection reads the next request before the response
+//! is ready, so that its batches share an fsync. Any other request starts after all earlier
+//! responses have been sent, and completes before the next request starts. So requests take effect
+//! in order, a response never waits for a later request, and a connection holds at most one large
+//! response.
+//!
+//! Memory grows with the bytes received, never with a frame's declared length; `arriving` bounds it
+//! across all connections. The broker closes a connection whose client sends a frame too slowly or
+//! does not read its responses.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -27,26 +29,27 @@ use highwater_runtime::{NetError, Reader, Runtime, Writer};
 use crate::KafkaFrontend;
 use crate::dispatch::{Reply, dispatch};
 
-/// How many Produce answers may wait before the connection reads no further frame.
+/// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const WAITING_MAX: usize = 64;
 
-/// The smallest room for one read: many small requests, or the start of a large one.
+/// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
 const READ_BYTES_MIN: usize = 16 << 10;
 
-/// The largest room that is reserved before a frame's first byte arrives. It follows the length of
-/// the last frame.
+/// Maximum buffer space reserved before a frame's first byte arrives. Below this limit, the length
+/// of the previous frame is reserved.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// How long an answer may take to be sent.
+/// Timeout for sending a response.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
 
-/// After so many requests and answers in a row the other tasks of the core have their turn.
+/// The connection yields to other tasks on the core after this many consecutive requests and
+/// responses.
 const STEPS_MAX: u32 = 16;
 
-/// The first bytes of a Produce: API key 0.
+/// The first bytes of a Produce request: API key 0.
 const PRODUCE: [u8; 2] = [0, 0];
 
-/// The first bytes of a Fetch: API key 1.
+/// The first bytes of a Fetch request: API key 1.
 const FETCH: [u8; 2] = [0, 1];
 
 type Pending = Pin<Box<dyn Future<Output = Reply>>>;
@@ -83,44 +86,44 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     answers: VecDeque<Answer>,
 }
 
-/// Bytes that have arrived and are not yet taken as a frame.
+/// Received bytes that have not been consumed as a frame yet.
 #[derive(Default)]
 struct Input {
     bytes: BytesMut,
-    /// The length of the last whole frame, with its length prefix. The next frame is likely to be
-    /// as long: a buffer of that size receives it in one read and holds nothing else, so that large
-    /// batches are not copied.
+    /// The length of the last complete frame, including its length prefix. The next frame is likely
+    /// the same size: a buffer of that size receives it in one read and holds nothing else, so
+    /// large batches are not copied.
     last_frame_len: usize,
-    /// The frame that has begun to arrive, once the connection has waited for the rest of it.
+    /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
     arrival: Option<Arrival>,
 }
 
-/// The connection must be closed. The client is not told why.
+/// The connection must be closed, without an error response.
 struct Closed;
 
 impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     async fn run(mut self) {
         let mut steps = 0_u32;
         while self.step().await.is_ok() {
-            // Requests that have arrived already wait for nothing. A client that sends many at once
-            // must not keep the core for itself.
+            // Buffered requests never block, so yield explicitly: a client that pipelines many
+            // requests must not monopolize the core.
             steps = steps.wrapping_add(1);
             if steps.is_multiple_of(STEPS_MAX) {
                 let_others_run().await;
             }
         }
-        // Batches may be in the log though their answers were not sent: the producer sees a broken
-        // connection and retries.
+        // Batches may have been appended although their responses were not sent. The producer sees
+        // the disconnect and retries.
         let _ = self.writer.shutdown().await;
     }
 
-    /// Sends the answers that are ready, then waits for the next answer or the next frame.
+    /// Sends the responses that are ready, then waits for the next response or request frame.
     async fn step(&mut self) -> Result<(), Closed> {
         self.send_ready().await?;
         let room = self.answers.len() < WAITING_MAX;
         let waiting = match self.answers.front_mut() {
             Some(Answer::Waiting(pending)) => Some(pending),
-            Some(Answer::Ready(_)) => unreachable!("ready answers at the front were sent"),
+            Some(Answer::Ready(_)) => unreachable!("ready responses at the front were sent"),
             None => None,
         };
         let idle = Duration::from_millis(self.frontend.broker.settings().connections_max_idle_ms);
@@ -138,7 +141,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             let reply = pending.await;
             return self.settle(reply);
         }
-        // The client waits, too: it does not count as idle.
+        // The client is waiting for a response, so the connection does not count as idle.
         let idle = idle.max(PROGRESS_LIMIT);
         let frame = next_frame(
             &self.frontend.broker,
@@ -158,7 +161,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         }
     }
 
-    /// Waits for every outstanding answer and sends it.
+    /// Waits for every outstanding response and sends it.
     async fn send_all(&mut self) -> Result<(), Closed> {
         while let Some(front) = self.answers.front_mut() {
             if let Answer::Waiting(pending) = front {
@@ -170,13 +173,13 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         Ok(())
     }
 
-    /// Hands a frame to its handler.
+    /// Dispatches a request frame and queues its response.
     async fn take(&mut self, frame: Bytes) -> Result<(), Closed> {
         let is_fetch = frame.starts_with(&FETCH);
         let reply = dispatch(&self.frontend, self.peer, frame);
         let reply = if is_fetch {
-            // A fetch may wait as long as the client asked for. If the client disconnects, the wait
-            // ends.
+            // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
+            // disconnects.
             match first(reply, self.input.gone(&mut self.reader)).await {
                 Either::First(reply) => reply,
                 Either::Second(()) => return Err(Closed),
@@ -193,9 +196,9 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         Ok(())
     }
 
-    /// Puts `reply` in the place of the waiting answer at the front.
+    /// Replaces the pending response at the front of the queue with `reply`.
     fn settle(&mut self, reply: Reply) -> Result<(), Closed> {
-        let front = self.answers.front_mut().expect("an answer was waited for");
+        let front = self.answers.front_mut().expect("a response is pending");
         match reply {
             Reply::Now(parts) => *front = Answer::Ready(parts),
             Reply::Later(pending) => *front = Answer::Waiting(pending),
@@ -207,12 +210,12 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         Ok(())
     }
 
-    /// Sends every ready answer at the front in one write.
+    /// Sends all ready responses at the front of the queue in one write.
     async fn send_ready(&mut self) -> Result<(), Closed> {
         let mut parts = Vec::new();
         while let Some(Answer::Ready(_)) = self.answers.front() {
             let Some(Answer::Ready(ready)) = self.answers.pop_front() else {
-                unreachable!("the front was just seen")
+                unreachable!("the front was just checked")
             };
             parts.extend(ready);
         }
@@ -232,8 +235,8 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     }
 }
 
-/// Reads until `input` starts with a whole frame and takes it off. Dropping the future loses
-/// nothing: what arrived stays in `input`.
+/// Reads until `input` starts with a complete frame, then removes and returns that frame. Cancel
+/// safe: received bytes stay in `input`.
 async fn next_frame<R: Runtime>(
     broker: &Broker<R>,
     reader: &mut impl Reader,
@@ -274,7 +277,7 @@ async fn next_frame<R: Runtime>(
 }
 
 impl Input {
-    /// Takes the first `len` bytes off, without the length in front of the frame.
+    /// Removes the first `len` bytes and returns them without the frame's length prefix.
     fn take_frame(&mut self, len: usize) -> Bytes {
         self.last_frame_len = len;
         self.arrival = None;
@@ -286,8 +289,8 @@ impl Input {
         frame.split_off(FRAME_LEN_BYTES)
     }
 
-    /// Ends when the client has closed the connection. Keeps what arrives meanwhile; after
-    /// [`READ_BYTES_MIN`] bytes it reads no further and never ends.
+    /// Completes when the client closes the connection. Buffers any bytes that arrive meanwhile;
+    /// after [`READ_BYTES_MIN`] bytes it stops reading and never completes.
     async fn gone(&mut self, reader: &mut impl Reader) {
         while self.bytes.len() < READ_BYTES_MIN {
             let more = self.bytes.len() + 1;
@@ -298,8 +301,8 @@ impl Input {
         std::future::pending().await
     }
 
-    /// Reads once. Makes room for the missing bytes, but never for more than have arrived so far or
-    /// came in the last frame: a claimed length alone takes no memory.
+    /// Reads once. Reserves space for the missing bytes, but never more than the bytes received so
+    /// far or the size of the last frame, so that a declared length alone allocates nothing.
     async fn read(&mut self, reader: &mut impl Reader, needed: usize) -> Result<usize, NetError> {
         reader.readable().await?;
         let missing = needed.saturating_sub(self.bytes.len());

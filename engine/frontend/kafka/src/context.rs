@@ -1,4 +1,4 @@
-//! What a handler knows about a request besides its body: the client's address and the header.
+//! The request context passed to handlers: the client's address and the request header.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Decodes a request, runs its handler and encodes the answer.
+//! Decodes a request, runs its handler and encodes the response. Kafka: KafkaApis.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -17,21 +17,21 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::handlers;
 
-/// What the connection does after a request was handled.
+/// The action that the connection takes after a request has been handled.
 pub(crate) enum Reply {
-    /// Sends these parts.
+    /// Send these parts.
     Now(Vec<Bytes>),
-    /// Sends the result of this future, in the order of the requests; may read the next request
+    /// Send the result of this future, in request order. The connection may read the next request
     /// meanwhile.
     Later(Pin<Box<dyn Future<Output = Reply>>>),
-    /// Sends nothing (acks=0).
+    /// Send nothing (acks=0).
     Silent,
-    /// Closes the connection: there is no answer that the client could read.
+    /// Close the connection: there is no response that the client could parse.
     Close,
 }
 
-/// Decodes `frame` and runs its handler. Handlers run in boxes of their own: otherwise every idle
-/// connection would keep memory for the largest handler's state.
+/// Decodes `frame` and runs its handler. Handler futures are boxed; otherwise every idle connection
+/// would hold memory for the largest handler's state.
 pub(crate) async fn dispatch<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     peer: SocketAddr,
@@ -55,7 +55,7 @@ pub(crate) async fn dispatch<R: Runtime>(
     }
 }
 
-/// Runs `$handler` and encodes its answer.
+/// Runs `$handler` and encodes its response.
 macro_rules! answer_by {
     ($broker:ident, $context:ident, $handler:expr) => {{
         let response = Box::pin($handler).await;
@@ -258,7 +258,7 @@ async fn answer<R: Runtime>(
     }
 }
 
-/// Encodes `response`. One that cannot be encoded closes the connection.
+/// Encodes `response`. Closes the connection if encoding fails.
 pub(crate) fn encoded<R: Runtime>(
     broker: &Broker<R>,
     header: &RequestHeader,
@@ -273,7 +273,7 @@ pub(crate) fn encoded<R: Runtime>(
     }
 }
 
-/// Logs that a handler built an answer that cannot be encoded.
+/// Logs that a handler built a response that cannot be encoded.
 pub(crate) fn log_bug<R: Runtime>(broker: &Broker<R>, error: &MessageError) {
     broker
         .runtime()

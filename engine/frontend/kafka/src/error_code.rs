@@ -1,4 +1,4 @@
-//! Maps the engine's errors to Kafka's wire codes. Nothing else does.
+//! Maps engine errors to Kafka error codes. No other module does this.
 //!
 //! Every match is exhaustive on purpose: a new variant does not compile until it has a code.
 
@@ -14,25 +14,25 @@ pub(crate) use admin::{broker_config, topic_config};
 
 use crate::fetch_session::SessionError;
 
-/// A wire code for an engine's error.
+/// An engine error that maps to a Kafka error code.
 pub(crate) trait WireCode {
-    /// The code that tells a client what to do.
+    /// Returns the Kafka error to send to the client.
     fn wire(&self) -> ResponseError;
 
-    /// The code as a number.
+    /// Returns the numeric error code.
     fn code(&self) -> i16 {
         self.wire().code()
     }
 }
 
-/// Why a batch was refused, as the producer is told.
+/// The error returned to a producer for a rejected batch.
 #[derive(Debug)]
 pub(crate) struct Refused {
-    /// The code that decides what the producer does.
+    /// The error code, which determines how the producer reacts.
     pub(crate) error: ResponseError,
-    /// An explanation for people.
+    /// A human-readable error message.
     pub(crate) message: Option<String>,
-    /// Bad records by their index in the batch.
+    /// Errors of individual records, by index in the batch.
     pub(crate) records: Vec<(i32, String)>,
 }
 
@@ -176,8 +176,8 @@ impl WireCode for ReadError {
     fn wire(&self) -> ResponseError {
         match self {
             Self::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
-            // Clients report this error to their application. After a storage error they would
-            // retry for ever.
+            // Clients report CORRUPT_MESSAGE to the application, whereas they would retry
+            // KAFKA_STORAGE_ERROR forever.
             Self::Corrupt { .. } | Self::Missing { .. } => ResponseError::CorruptMessage,
             Self::Disk(_) => ResponseError::KafkaStorageError,
         }

@@ -18,8 +18,8 @@ use crate::groups::Groups;
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::Postponed;
 
-/// The pause between two log lines about clients that do not speak Kafka's protocol: whoever reaches
-/// the port may connect again and again.
+/// Minimum interval between log lines about clients that do not speak the Kafka protocol: anyone
+/// who can reach the port may reconnect continuously.
 const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 
 /// Serves Kafka's protocol on top of a [`Broker`]. Shared by all cores.
@@ -72,7 +72,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         let others = match self.rejected.may_say(now, REJECTED_PAUSE) {
             None => return,
             Some(0) => String::new(),
-            Some(count) => format!("; so were {count} others since the last such line"),
+            Some(count) => format!(" ({count} similar messages suppressed)"),
         };
         self.broker.runtime().log(format_args!(
             "connection from {peer} closed: {error}{others}"

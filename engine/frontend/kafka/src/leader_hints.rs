@@ -1,4 +1,5 @@
-//! Tells clients that asked the wrong broker who leads a partition, and where (KIP-951).
+//! Leader hints: adds the current leader and its endpoint to the error responses of clients that
+//! contacted the wrong broker (KIP-951).
 
 use std::collections::BTreeSet;
 
@@ -12,17 +13,17 @@ use highwater_types::TopicId;
 
 use crate::error_code::ResponseError;
 
-/// The first Produce version that names leaders, and the first Fetch version that also has their
-/// addresses.
+/// The first Produce version with leader hints, and the first Fetch version that includes the
+/// leaders' endpoints.
 const PRODUCE_SINCE: i16 = 10;
 const FETCH_SINCE: i16 = 16;
 
-/// The first Fetch version that names leaders.
+/// The first Fetch version with leader hints.
 const FETCH_LEADER_SINCE: i16 = 12;
 
-/// A partition's leader (-1 for none) and its epoch, as this broker's metadata has them. `None`
-/// if that leader is this broker, which has just refused the request with `error` because it
-/// does not lead: it is cut off, or will soon hear of the new leader.
+/// Returns a partition's leader (-1 for none) and leader epoch according to this broker's
+/// metadata. Returns `None` if that leader is this broker although `error` is
+/// NOT_LEADER_OR_FOLLOWER: the broker is isolated, or is about to learn of the new leader.
 fn leader_of<R: Runtime>(
     broker: &Broker<R>,
     (id, name, partition): (TopicId, &str, i32),
@@ -43,7 +44,7 @@ fn leader_of<R: Runtime>(
     Some((BrokerId(leader), partition.leader_epoch.wire()))
 }
 
-/// The endpoints of `leaders`, for clients whose metadata may lack them.
+/// Returns the endpoints of `leaders`, which the client's metadata may lack.
 fn endpoints<R: Runtime>(
     broker: &Broker<R>,
     leaders: BTreeSet<i32>,
@@ -56,7 +57,7 @@ fn endpoints<R: Runtime>(
     leaders.into_iter().filter_map(endpoint).collect()
 }
 
-/// Adds the leaders of partitions that this broker refused because it does not lead them.
+/// Adds leader hints to the partitions that failed with NOT_LEADER_OR_FOLLOWER.
 pub(crate) fn hint_producer<R: Runtime>(
     broker: &Broker<R>,
     version: i16,
@@ -91,7 +92,7 @@ pub(crate) fn hint_producer<R: Runtime>(
     response.node_endpoints = endpoints.collect();
 }
 
-/// As [`hint_producer`], also for fetches with an old leader epoch (kafka item 27).
+/// Like [`Broker::hint_producer`], for Fetch. Also covers FENCED_LEADER_EPOCH (kafka item 27).
 pub(crate) fn hint_consumer<R: Runtime>(
     broker: &Broker<R>,
     version: i16,

@@ -1,20 +1,20 @@
-//! Reusable decompression contexts: making one costs more than unpacking a batch.
+//! A pool of decompression contexts. Creating one costs more than decompressing a batch.
 
 use std::sync::Mutex;
 
 use highwater_protocol_kafka::batch::Scratch;
 
-/// How many free contexts are kept. A new one is made when none is free.
+/// Maximum number of free contexts in the pool. A new one is created when none is free.
 const KEPT_MAX: usize = 8;
 
-/// The contexts of a broker.
+/// A broker's pool of decompression contexts.
 #[derive(Default)]
 pub(crate) struct ScratchPool {
     free: Mutex<Vec<Scratch>>,
 }
 
 impl ScratchPool {
-    /// A context, new or used.
+    /// Takes a context from the pool, or creates one.
     pub(crate) fn take(&self) -> Scratch {
         self.free
             .lock()
@@ -23,7 +23,7 @@ impl ScratchPool {
             .unwrap_or_default()
     }
 
-    /// Gives a context back.
+    /// Returns a context to the pool.
     pub(crate) fn put(&self, scratch: Scratch) {
         let mut free = self.free.lock().expect("no panic holds this lock");
         if free.len() < KEPT_MAX {

@@ -1,9 +1,10 @@
-//! Batches of idempotent producers that were refused for now, and will be sent again.
+//! Tracks idempotent producers' batches that were rejected with a retriable error.
 //!
-//! A broker may refuse one batch because it does not lead yet, and lead when the next one in flight
-//! arrives. Kafka calls that one out of order (kafka rule 75). librdkafka then takes a new epoch for
-//! all partitions, and in it sends again every batch without an answer: those that a former leader
-//! had stored are doubled. So a gap that this broker has made gets the error that made it.
+//! A broker may reject one batch because it is not the leader yet, and be the leader when the next
+//! in-flight batch arrives. Kafka rejects that batch with OUT_OF_ORDER_SEQUENCE_NUMBER (kafka rule
+//! 75). librdkafka then bumps its producer epoch for all partitions and resends every
+//! unacknowledged batch, which duplicates those that a former leader had stored. So a sequence gap
+//! caused by this broker gets the same retriable error that caused it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -14,21 +15,23 @@ use highwater_types::{ProducerId, TopicId};
 
 use crate::error_code::ResponseError;
 
-/// With so many entries all are forgotten: most are old, and a hostile client can invent ids.
+/// The table is cleared at this size: most entries are stale, and a hostile client can invent
+/// producer ids.
 const ENTRIES_MAX: usize = 20_000;
 
-/// A partition as a request names it.
+/// A topic id and partition index, as given in a request.
 type Named = (TopicId, i32);
 
 type Entries = BTreeMap<(Named, ProducerId), (Refused, ResponseError)>;
 
-/// The batch of each producer and partition that was postponed last. Only refusals touch it. An
-/// entry stays when its batch is appended: no gap includes it from then on.
+/// The last batch rejected with a retriable error, per producer and partition. Only rejections
+/// access the table. An entry remains after its batch is appended, since no later gap can include
+/// it.
 #[derive(Default)]
 pub(crate) struct Postponed(Mutex<Entries>);
 
 impl Postponed {
-    /// Notes the batch at `place`, if `error` has the producer send it again.
+    /// Records the batch identified by `place`, if `error` makes the producer retry it.
     pub(crate) fn note(&self, partition: Named, place: &Producer, error: ResponseError) {
         let is_for_now = matches!(
             error,
@@ -45,8 +48,9 @@ impl Postponed {
         }
     }
 
-    /// The error of a postponed batch in the gap between the sequence number `expected` and the
-    /// batch at `place`. A producer that skips the postponed one is told so at its second try.
+    /// Returns the error of a recorded batch that lies between sequence number `expected` and the
+    /// batch identified by `place`. A producer that skips the recorded batch gets
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER on its second attempt.
     pub(crate) fn in_gap(
         &self,
         partition: Named,
@@ -84,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_gap_with_a_postponed_batch_in_it_is_excused() {
+    fn only_a_gap_containing_a_rejected_batch_gets_its_retriable_error() {
         let postponed = Postponed::default();
         postponed.note(HERE, &at(10), LATER);
         let gaps = [(10, 12), (8, 12), (12, 14), (8, 10), (12, 3)];
@@ -94,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_refused_for_good_excuses_nothing() {
+    fn a_batch_rejected_with_a_fatal_error_is_not_recorded() {
         let postponed = Postponed::default();
         postponed.note(HERE, &at(10), ResponseError::MessageTooLarge);
         assert_eq!(postponed.in_gap(HERE, 10, &at(12)), None);

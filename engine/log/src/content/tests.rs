@@ -1,4 +1,4 @@
-//! A segment comes in pieces of any size, whole, cut and damaged.
+//! Tests of segment verification with any chunk size, on intact, truncated and corrupt input.
 
 use highwater_record::{BatchBuilder, Flags, NewRecord};
 use highwater_types::{LeaderEpoch, SegmentNo, TopicId};
@@ -44,14 +44,14 @@ fn check(bytes: &[u8], end: Offset, piece: usize) -> Result<Content, Damage> {
 }
 
 #[test]
-fn pieces_of_any_size_come_to_the_checksum_of_the_whole() {
+fn the_checksum_is_independent_of_the_chunk_size() {
     let (bytes, end) = segment();
-    // A truncation left what was behind the end.
+    // A truncation left bytes after the segment's end.
     let longer = [&bytes[..], b"left behind"].concat();
     for piece in 1..=longer.len() {
         for content in [&bytes, &longer] {
-            let content = check(content, end, piece).expect("it is whole");
-            assert_eq!(content.crc, crc32c::crc32c(&bytes), "pieces of {piece}");
+            let content = check(content, end, piece).expect("it is intact");
+            assert_eq!(content.crc, crc32c::crc32c(&bytes), "chunks of {piece}");
             assert_eq!(content.bytes as usize, bytes.len());
             assert_eq!(content.header.segment_no, SegmentNo(4));
         }
@@ -59,11 +59,15 @@ fn pieces_of_any_size_come_to_the_checksum_of_the_whole() {
 }
 
 #[test]
-fn every_cut_and_every_flip_is_damage_at_or_before_its_place() {
+fn every_truncation_and_bit_flip_is_reported_at_or_before_its_position() {
     let (bytes, end) = segment();
     for cut in 0..bytes.len() {
-        let damage = check(&bytes[..cut], end, 50).expect_err("it is cut");
-        assert_eq!(damage.reason, DamageReason::Missing(end), "cut at {cut}");
+        let damage = check(&bytes[..cut], end, 50).expect_err("it is truncated");
+        assert_eq!(
+            damage.reason,
+            DamageReason::Missing(end),
+            "truncated at {cut}"
+        );
     }
     for bit in 0..bytes.len() * 8 {
         let mut bytes = bytes.clone();

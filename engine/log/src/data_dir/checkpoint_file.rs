@@ -1,4 +1,4 @@
-//! The checkpoint file of a data folder: one entry a partition.
+//! The checkpoint file of a data directory, with one entry per partition.
 //!
 //! ```text
 //! "HWCP" | version u8 (1) | count u32 | (topic_id [16] | partition u32 | entry)* | crc u32
@@ -17,7 +17,7 @@ use crate::coding::{self, Opened, Take};
 const MAGIC: [u8; 4] = *b"HWCP";
 const VERSION: u8 = 1;
 
-/// What stands in the file.
+/// The result of decoding the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
     Good(BTreeMap<(TopicId, u32), LogCheckpoint>),

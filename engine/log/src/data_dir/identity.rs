@@ -1,4 +1,4 @@
-//! `highwater.meta`: whose data folder this is.
+//! `highwater.meta`: the node id and cluster id of a data directory. Kafka: `meta.properties`.
 //!
 //! ```text
 //! "HWDD" | version u8 (1) | node_id u32 | cluster_len u16 | cluster_id | crc u32
@@ -21,8 +21,8 @@ pub(super) struct Identity {
     pub(super) cluster_id: String,
 }
 
-/// Reads the folder's identity, or durably writes this broker's into an empty folder; answers
-/// whether it wrote it.
+/// Reads the directory's identity, or durably writes this broker's identity into an empty
+/// directory. The returned flag is true if it was written.
 pub(super) async fn load_or_make<R: Runtime>(
     rt: &R,
     options: &DataDirOptions,
@@ -33,8 +33,7 @@ pub(super) async fn load_or_make<R: Runtime>(
         return check(identity, options).map(|identity| (identity, false));
     }
     let is_ignored = |name: &str| {
-        // A crash while `highwater.meta` was published may have left a file whose name begins with
-        // it.
+        // A crash while writing `highwater.meta` may have left a temporary file with that prefix.
         name.starts_with('.')
             || name.starts_with(META)
             || name == "lost+found"
@@ -75,7 +74,7 @@ fn check(identity: Identity, options: &DataDirOptions) -> Result<Identity, DataD
     }
 }
 
-/// 22 characters, as Kafka writes 128 random bits.
+/// Generates a cluster id in Kafka's format: 128 random bits as 22 characters.
 fn new_cluster_id<R: Runtime>(rt: &R) -> String {
     let (high, low) = (rt.draw("cluster-id"), rt.draw("cluster-id"));
     let bits = (u128::from(high) << 64) | u128::from(low);

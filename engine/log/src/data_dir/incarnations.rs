@@ -1,8 +1,9 @@
-//! `starts`: the starts of this broker of which its cluster may have registered the last one.
+//! The `starts` file: this broker's recent incarnation ids.
 //!
-//! An old copy of the folder, put back after a clean stop, looks as if nothing was lost. But the
-//! controller knows a later start than any that it names. Each start adds itself before it registers
-//! and takes the others out once it is registered, so no other folder is taken for an old copy.
+//! If the id that the controller last registered is not among them, the data directory was restored
+//! from an old copy, which would otherwise look like a clean shutdown without loss. Each
+//! incarnation adds its id before it registers and removes the others once it is registered, so a
+//! current directory is never mistaken for an old copy.
 //!
 //! ```text
 //! "HWST" | version u8 (1) | incarnation u64* | crc u32
@@ -20,33 +21,33 @@ const FILE: &str = "starts";
 const MAGIC: [u8; 4] = *b"HWST";
 const VERSION: u8 = 1;
 
-/// How many starts are kept. Only one that registered and died before it knew can be missing, and
-/// so many starts without any registration must follow it.
+/// The maximum number of incarnation ids kept. A registered id is dropped only if its incarnation
+/// died before it saw the response, and this many incarnations then failed to register.
 const STARTS_MAX: usize = 64;
 
 impl<R: Runtime> DataDir<R> {
-    /// The starts that the folder named when it was opened. Empty: nothing is known of them.
+    /// The incarnation ids in the file when the directory was opened; empty if they are unknown.
     #[must_use]
     pub fn starts(&self) -> &[u64] {
         &self.starts
     }
 
-    /// Durably adds the start `incarnation`, which is about to register. Where that cannot be done
-    /// the file is durably removed: without it no folder is taken for old.
+    /// Durably adds `incarnation`, which is about to register. If the write fails, the file is
+    /// durably removed instead, which disables the detection of old copies.
     ///
     /// # Errors
-    /// The disk refuses both. Do not register: the next start might find a file that lacks this
-    /// one, and be taken for an old copy. Try again.
+    /// Both the write and the removal failed. Retry, and do not register yet: the next startup
+    /// might find a file without this id and be mistaken for an old copy.
     pub async fn begin_start(&self, incarnation: u64) -> Result<(), DiskError> {
         if self.created {
             return Ok(());
         }
-        // If no start is known, the registered one would be missing. The file may be there all the
-        // same: it could not be read, or its removal is not durable yet.
+        // If no ids are known, a new file would lack the registered one. A file may exist anyway:
+        // it was unreadable, or its removal is not durable yet.
         if !self.starts.is_empty() {
             let mut starts = self.starts.to_vec();
             if starts.len() >= STARTS_MAX {
-                // The first one was registered for certain.
+                // Keep the first id, which is known to have been registered.
                 starts.remove(1);
             }
             starts.push(incarnation);
@@ -57,14 +58,14 @@ impl<R: Runtime> DataDir<R> {
         remove_durably(&self.disk, FILE).await
     }
 
-    /// Notes that the start `incarnation`, which was begun, is registered.
+    /// Records that `incarnation`, added by [`DataDir::begin_start`], is registered.
     pub async fn end_start(&self, incarnation: u64) {
-        // If this fails, the file stays as it was begun: it names this start too, or is missing.
+        // If this fails, the file either lists this incarnation among others or is missing.
         let _ = self.disk.publish(FILE, encode(&[incarnation])).await;
     }
 }
 
-/// Reads the file; nothing is known without it, or if it is damaged.
+/// Reads the file. Returns an empty list if it is missing or corrupt.
 pub(super) fn load<D: Disk>(disk: &D) -> Arc<[u64]> {
     let content = disk.read(FILE).unwrap_or_default();
     decode(&content).into()

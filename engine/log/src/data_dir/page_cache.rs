@@ -1,17 +1,17 @@
-//! The file `no-failed-sync`: while it exists, no sync has failed, and a new process may trust the
+//! The `no-failed-sync` file: while it exists, no fsync has failed and a new process may trust the
 //! page cache.
 //!
-//! A failed sync leaves bytes that the page cache reports as clean and the platter lacks. So the
-//! first failed sync removes the file. The removal need not be durable: a process that starts after
-//! a kill sees the same page cache, and in it that the file is gone. A power loss takes the page
-//! cache too, and then the file does not matter.
+//! A failed fsync leaves pages that are marked clean but are not on disk, so the first failure
+//! removes the file. The removal need not be durable: a process that starts after a kill shares the
+//! page cache and sees the removal. A power loss clears the page cache, and then the file is
+//! irrelevant.
 //!
-//! A process that is killed during a sync does not learn that the sync failed. This happens when a
-//! device hangs and somebody kills the broker. So the file is also removed while a sync is slow.
+//! A process that is killed during an fsync never learns that it failed, for example when a device
+//! hangs and an operator kills the broker. The file is therefore also removed during a slow fsync.
 //!
-//! The file holds the machine's boot number. A start that finds the current number sees everything
-//! that was written before. A kill may leave half a batch at a log's end, which was not
-//! acknowledged; any other damage means that the log had more records.
+//! The file holds the machine's boot id. If it matches at startup, all earlier writes are visible.
+//! A kill may leave a partial, unacknowledged batch at the end of a log; any other corruption means
+//! that records were lost.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -20,39 +20,40 @@ use highwater_runtime::{Disk, DiskErrorKind, File};
 /// The file's name.
 pub const FILE: &str = "no-failed-sync";
 
-/// Whether a sync has failed in this run.
+/// Tracks failed and slow fsyncs in this run, and maintains the `no-failed-sync` file.
 #[derive(Debug, Default)]
 pub struct PageCacheTrust {
     failed: AtomicBool,
-    /// Whether the file should exist while no sync is slow and none has failed.
+    /// Whether the file should exist while no fsync is slow and none has failed.
     vouched: AtomicBool,
-    /// The number of slow syncs under way.
+    /// The number of slow fsyncs in progress.
     slow: AtomicUsize,
 }
 
 impl PageCacheTrust {
-    /// A sync of a log failed: the page cache is not trusted until a later start has written
-    /// everything doubtful again.
+    /// Records a failed fsync of a log. The page cache is untrusted until a later startup has
+    /// rewritten all unsynced data.
     pub fn sync_failed<D: Disk>(&self, disk: &D) {
-        // The flag comes first: `make` checks it again after it has created the file.
+        // Set the flag first: `make` rechecks it after creating the file.
         self.failed.store(true, Ordering::SeqCst);
         // The file may not exist.
         let _ = disk.remove(FILE);
     }
 
-    /// Whether no sync has failed in this run.
+    /// Whether no fsync has failed in this run.
     #[must_use]
     pub fn holds(&self) -> bool {
         !self.failed.load(Ordering::SeqCst)
     }
 
-    /// A sync takes long: removes the file, for the sync may fail after this process was killed.
+    /// Records a slow fsync and removes the file, because the fsync may fail after this process is
+    /// killed.
     pub fn sync_is_slow<D: Disk>(&self, disk: &D) {
         self.slow.fetch_add(1, Ordering::SeqCst);
         let _ = disk.remove(FILE);
     }
 
-    /// The slow sync ended well.
+    /// Records that a slow fsync succeeded.
     pub fn sync_ended<D: Disk>(&self, disk: &D) {
         let is_last = self.slow.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last && self.vouched.load(Ordering::SeqCst) {
@@ -60,8 +61,8 @@ impl PageCacheTrust {
         }
     }
 
-    /// Everything that earlier runs left in doubt was written again: the next run may trust the
-    /// page cache.
+    /// Lets the next run trust the page cache. Call it once all data that earlier runs left
+    /// unsynced has been rewritten.
     pub fn vouch<D: Disk>(&self, disk: &D) {
         self.vouched.store(true, Ordering::SeqCst);
         self.make(disk);
@@ -76,8 +77,7 @@ impl PageCacheTrust {
             }
             match disk.create(FILE) {
                 Ok(file) => drop(boot.map(|boot| file.append(&[&boot]))),
-                // Without the file the next run writes the ends of the logs again, which does no
-                // harm.
+                // Without the file, the next run rewrites the log tails, which is harmless.
                 Err(error) if error.kind != DiskErrorKind::Exists => return,
                 Err(_) => {}
             }
@@ -97,7 +97,7 @@ fn content<D: Disk>(disk: &D) -> Option<[u8; 8]> {
     content[..].try_into().ok()
 }
 
-/// Whether the last run saw the same page cache, and no sync failed in it.
+/// Whether the previous run used the same page cache and had no failed fsync.
 pub(super) fn same_boot<D: Disk>(disk: &D) -> bool {
     boot_of(disk).is_some_and(|boot| content(disk) == Some(boot))
 }

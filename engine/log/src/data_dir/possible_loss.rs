@@ -1,5 +1,8 @@
-//! `doubted`: partitions whose logs were cut at damage, and may lack acknowledged records. The file
-//! stays until the controller knows of them: the next start finds no damage any more.
+//! The `doubted` file: partitions whose logs were truncated at corruption and may have lost
+//! acknowledged records.
+//!
+//! The file is kept until the loss is reported to the controller, because the next startup would no
+//! longer find the corruption.
 //!
 //! ```text
 //! "HWDB" | version u8 (1) | (topic_id [16] | partition u32)* | crc u32
@@ -22,30 +25,30 @@ const VERSION: u8 = 1;
 pub(super) type Doubts = BTreeSet<(TopicId, u32)>;
 
 impl<R: Runtime> DataDir<R> {
-    /// The log of this partition was cut at damage: the controller must know before this broker
-    /// counts as complete.
+    /// Records that this partition's log was truncated at corruption. The controller must learn of
+    /// this before the replica counts as a member of the ISR or ELR.
     pub async fn doubt(&self, topic: TopicId, partition: u32) {
         let content = {
             let mut doubts = self.lock_doubts();
             doubts.insert((topic, partition));
             encode(&doubts)
         };
-        // If the file cannot be written, this run still knows, but the next one may not.
+        // If the write fails, this run still has the entry in memory, but the next run may not.
         let _ = self.disk.publish(FILE, content).await;
     }
 
-    /// The partitions that may lack acknowledged records, as this start or an earlier one found.
+    /// The partitions that may have lost acknowledged records, found at this or an earlier startup.
     #[must_use]
     pub fn doubts(&self) -> BTreeSet<(TopicId, u32)> {
         self.lock_doubts().clone()
     }
 
-    /// Durably forgets all doubts: the controller knows of them, or no other replica could have the
-    /// records.
+    /// Durably clears all recorded losses. Call it once they are reported to the controller, or
+    /// when no other replica could have the records.
     ///
     /// # Errors
-    /// The disk refuses. Try again before a replica catches up: otherwise a later start may report
-    /// it again, when it is the only complete one.
+    /// An I/O error. Retry before a replica catches up: otherwise a later startup may report the
+    /// loss again when this replica is the only one in the ISR or ELR.
     pub async fn forget_doubts(&self) -> Result<(), DiskError> {
         if !self.lock_doubts().is_empty() {
             remove_durably(&self.disk, FILE).await?;
@@ -59,7 +62,7 @@ impl<R: Runtime> DataDir<R> {
     }
 }
 
-/// What earlier starts found; none when the file cannot be read.
+/// Loads the entries of earlier runs. Returns an empty set if the file is unreadable.
 pub(super) fn load<D: Disk>(disk: &D) -> Doubts {
     disk.read(FILE)
         .map_or_else(|_| Doubts::new(), |content| decode(&content))
@@ -90,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubts_come_back_as_they_were_and_damage_is_none() {
+    fn entries_round_trip_and_a_corrupt_file_decodes_as_empty() {
         let doubts = Doubts::from([(TopicId([1; 16]), 3), (TopicId([2; 16]), 0)]);
         let content = encode(&doubts);
         assert_eq!(decode(&content), doubts);

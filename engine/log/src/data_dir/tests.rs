@@ -1,4 +1,4 @@
-//! The data folder: whose it is, what it refuses, what a crash leaves.
+//! Tests of the data directory: identity, rejected directories, and state after a crash.
 
 use highwater_runtime::{Disk, File};
 use highwater_sim_disk::{Tear, TestRuntime};
@@ -39,10 +39,10 @@ const NOTHING_KEPT: Tear = Tear {
 };
 
 #[test]
-fn an_empty_folder_becomes_a_data_folder_and_keeps_its_cluster() {
+fn an_empty_directory_is_initialized_and_keeps_its_cluster_id() {
     let rt = TestRuntime::new(1);
     rt.disk().create("LOCK").expect("an empty disk");
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     assert!(dir.is_new() && !dir.was_clean());
     assert_eq!(dir.cluster_id().len(), 22);
     let rt = rt.power_loss(NOTHING_KEPT);
@@ -52,7 +52,7 @@ fn an_empty_folder_becomes_a_data_folder_and_keeps_its_cluster() {
 }
 
 #[test]
-fn a_folder_of_somebody_else_is_refused_and_nothing_changes() {
+fn a_foreign_directory_is_rejected_unchanged() {
     let rt = TestRuntime::new(1);
     rt.disk().create("thesis.tex").expect("an empty disk");
     let error = open(&rt).err();
@@ -62,13 +62,13 @@ fn a_folder_of_somebody_else_is_refused_and_nothing_changes() {
             found: "thesis.tex".to_owned()
         })
     );
-    assert_eq!(rt.disk().list("").expect("the disk answers").len(), 1);
+    assert_eq!(rt.disk().list("").expect("no I/O error").len(), 1);
 }
 
 #[test]
-fn another_node_another_cluster_a_newer_format_and_damage_are_refused_by_the_files_name() {
+fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_name() {
     let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     let file = || META.to_owned();
     let other = DataDirOptions {
         node_id: BrokerId(2),
@@ -119,9 +119,9 @@ fn coding_of(version: u8) -> Bytes {
 }
 
 #[test]
-fn the_clean_marker_is_there_once_after_a_clean_stop() {
+fn the_clean_shutdown_marker_is_consumed_by_the_next_startup() {
     let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     let topic_id = TopicId([4; 16]);
     rt.block_on(dir.close([(topic_id, 0, entry(50))]))
         .expect("space");
@@ -140,9 +140,9 @@ fn the_clean_marker_is_there_once_after_a_clean_stop() {
 }
 
 #[test]
-fn a_log_whose_disk_had_refused_did_not_keep_everything() {
+fn a_shutdown_after_a_disk_error_is_not_fully_synced() {
     let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     for clean in [true, false] {
         let last = LogCheckpoint { clean, ..entry(50) };
         let whole = LogCheckpoint {
@@ -158,9 +158,9 @@ fn a_log_whose_disk_had_refused_did_not_keep_everything() {
 }
 
 #[test]
-fn a_checkpoint_file_survives_whole_or_is_known_to_be_damaged() {
+fn a_checkpoint_file_is_intact_or_detected_as_corrupt() {
     let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     let topic_id = TopicId([4; 16]);
     for synced in 0..3 {
         rt.block_on(dir.publish_checkpoint([(topic_id, 0, entry(synced))]))
@@ -169,7 +169,7 @@ fn a_checkpoint_file_survives_whole_or_is_known_to_be_damaged() {
     let len = rt.disk().read(CHECKPOINT).expect("published").len() as u64;
     for bit in 0..len * 8 {
         rt.disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
-        let dir = open(&rt).expect("a cache is no reason to refuse");
+        let dir = open(&rt).expect("a corrupt checkpoint is not fatal");
         assert!(dir.checkpoint_was_damaged(), "bit {bit}");
         assert_eq!(dir.checkpoint_of(topic_id, 0), Some(entry(1)), "bit {bit}");
         rt.disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
@@ -178,17 +178,17 @@ fn a_checkpoint_file_survives_whole_or_is_known_to_be_damaged() {
         open(&rt).expect("ours").checkpoint_of(topic_id, 0),
         Some(entry(2))
     );
-    // A crash comes before the new one has its name.
-    rt.disk().remove(CHECKPOINT).expect("it is there");
+    // Simulate a crash before the new file is renamed.
+    rt.disk().remove(CHECKPOINT).expect("the file exists");
     let dir = open(&rt).expect("ours");
     assert_eq!(dir.checkpoint_of(topic_id, 0), Some(entry(1)));
     assert!(!dir.checkpoint_was_damaged());
 }
 
 #[test]
-fn a_deleted_partition_frees_its_name_and_its_files_go_later() {
+fn deleting_a_partition_frees_its_name_and_removes_its_files_later() {
     let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     let name = TopicPartition {
         topic: "a-b".into(),
         partition: 10,
@@ -196,7 +196,7 @@ fn a_deleted_partition_frees_its_name_and_its_files_go_later() {
     let topic_id = TopicId([0xab; 16]);
     for _ in 0..2 {
         rt.disk().create_dir("a-b-10").expect("space");
-        let file = rt.disk().create("a-b-10/0.msg").expect("a new folder");
+        let file = rt.disk().create("a-b-10/0.msg").expect("a new directory");
         file.append(&[b"x"]).expect("space");
         assert_eq!(dir.partitions(), Ok(vec![name.clone()]));
         rt.block_on(dir.delete_partition(&name, topic_id))
@@ -269,12 +269,12 @@ fn mutated_checkpoints_and_identities_never_panic() {
 }
 
 #[test]
-fn doubts_outlive_a_power_loss_until_somebody_was_told() {
+fn possible_losses_survive_a_power_loss_until_cleared() {
     let rt = TestRuntime::new(1);
-    let data_dir = open(&rt).expect("an empty folder");
+    let data_dir = open(&rt).expect("an empty directory");
     rt.block_on(data_dir.doubt(TopicId([7; 16]), 3));
     let rt = rt.power_loss(NOTHING_KEPT);
-    let data_dir = open(&rt).expect("its own folder");
+    let data_dir = open(&rt).expect("its own directory");
     assert_eq!(data_dir.doubts(), [(TopicId([7; 16]), 3)].into());
     rt.disk().fail_dir_syncs(1);
     assert!(rt.block_on(data_dir.forget_doubts()).is_err());
@@ -284,36 +284,36 @@ fn doubts_outlive_a_power_loss_until_somebody_was_told() {
 }
 
 #[test]
-fn a_kill_hides_nothing_that_was_written_and_a_power_loss_may() {
+fn same_boot_holds_after_a_kill_but_not_after_a_power_loss() {
     let rt = TestRuntime::new(1);
-    open(&rt).expect("an empty folder");
+    open(&rt).expect("an empty directory");
     let trust = PageCacheTrust::default();
     trust.vouch(rt.disk());
     let rt = rt.kill();
-    assert!(open(&rt).expect("its own folder").same_boot());
+    assert!(open(&rt).expect("its own directory").same_boot());
     rt.block_on(rt.disk().sync_dir("")).expect("it syncs");
     let rt = rt.power_loss(Tear {
         unit: 1,
         keep_percent: 100,
     });
-    let data_dir = open(&rt).expect("its own folder");
+    let data_dir = open(&rt).expect("its own directory");
     assert_eq!(
         (data_dir.trusts_page_cache(), data_dir.same_boot()),
         (true, false)
     );
-    // The next run vouches anew, for this start of the machine.
+    // The next run marks the page cache as trusted again, with the new boot id.
     trust.vouch(rt.disk());
     assert!(open(&rt.kill()).expect("again").same_boot());
 }
 
 #[test]
-fn an_old_copy_of_the_folder_names_no_start_that_came_after_it() {
+fn an_old_copy_of_the_directory_lacks_later_incarnations() {
     let mut rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty folder");
+    let dir = open(&rt).expect("an empty directory");
     assert!(dir.starts().is_empty(), "none was registered");
     rt.block_on(dir.end_start(5));
     let copy = rt.disk().image();
-    // Starts that may have registered before they died are known, and so is the one before them.
+    // The file lists the incarnations that may have registered before dying, and their predecessor.
     for start in 6..200 {
         rt = rt.power_loss(NOTHING_KEPT);
         let dir = open(&rt).expect("ours");
@@ -331,19 +331,19 @@ fn an_old_copy_of_the_folder_names_no_start_that_came_after_it() {
 }
 
 #[test]
-fn whatever_the_disk_does_a_folder_names_the_start_that_may_register_or_none() {
+fn after_any_disk_fault_the_file_lists_the_registering_incarnation_or_none() {
     type Trouble = fn(&TestRuntime);
     let troubles: [(&str, Trouble); 5] = [
         ("full", |rt| rt.disk().set_free(0)),
         ("a sync fails", |rt| rt.disk().fail_syncs(1)),
-        ("folder syncs fail", |rt| rt.disk().fail_dir_syncs(3)),
+        ("directory syncs fail", |rt| rt.disk().fail_dir_syncs(3)),
         ("unreadable", |rt| assert!(rt.disk().spoil("starts", 0, 1))),
         ("removed in memory", |rt| drop(rt.disk().remove("starts"))),
     ];
     for seed in 0..16 {
         for (name, trouble) in troubles {
             let rt = TestRuntime::new(seed);
-            rt.block_on(open(&rt).expect("an empty folder").end_start(5));
+            rt.block_on(open(&rt).expect("an empty directory").end_start(5));
             let rt = rt.kill();
             trouble(&rt);
             let dir = open(&rt).expect("ours");

@@ -1,4 +1,4 @@
-//! Two replicas of a partition, compared record by record without changing anything.
+//! Read-only, record-by-record comparison of two replicas of a partition.
 
 use std::collections::BTreeSet;
 
@@ -16,55 +16,55 @@ use crate::segment::{FIRST_AT, name, read_header};
 /// One of the two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
-    /// The first one.
+    /// The first log.
     Left,
-    /// The second one.
+    /// The second log.
     Right,
 }
 
-/// What a comparison of two logs found.
+/// The result of comparing two logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
-    /// The larger log start: records below it were not compared.
+    /// The larger log start offset. Records below it were not compared.
     pub start: Offset,
-    /// The smaller log end: records from it on were not compared.
+    /// The smaller log end offset. Records from this offset on were not compared.
     pub end: Offset,
-    /// The first record that is not the same in both; `None`: they hold the same.
+    /// The first record that differs; `None` if all compared records are equal.
     pub difference: Option<Difference>,
-    /// Offsets behind `start` and up to `end` at which a segment starts in one log only.
+    /// Offsets in `(start, end]` at which a segment starts in only one of the logs.
     pub borders: Vec<(Offset, Side)>,
 }
 
-/// A record that two logs disagree about.
+/// A record that differs between two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The record.
+    /// The record's offset.
     pub offset: Offset,
-    /// How they differ.
+    /// The kind of difference.
     pub what: Differs,
 }
 
 /// How two logs differ at one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Differs {
-    /// Leaders of different epochs wrote it.
+    /// The records have different leader epochs.
     Epoch {
-        /// The first log's.
+        /// The epoch in the first log.
         left: LeaderEpoch,
-        /// The second log's.
+        /// The epoch in the second log.
         right: LeaderEpoch,
     },
-    /// The same epoch, other bytes.
+    /// The records have the same epoch but different bytes.
     Bytes,
-    /// This log has no such record, or cannot read it.
+    /// The record is missing or unreadable in this log.
     Missing(Side),
 }
 
-/// Compares the log in `folder` of `left` with that of `right`, from the larger log start to the
-/// smaller log end.
+/// Compares the logs in the same partition directory on the disks `left` and `right`, from the
+/// larger log start offset to the smaller log end offset.
 ///
 /// # Errors
-/// A disk refuses to read.
+/// An I/O error on either disk.
 pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, folder: &str) -> Result<Comparison, DiskError> {
     let (left, right) = (Replica::open(left, folder)?, Replica::open(right, folder)?);
     let start = left.start.max(right.start);
@@ -113,14 +113,14 @@ fn borders(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset, Si
     all
 }
 
-/// The segments of a log that count.
+/// The live segments of one log.
 struct Replica<F> {
     start: Offset,
     end: Offset,
     segments: Vec<Part<F>>,
 }
 
-/// One segment: its records lie in `[start, end)`.
+/// One segment, with the offsets `[start, end)`.
 struct Part<F> {
     file: F,
     start: Offset,
@@ -139,7 +139,7 @@ impl<F: File> Replica<F> {
                 // A segment without a readable header counts as missing.
                 Ok(None) | Err(ScanError::Corrupt(_)) => continue,
             };
-            // A higher number was written later: it replaces what it covers.
+            // A segment with a higher number was written later and supersedes those it overlaps.
             while segments.last().is_some_and(|last| last.start >= start) {
                 segments.pop();
             }
@@ -185,7 +185,7 @@ impl<F: File> Replica<F> {
     }
 }
 
-/// Where the whole batches of the last segment end.
+/// The end offset of the last complete batch in `segment`.
 fn end_of<F: File>(segment: &Part<F>) -> Result<Offset, DiskError> {
     let mut hops = Hops::new(&segment.file, FIRST_AT, segment.file.len());
     let mut end = segment.start;
@@ -198,7 +198,7 @@ fn end_of<F: File>(segment: &Part<F>) -> Result<Offset, DiskError> {
     }
 }
 
-/// One record as it lies in its file.
+/// One record in its on-disk form.
 #[derive(PartialEq, Eq)]
 struct Record {
     offset: Offset,
@@ -206,7 +206,7 @@ struct Record {
     bytes: Bytes,
 }
 
-/// The records of a log in `[start, end)`, in order; damaged ones are left out.
+/// Iterates in order over the records in `[start, end)`, skipping corrupt ones.
 struct Records<F> {
     start: Offset,
     end: Offset,

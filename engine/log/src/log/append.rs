@@ -1,4 +1,5 @@
-//! Appending a batch: check the producer, roll if need be, stamp, write, remember.
+//! The leader's append path: validates the producer's sequence, rolls the segment if needed,
+//! assigns offsets, writes the batch and updates the log's state.
 
 use highwater_record::{BatchHead, Producer, StagedBatch};
 use highwater_runtime::{DiskError, DiskErrorKind, File, Runtime};
@@ -10,32 +11,30 @@ use crate::index::{IndexEntry, KV_BYTES, delta};
 use crate::producer_state::{self, Verdict};
 use crate::scan::fingerprint;
 
-/// Where a batch stands in the log.
+/// The result of an append. Kafka: `LogAppendInfo`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base: Offset,
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     pub end: Offset,
-    /// Its largest timestamp; the append time if that bit is set.
+    /// The batch's largest timestamp, or the append time for LogAppendTime.
     pub timestamp: i64,
-    /// The batch was in the log already: nothing was written, and the other fields are its original
-    /// ones.
+    /// The batch is a duplicate. Nothing was written, and the other fields describe the original.
     pub duplicate: bool,
-    /// The active segment was rolled before it.
+    /// The active segment was rolled before the append.
     pub rolled: bool,
 }
 
 impl<R: Runtime> Log<R> {
-    /// Appends `batch` as the leader of `epoch`: its records get the offsets from the log end on.
+    /// Appends `batch` as the leader of `epoch`, assigning offsets from the log end offset.
     ///
-    /// A batch of an idempotent producer that was appended before is answered with its original
-    /// offsets and not written again.
+    /// A duplicate batch of an idempotent producer is not written again; its original offsets are
+    /// returned.
     ///
     /// # Errors
     /// See [`AppendError`]; the log is unchanged, except after `Failed`. `Full` is also returned
-    /// while a crash could bring truncated records back in front of the batch, until a sync job has
-    /// succeeded.
+    /// while a crash could restore truncated records before the batch, until a sync job succeeds.
     pub fn append(
         &mut self,
         batch: &mut StagedBatch,
@@ -86,7 +85,7 @@ impl<R: Runtime> Log<R> {
         assert_eq!(
             position,
             segment.len,
-            "somebody else wrote to {}",
+            "{} was modified outside this log",
             segment.name()
         );
         let head = BatchHead {
@@ -105,18 +104,18 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    /// Notes that the producer's batch at `place` was refused and will be sent again: its later
-    /// batches must not be appended first. Clients take the acknowledgement of a later batch as one
-    /// for the earlier batches, too.
+    /// Records that a producer's batch was rejected and will be retried, so that its later batches
+    /// are not appended first. Clients treat the acknowledgement of a later batch as acknowledging
+    /// the earlier ones too.
     pub fn refuse(&mut self, place: &Producer) {
         self.producers.refuse(place);
     }
 
-    /// Records that the leader of `epoch` writes from the log end on (kafka rule 28). Durable with
-    /// the next sync job.
+    /// Records that leader epoch `epoch` starts at the log end offset (KIP-101, kafka rule 28).
+    /// Durable after the next sync job.
     ///
     /// # Errors
-    /// [`AppendError::StaleEpoch`]: a newer leader has written; nothing changed.
+    /// [`AppendError::StaleEpoch`] if the log has a newer epoch; nothing changed.
     pub fn become_leader(&mut self, epoch: LeaderEpoch) -> Result<(), AppendError> {
         if let Some(current) = self.epochs.newest()
             && epoch < current
@@ -130,7 +129,7 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// The `Full` error of a step `op` that must wait for space or for a sync job.
+    /// Builds the `Full` error for an operation `op` that must wait for space or for a sync job.
     pub(super) fn no_space(&self, op: &'static str) -> DiskError {
         DiskError {
             op,
@@ -154,13 +153,13 @@ impl<R: Runtime> Log<R> {
         refused
     }
 
-    /// Updates the log's state after the batch `head` was written at `position`, the end of the
-    /// active segment so far. Used by leaders and followers.
+    /// Updates the log's state after the batch `head` was written at `position`, the previous end
+    /// of the active segment. Used by leaders and followers.
     pub(super) fn took(&mut self, head: &BatchHead, position: u64, now_ms: i64) {
         let (every, start) = (self.config.index_bytes, self.last().start);
         let entry = IndexEntry {
             offset_delta: delta(head.base_offset(), start),
-            position: u32::try_from(position).expect("the roll gates keep segments below 4 GiB"),
+            position: u32::try_from(position).expect("rolling keeps segments below 4 GiB"),
             max_before: if self.last().is_empty() {
                 i64::MIN
             } else {

@@ -1,4 +1,4 @@
-//! Stopping: the last snapshot, and what the checkpoint file says of this log.
+//! Shutdown and checkpointing: the final producer snapshot, and the log's checkpoint entry.
 
 use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
@@ -7,8 +7,8 @@ use super::Log;
 use crate::checkpoint::LogCheckpoint;
 
 impl<R: Runtime> Log<R> {
-    /// Prepares a clean stop. The caller then runs sync jobs until [`Log::begin_sync`] has none;
-    /// [`Log::checkpoint`] is clean from then on, until something is appended.
+    /// Prepares a clean shutdown. The caller then runs sync jobs until [`Log::begin_sync`] returns
+    /// `None`. From then on [`Log::checkpoint`] is clean until the next append.
     pub fn close(&mut self) {
         if self.failed.is_none() {
             self.take_snapshot();
@@ -17,8 +17,8 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// What the data folder's checkpoint file must say of this log now: up to where everything is
-    /// on the platter, which is where recovery begins.
+    /// Returns this log's entry for the checkpoint file: the point up to which the log is durable,
+    /// where recovery begins.
     #[must_use]
     pub fn checkpoint(&self) -> LogCheckpoint {
         if let Some(opened) = self.opened {
@@ -35,22 +35,22 @@ impl<R: Runtime> Log<R> {
             && point.position == last.len
             && point.offset == last.end
             && !self.needs_sync();
-        // A snapshot that turns out to be bad costs the next start a replay, no more.
+        // A corrupt snapshot only costs the next startup a replay.
         let is_replayed = self.producers.is_empty() || self.snapshots.durable.contains(&last.end);
         LogCheckpoint {
             clean: is_whole && is_replayed && self.failed.is_none() && !self.tail_in_doubt,
             segment: point.segment,
             position: point.position,
             synced: point.offset,
-            // The durable log start, not a newer one that a crash could undo: after the next start,
-            // segments below this value are deleted.
+            // Use the durable log start offset, not a newer one that a crash could undo: the next
+            // startup deletes the segments below this value.
             log_start: self.start_published,
             next_segment: self.next_segment,
             max_timestamp: point.max_timestamp,
             first_timestamp: point.first_timestamp,
             producers_empty: point.producers_empty,
             epoch_newest: match self.epochs_lag {
-                // Newer than any real epoch: the next start then rebuilds the epoch list from the
+                // Newer than any real epoch, so the next startup rebuilds the epoch cache from the
                 // log.
                 true => Some(LeaderEpoch(u32::MAX)),
                 false => point.epoch_newest,

@@ -1,4 +1,4 @@
-//! Making the folder of a new partition.
+//! Creation of a new partition's directory, and of segments.
 
 use highwater_record::SegmentHeader;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
@@ -14,12 +14,12 @@ use crate::segment::{FIRST_AT, Segment, path};
 use crate::verified::Verified;
 
 impl<R: Runtime> Log<R> {
-    /// Makes the folder and the first segment of a new partition. Durable with the first sync
-    /// job. The topic id stands in the segment's header, ahead of all data.
+    /// Creates the directory and first segment of a new partition. Durable after the first sync
+    /// job. The topic id is stored in the segment header, before any data.
     ///
     /// # Errors
-    /// `Exists` when the folder has files already: open it instead. `Full`, `ReadOnly` and
-    /// others: nothing usable was made; try again later.
+    /// `Exists` if the directory already has files: open the log instead. After `Full`, `ReadOnly`
+    /// and other errors nothing usable was created: retry later.
     pub fn create(
         rt: &R,
         kv: Option<&R::Kv>,
@@ -48,10 +48,10 @@ impl<R: Runtime> Log<R> {
         Ok(log)
     }
 
-    /// Whether the partition has a folder with files.
+    /// Whether the partition has a non-empty directory.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// An I/O error.
     pub fn exists(rt: &R, name: &TopicPartition) -> Result<bool, LogError> {
         match rt.disk().list(&folder_of(name)) {
             Ok(entries) => Ok(!entries.is_empty()),
@@ -60,7 +60,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// A log without a segment: the caller adds one before anything else.
+    /// Returns a log without segments. The caller must add one before using it.
     pub(super) fn bare(
         rt: &R,
         kv: Option<&R::Kv>,
@@ -112,11 +112,10 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Opens an empty segment `no` that starts at `start`; it becomes the active one. `now_ms`
-    /// stands in its header.
+    /// Creates the empty active segment `no` with start offset `start` and creation time `now_ms`.
     ///
     /// # Errors
-    /// Nothing changed, but the number may be used up.
+    /// An I/O error. The log is unchanged, but the segment number may be consumed.
     pub(super) fn add_segment(
         &mut self,
         no: SegmentNo,
@@ -127,7 +126,7 @@ impl<R: Runtime> Log<R> {
         let mut segment = Segment::new(no, start, now_ms, FIRST_AT, file);
         let cache = segment.cache_mut();
         cache.index = Some(PositionIndex::default());
-        // Every byte of it will have been written by this process.
+        // This process writes every byte of the segment, so none needs verification.
         cache.verified = Verified::from(0);
         self.segments.push(segment);
         self.active = Active {
@@ -138,7 +137,7 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// Makes a segment file that holds its header only.
+    /// Creates a segment file that contains only its header.
     pub(super) fn make_segment_file(
         &mut self,
         no: SegmentNo,
@@ -147,18 +146,18 @@ impl<R: Runtime> Log<R> {
     ) -> Result<FileOf<R>, DiskError> {
         let path = path(&self.folder, no);
         let file = self.disk.create(&path)?;
-        // Whatever happens below, a file of this number was there: it is never used again.
+        // The file now exists, so its number is never reused, even if the next step fails.
         self.next_segment = self.next_segment.max(SegmentNo(no.0 + 1));
         let header = self.header(no, start, now_ms);
         if let Err(error) = file.append(&[&header.encode()]) {
-            // Recovery removes it should this fail too: a file without a header holds nothing.
+            // If the removal also fails, recovery removes the file because it has no header.
             let _ = self.disk.remove(&path);
             return Err(error);
         }
         Ok(file)
     }
 
-    /// The header of a segment of this log.
+    /// Builds the header for a segment of this log.
     pub(super) fn header(
         &self,
         segment_no: SegmentNo,
@@ -190,7 +189,7 @@ impl<R: Runtime> Log<R> {
 }
 
 impl SyncPoint {
-    /// Before the first byte of a log.
+    /// The sync point before the first byte of a log.
     pub(super) fn nothing() -> Self {
         Self {
             segment: SegmentNo(0),

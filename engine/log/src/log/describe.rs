@@ -1,4 +1,4 @@
-//! What a log says about itself: sizes, segments, producers.
+//! Accessors for a log's size, segments and producers.
 
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{Offset, ProducerId, SegmentNo, TopicId, TopicPartition};
@@ -8,27 +8,27 @@ use crate::config::LogConfig;
 use crate::error::ReadError;
 use crate::producer_state::ProducerEntry;
 
-/// One segment of a log.
+/// A description of one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its number.
+    /// The segment number.
     pub no: SegmentNo,
-    /// The first offset that may lie in it.
+    /// The segment's start offset; no record in it has a lower offset.
     pub start: Offset,
     /// The offset after its last record.
     pub end: Offset,
-    /// Its length in bytes. After a restart this may count cut records that are still in the file.
+    /// The length in bytes. After a restart it may include truncated records still in the file.
     pub bytes: u64,
-    /// When it was made, in wall-clock ms.
+    /// The creation time, in wall-clock ms.
     pub created_ms: i64,
-    /// Whether it takes no records any more.
+    /// Whether the segment is sealed, that is, no longer appended to.
     pub sealed: bool,
-    /// Whether its header is damaged: it is not served.
+    /// Whether the header is corrupt, so that the segment is not served.
     pub broken: bool,
 }
 
 impl<R: Runtime> Log<R> {
-    /// The partition.
+    /// The topic name and partition index.
     #[must_use]
     pub fn name(&self) -> &TopicPartition {
         &self.name
@@ -40,32 +40,33 @@ impl<R: Runtime> Log<R> {
         self.topic_id
     }
 
-    /// Producers up to id `newest` may have written before, but have no state in this log: for
-    /// example to a deleted topic of the same name. They may continue with any sequence number.
-    /// Source: kafka rule 77.
+    /// Lets producers with ids up to `newest` continue at any sequence number if this log has no
+    /// state for them. They may have written earlier, for example to a deleted topic of the same
+    /// name. Kafka also accepts any sequence from an unknown producer (kafka rule 77).
     pub fn expect_old_producers(&mut self, newest: ProducerId) {
         self.producers.forget_up_to(newest);
     }
 
-    /// No producer id from `next` on has written yet, anywhere: new producers must begin with
-    /// sequence number 0, whatever state this log has lost. Call it after the log was opened.
+    /// Declares that producer ids from `next` on are unused in the cluster. Such producers must
+    /// begin at sequence 0, even if this log has lost producer state. Call it after opening the
+    /// log.
     pub fn know_producers_below(&mut self, next: ProducerId) {
         self.producers.know_below(next);
     }
 
-    /// The largest producer id below `end` that is remembered.
+    /// The largest producer id below `end` in the producer state.
     #[must_use]
     pub fn newest_producer(&self, end: ProducerId) -> Option<ProducerId> {
         self.producers.newest(end)
     }
 
-    /// The settings.
+    /// The log's settings.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Bytes of all segments.
+    /// The total size of all segments in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.segments.iter().map(|segment| segment.len).sum()
@@ -85,7 +86,7 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    /// Number, start and end of every segment that takes no records any more, oldest first.
+    /// The number, start offset and end offset of every sealed segment, oldest first.
     pub fn sealed_segments(&self) -> impl Iterator<Item = (SegmentNo, Offset, Offset)> {
         let sealed = &self.segments[..self.segments.len() - 1];
         sealed
@@ -93,7 +94,7 @@ impl<R: Runtime> Log<R> {
             .map(|segment| (segment.no, segment.start, segment.end))
     }
 
-    /// The segment in which a read met damage, or a sector that cannot be read.
+    /// The segment in which a read hit the corruption or I/O error `error`.
     #[must_use]
     pub fn segment_of(&self, error: &ReadError) -> Option<SegmentNo> {
         match error {
@@ -109,18 +110,18 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// The idempotent producers that are remembered, by id.
+    /// The state of each idempotent producer, ordered by id.
     pub fn producers(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.producers.iter()
     }
 
-    /// Why the log is offline, if it is.
+    /// The error that took the log offline, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&DiskError> {
         self.failed.as_ref()
     }
 
-    /// Bytes of memory that the log's tables take, for the operator's figures.
+    /// An estimate of the log's memory use in bytes, for usage reports.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let indexes: usize = self
@@ -132,13 +133,14 @@ impl<R: Runtime> Log<R> {
         size_of_val(self) + indexes + segments + self.producers.len() * 256
     }
 
-    /// Has readers check again what the active segment holds now. For the sweeper.
+    /// Makes readers verify the current content of the active segment again. Called by the
+    /// scheduler.
     pub fn forget_checks(&self) {
         self.last().forget_checks();
     }
 
-    /// Drops files and indexes of sealed segments that nobody used since the last call; answers
-    /// how many. For the sweeper.
+    /// Closes the files and drops the indexes of sealed segments that were unused since the last
+    /// call. Returns their number. Called by the scheduler.
     pub fn release_idle(&mut self) -> usize {
         let Some((_, sealed)) = self.segments.split_last_mut() else {
             return 0;

@@ -1,4 +1,4 @@
-//! Following a leader's log start, and starting over where a leader's log begins.
+//! Follower operations: adopting the leader's log start offset, and resetting the log to it.
 
 use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
 use highwater_types::{Offset, SegmentNo};
@@ -9,13 +9,15 @@ use crate::error::LogError;
 use crate::producer_state::Producers;
 
 impl<R: Runtime> Log<R> {
-    /// Starts over, empty, at `start`, because the leader's log starts past this log's end
-    /// (kafka rule 39). Epochs and producers are forgotten. A crash before the next sync job has
-    /// succeeded leaves the old log, the front of it, or an empty one: so nothing is appended
-    /// before that.
+    /// Discards all records, epochs and producer state, and resets the log to `start`. Used when
+    /// the leader's log starts after this log's end. Kafka: `truncateFullyAndStartAt` (kafka rule
+    /// 39).
+    ///
+    /// A crash before the next sync job succeeds leaves the old log, a prefix of it, or an empty
+    /// log, so appends are blocked until then.
     ///
     /// # Errors
-    /// `Full`: nothing changed. Others: the log is offline, reopen it.
+    /// After `Full` nothing changed. After any other error the log is offline: reopen it.
     pub fn restart(&mut self, start: Offset, now_ms: i64) -> Result<(), LogError> {
         self.may_change("restart")?;
         let is_there = self.segments.len() == 1 && self.start == start && self.end() == start;
@@ -29,13 +31,14 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// Raises the log start to the leader's `start`; answers the log start. Only if the log is
-    /// empty may `start` lie past its end: then the log starts over there. Durable with the next
-    /// sync job. Segments that end below the log start go with the next
-    /// [`Log::retain_below_start`].
+    /// Advances the log start offset to the leader's `start` and returns the resulting log start
+    /// offset. `start` may exceed the log end only if the log is empty; the log is then reset to
+    /// it. Durable after the next sync job. The next [`Log::retain_below_start`] deletes the
+    /// segments that end below the log start.
     ///
     /// # Errors
-    /// [`LogError::PastEnd`]: nothing changed; [`Log::restart`] there. Others as for that.
+    /// [`LogError::PastEnd`]: nothing changed; call [`Log::restart`]. Other errors are as for
+    /// that method.
     pub fn follow_start(&mut self, start: Offset) -> Result<Offset, LogError> {
         let end = self.end();
         if start <= end {
@@ -50,10 +53,10 @@ impl<R: Runtime> Log<R> {
         Ok(self.start)
     }
 
-    /// Opens segment `no` at `start` and takes every other one out of the log.
+    /// Creates segment `no` at `start` and removes all other segments from the log.
     ///
     /// # Errors
-    /// `Full` left everything as it was.
+    /// After `Full` nothing changed.
     pub(super) fn restart_at(
         &mut self,
         no: SegmentNo,
@@ -66,7 +69,8 @@ impl<R: Runtime> Log<R> {
             self.leave(&old);
         }
         self.segments.push(next);
-        // These files wait for a log start that may never come now: they go with the leftovers.
+        // The log start that these files wait for may never be reached now, so remove them with the
+        // leftovers.
         let doomed = std::mem::take(&mut self.doomed).into_iter();
         self.leftovers.extend(doomed.map(|doomed| Leftover {
             what: Left::Segment { path: doomed.path },
@@ -83,8 +87,8 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// Forgets epochs, producers and snapshots: they belong to another history, or end before this
-    /// log starts. Old producer state would refuse valid batches.
+    /// Clears epochs, producer state and snapshots, which belong to a divergent log or end before
+    /// this log starts. Stale producer state would reject valid batches.
     pub(super) fn forget_everything(&mut self) {
         self.epochs = Epochs::default();
         self.producers = match self.start {
@@ -96,7 +100,7 @@ impl<R: Runtime> Log<R> {
         self.meta_dirty |= !self.meta_is_default();
     }
 
-    /// Refuses changes of a log that is offline, or whose tail no sync can make durable.
+    /// Returns an error if the log is offline, or if an fsync cannot make its tail durable.
     pub(super) fn may_change(&self, op: &'static str) -> Result<(), LogError> {
         if let Some(error) = &self.failed {
             return Err(LogError::Failed(error.clone()));
@@ -107,7 +111,7 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// Takes the log offline after a step that failed halfway; `Full` changed nothing.
+    /// Takes the log offline if `done` is an I/O error other than `Full`, which changes nothing.
     pub(super) fn offline_unless_full<T>(
         &mut self,
         done: Result<T, LogError>,

@@ -1,5 +1,5 @@
-//! Bytes and files that recovery and truncation leave past the log end, and what must wait until
-//! they are gone.
+//! Leftovers: bytes and files that recovery and truncation leave after the log end, and the
+//! operations that must wait for their removal.
 
 use highwater_runtime::{DiskErrorKind, File, Runtime};
 use highwater_types::{Offset, SegmentNo};
@@ -10,15 +10,15 @@ use crate::error::LogError;
 use crate::segment::Segment;
 
 impl<R: Runtime> Log<R> {
-    /// Whether another segment may follow the active one. It may not while truncated records may
-    /// come back: if a power loss then took only the active segment, the next one would seem to
-    /// follow those records.
+    /// Whether the active segment may be rolled. It may not while a crash could restore truncated
+    /// records: if a power loss then dropped only the active segment, the next segment would appear
+    /// to follow those records.
     pub(super) fn may_roll(&self) -> bool {
         self.last().is_empty() || !self.leftovers.iter().any(|left| left.has_records)
     }
 
-    /// Whether the active segment is empty and the one before it follows a truncation that is not
-    /// durable: see [`Log::may_roll`].
+    /// Whether the active segment is empty and the previous segment follows a truncation that is
+    /// not durable. See [`Log::may_roll`].
     pub(super) fn is_second_behind_cut(&self) -> bool {
         let Some(before) = self.segments.iter().rev().nth(1) else {
             return false;
@@ -28,13 +28,13 @@ impl<R: Runtime> Log<R> {
         self.last().is_empty() && cut.any(|left| !is_cut(&left.what))
     }
 
-    /// Opens a new segment if the last file ends in torn bytes, or later segments were dropped.
-    /// Torn bytes are not overwritten: a power loss could bring some of them back among the new
-    /// ones, even as whole batches. Names of dropped segments could come back, too. What the log
-    /// leaves behind is removed once the new segment is durable.
+    /// Creates a new active segment if the last file has a torn tail, or later segments were
+    /// dropped. A torn tail is never overwritten: a power loss could mix its old bytes, even
+    /// complete batches, with the new ones. Files of dropped segments could also reappear. The
+    /// leftovers are removed once the new segment is durable.
     ///
-    /// If synced records are gone, the new segment starts at `lost`, where they ended: offsets of
-    /// acknowledged records are never given out again.
+    /// If synced records were lost, the new segment starts at their end offset `lost`, so that
+    /// offsets of acknowledged records are never reused.
     pub(super) fn settle_tail(
         &mut self,
         lost: Option<Offset>,
@@ -57,7 +57,7 @@ impl<R: Runtime> Log<R> {
         }
         let old = &mut self.segments[last];
         if is_broken {
-            // The broken file stays as it is, for inspection.
+            // Keep the corrupt file unchanged for inspection.
         } else if old.is_empty() && lost.is_none() {
             self.leftovers.push(Leftover {
                 what: Left::Segment {
@@ -78,8 +78,8 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// Takes `segment` out of the log. Its file is removed once what replaces it is durable: a
-    /// power loss before that leaves the old log.
+    /// Schedules the file of `segment`, which is no longer in the log, for removal once its
+    /// replacement is durable. A power loss before that restores the old log.
     pub(super) fn leave(&mut self, segment: &Segment<FileOf<R>>) {
         self.leftovers.push(Leftover {
             what: Left::Segment {
@@ -93,15 +93,15 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Removes all leftovers: the segment that replaces them is durable now.
+    /// Removes all leftovers. The segment that replaces them must be durable.
     pub(super) fn remove_leftovers(&mut self) {
         if self.leftovers.is_empty() {
             return;
         }
         self.folder_dirty = true;
         self.leftovers_gone = self.syncs_done + 1;
-        // A leftover that cannot be removed now stays: the next start ignores what lies past the
-        // start of the following segment.
+        // A failed removal is harmless: the next startup ignores data at or after the start offset
+        // of the following segment.
         for leftover in std::mem::take(&mut self.leftovers) {
             match leftover.what {
                 Left::Segment { path } => {

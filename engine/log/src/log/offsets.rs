@@ -1,4 +1,4 @@
-//! Questions about offsets: by time, by epoch, and where the log starts and ends.
+//! Offset lookups: log start and end, by timestamp, and by leader epoch.
 
 use highwater_record::{BatchHead, BatchKind, StoredBatch};
 use highwater_runtime::{File, Runtime};
@@ -11,13 +11,13 @@ use crate::index::delta;
 use crate::segment::Segment;
 
 impl<R: Runtime> Log<R> {
-    /// The first offset that is served.
+    /// The log start offset: the first offset that is served.
     #[must_use]
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// The offset that the next record gets.
+    /// The log end offset: the offset of the next record to be appended.
     #[must_use]
     pub fn end(&self) -> Offset {
         self.segments
@@ -25,7 +25,7 @@ impl<R: Runtime> Log<R> {
             .map_or(self.start, |segment| segment.end)
     }
 
-    /// Every record below this offset is on the platter, with the file names that lead to it.
+    /// The offset below which all records are durable, including their directory entries.
     #[must_use]
     pub fn synced(&self) -> Offset {
         self.synced.offset
@@ -37,17 +37,17 @@ impl<R: Runtime> Log<R> {
         self.epochs.newest()
     }
 
-    /// The epoch of the leader that wrote `offset`; for the log end, of the newest one.
+    /// The leader epoch of the record at `offset`, or the newest epoch for the log end offset.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.epoch_at(offset)
     }
 
-    /// Where the largest epoch `<= asked` ends; a follower cuts its log there.
+    /// Returns the end offset of the largest epoch `<= asked`. A follower truncates its log there.
     ///
-    /// If `asked` is older than every epoch in the list, the answer is `asked` itself and the start
-    /// of the oldest one: once the log start has moved, the record before it. `None` when `asked`
-    /// is newer than all.
+    /// If `asked` is older than all known epochs, returns `asked` with the start offset of the
+    /// oldest one; once the log start has advanced, that is the offset just before it. Returns
+    /// `None` if `asked` is newer than all known epochs.
     ///
     /// Source: KIP-101, KIP-279.
     #[must_use]
@@ -55,8 +55,8 @@ impl<R: Runtime> Log<R> {
         self.epochs.end_offset_for(asked, self.end())
     }
 
-    /// The first record at or after the log start and below `limit` whose timestamp is
-    /// `>= timestamp`: its offset, timestamp and epoch.
+    /// Returns the offset, timestamp and epoch of the first record between the log start and
+    /// `limit` whose timestamp is `>= timestamp`.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -69,8 +69,9 @@ impl<R: Runtime> Log<R> {
         found.map_err(|error| self.unless_in_doubt(error))
     }
 
-    /// After a failed sync the page cache may show any bytes past the synced offset. That is no
-    /// damage, and ends when the log is reopened: the answer is the failed sync.
+    /// Replaces a corruption error in unsynced data with the error that took the log offline. After
+    /// a failed fsync the page cache may hold arbitrary bytes after the synced offset. That is not
+    /// on-disk corruption, and reopening the log resolves it.
     fn unless_in_doubt(&self, error: ReadError) -> ReadError {
         match (&error, &self.failed) {
             (
@@ -150,8 +151,8 @@ impl<R: Runtime> Log<R> {
         Ok(None)
     }
 
-    /// The record with the largest timestamp below `limit`, the first one of several: its offset,
-    /// timestamp and epoch. `None` when no record has a timestamp.
+    /// Returns the offset, timestamp and epoch of the first record with the largest timestamp below
+    /// `limit`, or `None` if no record has a timestamp.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -174,7 +175,7 @@ impl<R: Runtime> Log<R> {
         if let Some(found) = self.first_since(bound, limit)? {
             return Ok(Some(found));
         }
-        // The cached maximum of a truncated segment may still count cut records: read them instead.
+        // The cached maximum of a truncated segment may include truncated records, so scan instead.
         let newest = self.newest(limit, |segment| self.max_timestamp_in(segment, segment.end))?;
         match newest {
             ..0 => Ok(None),
@@ -182,8 +183,8 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// The largest timestamp below `limit`, -1 for none. `of` gives it for a segment that lies
-    /// completely between the log start and `limit`.
+    /// The largest timestamp below `limit`, or -1 if there is none. `of` returns it for a segment
+    /// that lies entirely between the log start and `limit`.
     fn newest(
         &self,
         limit: Offset,

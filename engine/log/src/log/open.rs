@@ -1,4 +1,5 @@
-//! Opening a log: finds the files in its folder, decides which ones count, and rebuilds the rest.
+//! Opening a log: lists its directory, selects the live segments and rebuilds the derived state.
+//! Kafka: `LogLoader`.
 
 use bytes::Bytes;
 use highwater_record::{Corrupt, CorruptReason};
@@ -17,13 +18,13 @@ use crate::scan::{Hops, ScanError, stands_batch};
 use crate::segment::{FIRST_AT, Segment, parse_name, read_header};
 use crate::verified::Verified;
 
-/// The files of a partition's folder, by kind and rising number.
+/// The files in a partition directory, grouped by kind and sorted by number.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     pub(crate) segments: Vec<(SegmentNo, u64)>,
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) meta: bool,
-    /// New files for damaged segments that a crash left unfinished.
+    /// Temporary files of segment repairs that a crash interrupted.
     pub(crate) repairs: Vec<String>,
 }
 
@@ -54,13 +55,13 @@ impl Files {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Opens a log and recovers it. Synced records are kept; unsynced batches are kept up to the
-    /// first torn or damaged one. Changes by recovery are not durable yet: run [`Log::begin_sync`]
-    /// before anything above [`Log::synced`] is acknowledged.
+    /// Opens and recovers a log. Synced records are kept; unsynced batches are kept up to the first
+    /// torn or corrupt one. Recovery's changes are not durable yet: run [`Log::begin_sync`] before
+    /// acknowledging anything above [`Log::synced`].
     ///
     /// # Errors
-    /// [`LogError::Disk`] with `NotFound`: there is no such folder, create the log. Others: the
-    /// partition stays offline; see [`LogError`].
+    /// [`LogError::Disk`] with `NotFound` if the directory does not exist: create the log. After
+    /// any other error the partition stays offline; see [`LogError`].
     pub fn open(
         rt: &R,
         kv: Option<&R::Kv>,
@@ -79,7 +80,7 @@ impl<R: Runtime> Log<R> {
         let mut report = RecoveryReport::default();
         let files = Files::of(&log.disk.list(&log.folder)?);
         for name in &files.repairs {
-            // A file that cannot be removed now does no harm; the next start tries again.
+            // A failed removal is harmless; the next startup retries.
             super::retain::try_remove(&log.disk, &format!("{}/{name}", log.folder));
         }
         let meta = log.read_meta(&files, &mut report)?;
@@ -90,7 +91,7 @@ impl<R: Runtime> Log<R> {
             .max(checkpoint.map_or(SegmentNo(0), |checkpoint| checkpoint.next_segment));
         log.start_published = meta.as_ref().map_or(Offset::ZERO, |meta| meta.log_start);
         log.synced_below = meta.as_ref().map_or(SegmentNo(0), |meta| meta.next_segment);
-        // After a restart at a lower offset, an older checkpoint has a log start that is too high.
+        // After a reset to a lower offset, an older checkpoint's log start offset is too high.
         log.start = match (&meta, checkpoint) {
             (None, Some(checkpoint)) => checkpoint.log_start,
             _ => log.start_published,
@@ -109,7 +110,7 @@ impl<R: Runtime> Log<R> {
             log.recover(&files, &mut recovery)?;
         }
         if log.end() < log.start {
-            // All records up to the log start are gone: go on empty there (kafka rule 24).
+            // The log ends before its start offset: reset it to an empty log there (kafka rule 24).
             log.restart_at(log.next_segment, log.start, now_ms)?;
         }
         log.load_epochs(meta, &mut recovery);
@@ -127,8 +128,8 @@ impl<R: Runtime> Log<R> {
         log.check();
         let report = recovery.report;
         let marks = [
-            ("log.tail-cut", report.cut_bytes > 0),
-            ("log.tail-written-again", report.rewritten_bytes > 0),
+            ("log.tail-truncated", report.cut_bytes > 0),
+            ("log.tail-rewritten", report.rewritten_bytes > 0),
             ("log.awaits-space", report.no_space),
         ];
         for (event, _) in marks.iter().filter(|(_, happened)| *happened) {
@@ -137,22 +138,22 @@ impl<R: Runtime> Log<R> {
         Ok((log, report))
     }
 
-    /// Gives up the records that the disk lost from the front of this log: this replica leads now,
-    /// or the leader's log starts no earlier. `partition.meta` then gets the current log start.
+    /// Accepts the loss of the head of the log, because this replica is now the leader or the
+    /// leader's log starts no earlier. `partition.meta` then gets the current log start offset.
     pub fn settle_front(&mut self) {
         self.meta_dirty |= self.front_lost.take().is_some();
     }
 
-    /// Takes over what this process knows from `failed`, the same log before it was reopened:
-    /// truncated records can still reappear until a sync job has succeeded, and batches that
-    /// producers had in flight can still arrive.
+    /// Carries over in-memory state from `failed`, the instance of this log before it was reopened.
+    /// Truncated records can still reappear until a sync job succeeds, and producers' in-flight
+    /// batches can still arrive.
     pub fn replaces(&mut self, failed: &Self) {
         self.awaits_sync |= failed.awaits_sync;
         self.producers.replaces(&failed.producers);
     }
 
-    /// Reads `partition.meta`. A damaged or unreadable file counts as missing and is written anew:
-    /// it must not keep the partition offline for ever.
+    /// Reads `partition.meta`. A corrupt or unreadable file is treated as missing and rebuilt, so
+    /// that it cannot keep the partition offline permanently.
     fn read_meta(
         &mut self,
         files: &Files,
@@ -164,8 +165,9 @@ impl<R: Runtime> Log<R> {
         let path = format!("{}/{}", self.folder, meta::FILE);
         let mut read = self.disk.read(&path);
         if read.is_err() {
-            // The device may refuse all reads for a while, and only this file may know the log
-            // start. It counts as lost only if it fails again after another file was read.
+            // The device may fail all reads temporarily, and this file may hold the only copy of
+            // the log start offset. Treat it as lost only if it fails again after another file was
+            // read.
             if let Some((no, len)) = files.segments.first() {
                 drop(self.load_segment(*no, *len, false)?);
             }
@@ -201,9 +203,9 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Opens every segment file and keeps the segments that count, in order. Past the recovery
-    /// point, a file without a valid header was never synced and is removed. Before it, a bad
-    /// header is damage: see `headless_segment`.
+    /// Opens every segment file and keeps the live segments, in order. After the recovery point, a
+    /// file without a valid header was never synced and is removed. Before it, an invalid header is
+    /// corruption: see `headless_segment`.
     fn load_segments(
         &mut self,
         files: &Files,
@@ -219,12 +221,12 @@ impl<R: Runtime> Log<R> {
             let synced = checkpoint.filter(|point| point.position > 0);
             let synced = synced.map(|point| point.segment);
             let mut loaded = self.load_segment(*no, *len, is_last);
-            // A segment without a header starts where the one before it ends. The first one starts
-            // where `partition.meta` says.
+            // A segment without a header starts where the previous one ends. The start of the first
+            // segment comes from `partition.meta`.
             let has_start = !self.segments.is_empty() || !report.meta_rebuilt;
             if is_unreadable(&loaded) && Some(*no) < synced && has_start {
-                // The error may be transient: try again. If it is not, one bad sector must not keep
-                // the whole log offline: other replicas may have the records.
+                // Retry, as the error may be transient. A permanently bad sector must not keep the
+                // whole log offline, because other replicas may have the records.
                 loaded = self.load_segment(*no, *len, is_last);
                 if is_unreadable(&loaded) {
                     let (at, reason) = (Position(0), CorruptReason::Unreadable);
@@ -243,7 +245,7 @@ impl<R: Runtime> Log<R> {
                         report.broken_segments.push(path);
                         Some(segment)
                     } else {
-                        // The log goes on in a new segment. This file is kept for inspection.
+                        // The log continues in a new segment. Keep this file for inspection.
                         self.disk.rename(&path, &format!("{path}.damaged"))?;
                         self.folder_dirty = true;
                         report.broken_segments.push(path);
@@ -269,15 +271,15 @@ impl<R: Runtime> Log<R> {
                 self.remove_segment_file(*no)?;
                 continue;
             }
-            // A segment with a higher number was written later: it replaces those that start at its
-            // start or later. Their files are removed once the replacement is durable.
+            // A segment with a higher number was written later and supersedes those that start at
+            // or after its start offset. Their files are removed once it is durable.
             while self
                 .segments
                 .last()
                 .is_some_and(|last| last.start >= segment.start)
                 && segment.broken.is_none()
             {
-                let old = self.segments.pop().expect("the loop saw one");
+                let old = self.segments.pop().expect("checked by the loop condition");
                 let file = old.file(&self.disk, &self.folder)?;
                 self.leftovers.push(Leftover {
                     what: Left::Segment {
@@ -288,15 +290,15 @@ impl<R: Runtime> Log<R> {
             }
             self.segments.push(segment);
         }
-        // Segments below the log start stay until `retain`: the state of some producers may be in
-        // them only.
+        // Segments below the log start are kept until `retain`, because they may be the only source
+        // of some producers' state.
         self.join_segments();
         Ok(())
     }
 
-    /// Whether a segment that starts at `start` may replace the loaded ones that start there or
-    /// later. It may not if `start` is inside a batch: then the segment that it followed is lost,
-    /// or the log was about to start over there. Neither was durable, and the old log is whole.
+    /// Whether a segment that starts at `start` may supersede the loaded segments that start there
+    /// or later. It may not if `start` is inside a batch: then its predecessor was lost, or the log
+    /// was being reset to `start`. Neither change was durable, and the old log is intact.
     fn may_replace(&mut self, start: Offset) -> bool {
         let before = self.segments.partition_point(|old| old.start < start);
         if before == self.segments.len() || before == 0 || start <= self.start {
@@ -307,13 +309,13 @@ impl<R: Runtime> Log<R> {
             Ok(found) => found.head.base_offset() < start,
             Err(_) => false,
         };
-        // The search may have indexed cut batches past the segment's end.
+        // The search may have indexed truncated batches after the segment's end.
         let cache = self.segments[before - 1].cache_mut();
         (cache.index, cache.max_timestamp) = (None, None);
         !is_inside
     }
 
-    /// Opens one segment file. The inner `Err` says that it has no valid header of this segment.
+    /// Opens one segment file. The inner `Err` means that it has no valid header for this segment.
     pub(super) fn load_segment(
         &self,
         no: SegmentNo,
@@ -332,7 +334,8 @@ impl<R: Runtime> Log<R> {
             Ok(Some(header)) => header,
             Ok(None) => return corrupt(CorruptReason::Lengths),
             Err(ScanError::Disk(error)) => return Err(error.into()),
-            // A newer release would have written the last segment. In an older one this is damage.
+            // A newer release would have written the last segment. In any other segment an unknown
+            // version is corruption.
             Err(ScanError::Corrupt(Corrupt {
                 reason: CorruptReason::Version(version),
                 ..
@@ -347,7 +350,7 @@ impl<R: Runtime> Log<R> {
         if header.topic_id != self.topic_id {
             return Err(self.other_topic(header.topic_id));
         }
-        // Not mere damage to the header: the batches behind it are good, and their offsets may fit.
+        // Do not treat this as header corruption: the batches are valid, and their offsets may fit.
         if header.partition != self.name.partition {
             let (file, found) = (path, header.partition);
             return Err(LogError::OtherPartition { file, found });
@@ -362,9 +365,9 @@ impl<R: Runtime> Log<R> {
         Ok(Ok(segment))
     }
 
-    /// Loads a synced segment whose header cannot be read. It starts where the batches of the
-    /// segment before it end. If its first batch has that offset, the segment is served: each batch
-    /// has its own checksums. If not, it is marked as broken: the file may begin with another
+    /// Loads a synced segment whose header is unreadable. It starts where the previous segment's
+    /// batches end. If its first batch has that offset, the segment is served, since each batch has
+    /// its own checksums. Otherwise it is marked as broken: the file may begin with another
     /// segment's bytes.
     fn headless_segment(
         &self,
@@ -383,8 +386,8 @@ impl<R: Runtime> Log<R> {
             let mut hops = Hops::new(&file, FIRST_AT, before.len);
             start = before.start;
             while let Ok(Some((_, head))) = hops.next() {
-                // The file may still hold records that were cut after an unclean election. A later
-                // leader wrote their offsets again.
+                // The file may still hold records that were truncated after an unclean election,
+                // whose offsets a later leader reused.
                 let known = epochs.and_then(|epochs| epochs.epoch_at(head.base_offset()));
                 if known.is_some_and(|known| known != head.facts.leader_epoch) {
                     break;
@@ -416,7 +419,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Whether the folder is exactly what a clean stop left.
+    /// Whether the directory matches the checkpoint of a clean shutdown.
     fn is_clean(&self, marker: bool, checkpoint: Option<&LogCheckpoint>) -> bool {
         let (Some(last), Some(point)) = (self.segments.last(), checkpoint) else {
             return false;
@@ -425,7 +428,7 @@ impl<R: Runtime> Log<R> {
         marker && point.clean && is_whole && last.broken.is_none()
     }
 
-    /// Takes over the log's state from the checkpoint of a clean stop.
+    /// Restores the log's state from the checkpoint of a clean shutdown.
     fn take_over(&mut self, checkpoint: &LogCheckpoint, now_ms: i64) {
         self.opened = None;
         self.last_mut().end = checkpoint.synced;
@@ -451,16 +454,16 @@ impl<R: Runtime> Log<R> {
         self.last_mut().cache_mut().verified = Verified::from(len);
     }
 
-    /// Loads the epoch list from `partition.meta`; the replay adds the batches that recovery
-    /// scanned. If the list is missing or older than the checkpoint, the replay rebuilds it from
-    /// the whole log, unless the checkpoint shows that there was no epoch but 0.
+    /// Loads the epoch cache from `partition.meta`; the replay adds the batches that recovery
+    /// scanned. If the cache is missing or older than the checkpoint, the replay rebuilds it from
+    /// the whole log, unless the checkpoint shows that 0 was the only epoch.
     fn load_epochs(&mut self, meta: Option<PartitionMeta>, recovery: &mut Recovery) {
         let newest = recovery
             .checkpoint
             .and_then(|checkpoint| checkpoint.epoch_newest);
         let first = self.segments[0].start;
-        // A full disk may refuse a new `partition.meta` while it still takes records: then the
-        // checkpoint knows a newer epoch.
+        // On a full disk, writing `partition.meta` may fail while appends still succeed. The
+        // checkpoint then has a newer epoch.
         let is_stale = |meta: &PartitionMeta| {
             let known = meta.epochs.newest();
             known < newest || (recovery.report.clean && known != newest)
@@ -488,7 +491,8 @@ impl<R: Runtime> Log<R> {
         self.epochs.clamp_end(self.end());
     }
 
-    /// Raises the log start to that of the first segment if the disk lost the records before it.
+    /// Advances the log start offset to the start of the first segment if earlier records were
+    /// lost.
     fn settle_start(&mut self, recovery: &mut Recovery) {
         let first = self.segments[0].start;
         if self.start < first {
@@ -499,8 +503,8 @@ impl<R: Runtime> Log<R> {
         }
         self.epochs.truncate_start(self.start);
         if !recovery.report.clean {
-            // The last run may have ended before the file's new name was durable: only what the
-            // checkpoint names is proven.
+            // The previous run may have ended before the rename of `partition.meta` was durable.
+            // Only the checkpoint's log start offset is known to be durable.
             let proven = recovery
                 .checkpoint
                 .map_or(Offset::ZERO, |point| point.log_start);
@@ -509,14 +513,14 @@ impl<R: Runtime> Log<R> {
         self.meta_dirty |= self.start != self.start_published;
     }
 
-    /// The length of segment `at`'s file, with bytes that do not count. 0 if the file is not open.
+    /// The length of segment `at`'s file, including leftover bytes; 0 if the file is not open.
     pub(super) fn file_len(&mut self, at: usize) -> u64 {
         let cache = self.segments[at].cache_mut();
         cache.file.as_ref().map_or(0, File::len)
     }
 }
 
-/// Whether the device could not read the segment's header.
+/// Whether reading the segment header failed with a device error.
 fn is_unreadable<T>(loaded: &Result<T, LogError>) -> bool {
     let kind = match loaded {
         Err(LogError::Disk(error)) => &error.kind,

@@ -1,5 +1,5 @@
-//! Reading: finds whole stored batches of one segment, from the one that holds the asked offset up
-//! to a limit.
+//! The read path: finds complete batches in one segment, from the batch that contains the requested
+//! offset up to a limit.
 
 use std::future::Future;
 
@@ -16,47 +16,49 @@ use crate::scan::Hops;
 use crate::segment::{FIRST_AT, Segment};
 use crate::verified::Verified;
 
-/// A prefetch covers at most this many bytes behind an index entry, to find the batch. The next
-/// entry is closer than that, except with large batches or damage.
+/// The maximum number of bytes after an index entry that a prefetch covers to find a batch. The
+/// next entry is closer than this, except with large batches or corruption.
 const SEEK_BYTES_MAX: u64 = 1 << 20;
 
-/// Whole stored batches that were found, and may have to be checked before they are served.
+/// Complete batches that may still need checksum verification before they are served.
 ///
-/// The check reads every byte, but needs no lock of the log.
+/// Verification reads every byte but does not need the log's lock.
 #[derive(Debug)]
 pub struct FoundSlice {
     slice: ReadSlice,
-    /// `None`: this process has checked the bytes lately, or written them.
+    /// `None` if this process wrote the bytes or verified them recently.
     unchecked: Option<Unchecked>,
 }
 
-/// What a check needs to know of the segment.
+/// The segment state that verification needs.
 #[derive(Debug)]
 struct Unchecked {
     path: String,
     verified: Verified,
 }
 
-/// Whole stored batches, back to back, with checksums that were seen to be right.
+/// Contiguous complete batches whose checksums are known to be valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadSlice {
     /// The frames of the batches. Must be dropped before the log is truncated below `end`.
     pub bytes: Bytes,
-    /// The base offset of the first batch: at most the asked offset. The asked one when empty.
+    /// The base offset of the first batch, at most the requested offset. Equals the requested
+    /// offset if the slice is empty.
     pub base: Offset,
-    /// The offset after the last batch; the asked one when empty.
+    /// The offset after the last batch, or the requested offset if the slice is empty.
     pub end: Offset,
     /// The segment that the bytes come from.
     pub segment: SegmentNo,
-    /// Where they start in it.
+    /// The position of the first byte in the segment.
     pub position: Position,
 }
 
 impl<R: Runtime> Log<R> {
-    /// As [`Log::find`], with the batches checked.
+    /// Like [`Log::find`], but also verifies the batches.
     ///
     /// # Errors
-    /// See [`ReadError`]. Damage is reported when `from` reaches it; batches before it are served.
+    /// See [`ReadError`]. Corruption is reported when `from` reaches it; earlier batches are
+    /// served.
     pub fn read(
         &self,
         from: Offset,
@@ -67,10 +69,11 @@ impl<R: Runtime> Log<R> {
         self.find(from, limit, max_bytes, at_least_one)?.checked()
     }
 
-    /// At most `max_bytes` of whole batches of one segment; the first one holds `from` and may be
-    /// larger if `at_least_one`. All their records are below `limit`.
+    /// Returns up to `max_bytes` of complete batches from one segment, all below `limit`. The first
+    /// batch contains `from`, and may exceed `max_bytes` if `at_least_one` is set.
     ///
-    /// Empty when no whole batch fits: `from` is at the limit, or the first batch is too large.
+    /// The slice is empty if no batch fits: `from` is at the limit, or the first batch is too
+    /// large.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -84,7 +87,7 @@ impl<R: Runtime> Log<R> {
         self.find_from(self.start, from, limit, max_bytes, at_least_one)
     }
 
-    /// As [`Log::find`], with `start` in place of the log start.
+    /// Like [`Log::find`], with `start` in place of the log start offset.
     pub(super) fn find_from(
         &self,
         start: Offset,
@@ -101,7 +104,7 @@ impl<R: Runtime> Log<R> {
                 end,
             });
         }
-        // Of an offline log only what is certainly on the platter is served.
+        // An offline log serves only durable records.
         let end = if self.failed.is_some() {
             self.synced.offset
         } else {
@@ -138,8 +141,8 @@ impl<R: Runtime> Log<R> {
             position: Position(at),
         };
         let verified = segment.cache().verified.clone();
-        // A sealed segment is checked at every read: any process may have brought other bytes from
-        // the platter into the page cache, and most consumers check no CRC.
+        // Verify sealed segments on every read: any process may have reloaded the page cache with
+        // different bytes from disk, and most consumers do not check CRCs.
         let is_trusted = segment.no == self.last().no && verified.covers(at, end_at);
         let unchecked = (!is_trusted).then(|| Unchecked {
             path: segment.path(&self.folder),
@@ -148,8 +151,9 @@ impl<R: Runtime> Log<R> {
         Ok(FoundSlice { slice, unchecked })
     }
 
-    /// Brings the bytes into memory that [`Log::find`] from `from` would touch. `None`: they are
-    /// there, or there is nothing to find. The future needs no lock of the log.
+    /// Loads the bytes that [`Log::find`] would read at `from` into the page cache. Returns `None`
+    /// if they are already cached or there is nothing to read. The future does not need the log's
+    /// lock.
     pub fn prefetch(
         &self,
         from: Offset,
@@ -170,8 +174,8 @@ impl<R: Runtime> Log<R> {
         let len = usize::try_from(end.checked_sub(at)?).ok()?;
         let fetching = file.prefetch(at, len);
         if fetching.is_some() {
-            // The segment has left the page cache. The bytes that now come from the platter, in
-            // this range and in the read-ahead behind it, may differ from those that were checked.
+            // The segment was evicted from the page cache. The bytes now read from disk, in this
+            // range and in the read-ahead after it, may differ from those that were verified.
             segment.forget_checks();
         }
         fetching
@@ -203,7 +207,7 @@ impl<R: Runtime> Log<R> {
             );
         }
         let mut hops = Hops::new(&first.file, fits.0, segment.len).until(segment.end);
-        // Damage ends the slice here; the next read, which starts at it, reports it.
+        // Corruption ends the slice here. The next read starts at it and reports it.
         while let Ok(Some((at, head))) = hops.next() {
             let end_at = at + head.len() as u64;
             if end_at > target || head.end_offset() > limit {
@@ -216,15 +220,13 @@ impl<R: Runtime> Log<R> {
 }
 
 impl FoundSlice {
-    /// Copies the bytes to memory, so that the file may be truncated at once. The copy is what gets
-    /// checked.
+    /// Copies the bytes, so that the file may be truncated immediately. Verification uses the copy.
     pub(super) fn copied(mut self) -> Self {
         self.slice.bytes = Bytes::copy_from_slice(&self.slice.bytes);
         self
     }
 
-    /// Has [`FoundSlice::checked`] check all bytes, even those of `segment` that were checked
-    /// before.
+    /// Makes [`FoundSlice::checked`] verify all bytes, even those already verified in `segment`.
     pub(super) fn doubted<F: File>(mut self, segment: &Segment<F>, folder: &str) -> Self {
         if !self.slice.bytes.is_empty() {
             self.unchecked = Some(Unchecked {
@@ -235,11 +237,11 @@ impl FoundSlice {
         self
     }
 
-    /// The slice with every frame checked that this process neither wrote nor checked lately, cut
-    /// before the first damaged batch.
+    /// Verifies every frame that this process has neither written nor verified recently. Returns
+    /// the slice up to the first corrupt batch.
     ///
     /// # Errors
-    /// [`ReadError::Corrupt`] or [`ReadError::Missing`] when the first batch is damaged.
+    /// [`ReadError::Corrupt`] or [`ReadError::Missing`] if the first batch is corrupt.
     pub fn checked(self) -> Result<ReadSlice, ReadError> {
         let Self {
             mut slice,
@@ -258,7 +260,7 @@ impl FoundSlice {
                 other => other.map(|_| None),
             };
             match checked {
-                // A whole batch, but one that does not follow here.
+                // The batch is valid, but its offset is not contiguous with the previous batch.
                 Ok(Some(head)) if good > 0 && head.base_offset() != end => break,
                 Ok(Some(head)) => {
                     good += head.len();

@@ -1,5 +1,4 @@
-//! Recovery after a crash: from the last place that is certainly on the platter, batch by batch
-//! with checksums, up to the first damage.
+//! Crash recovery: verifies batches from the recovery point up to the first corruption.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason};
 use highwater_runtime::Runtime;
@@ -15,10 +14,10 @@ use crate::scan::{ScanError, stands_batch};
 use crate::segment::{FIRST_AT, Segment};
 use crate::verified::Verified;
 
-/// The state that the steps of one opening share.
+/// The state shared by the steps of [`Log::open`].
 pub(super) struct Recovery {
     pub(super) checkpoint: Option<LogCheckpoint>,
-    /// See [`crate::OpenOptions`]. If false, good batches are written again.
+    /// See [`crate::OpenOptions`]. If false, valid batches are rewritten.
     page_cache_trusted: bool,
     /// Whether checksums are verified; false only for a planted bug.
     pub(super) checks: bool,
@@ -26,17 +25,16 @@ pub(super) struct Recovery {
     pub(super) report: RecoveryReport,
     /// The replay adds the epochs of batches from this offset on.
     pub(super) epochs_from: Option<Offset>,
-    /// The replay updates the producer table with batches from this offset on.
+    /// The replay updates the producer state with batches from this offset on.
     pub(super) producers_from: Option<Offset>,
-    /// Snapshots below this offset are on the platter: a job that synced records past them
-    /// included them.
+    /// Snapshots below this offset are durable: the job that synced later records also synced them.
     pub(super) snapshots_synced: Offset,
-    /// The index of the segment in which the log went on after a truncation, if there was one since
-    /// the checkpoint.
+    /// The index of the first segment after a truncation that happened since the checkpoint, if
+    /// any.
     pub(super) cut: Option<usize>,
 }
 
-/// Where recovery begins to scan.
+/// The point at which the recovery scan starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecoveryPoint {
     /// The index of the segment.
@@ -45,8 +43,7 @@ pub(super) struct RecoveryPoint {
     pub(super) offset: Offset,
     pub(super) max_timestamp: i64,
     pub(super) first_timestamp: i64,
-    /// According to the checkpoint, all bytes before `position`, at least the header, are on the
-    /// platter.
+    /// The checkpoint shows that all bytes before `position`, at least the header, are durable.
     pub(super) proven: bool,
 }
 
@@ -72,7 +69,7 @@ impl Recovery {
         }
     }
 
-    /// Limits the checkpoint to offsets below `cut`: the log was truncated there later.
+    /// Limits the checkpoint to the offset at which the log was later truncated.
     fn believe_up_to(&mut self, cut: Offset) {
         self.snapshots_synced = self.snapshots_synced.min(cut);
         if let Some(checkpoint) = &mut self.checkpoint {
@@ -83,18 +80,18 @@ impl Recovery {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Checks the log from the recovery point on and cuts it at the first damage. If the page cache
-    /// is not trusted, the good batches are written again: see `rewrite`.
+    /// Verifies the log from the recovery point and truncates it at the first corruption. If the
+    /// page cache is not trusted, the valid batches are rewritten: see `rewrite`.
     pub(super) fn recover(
         &mut self,
         files: &Files,
         recovery: &mut Recovery,
     ) -> Result<(), LogError> {
-        // Normally a segment's file is removed only after `partition.meta` has a log start past it.
-        // So if the first segment starts past the log start, and nothing was synced in it or before
-        // it, a power loss took the segments before it: drop the rest. A full disk is the
-        // exception: there old files go first (see `remove_oldest_doomed`), but then the first
-        // segment was synced.
+        // Normally a segment file is removed only after `partition.meta` has a log start past it.
+        // So if the first segment starts after the log start, and nothing was synced in or before
+        // it, a power loss dropped the earlier segments: drop the rest too. On a full disk old
+        // files are removed first (see `remove_oldest_doomed`), but then the first segment was
+        // synced.
         let never_synced = match recovery.checkpoint {
             Some(point) => self.is_lost(&point, 0) || (point.position == 0 && !files.meta),
             None => !files.meta,
@@ -130,8 +127,8 @@ impl<R: Runtime> Log<R> {
             }
         }
         let mut point = self.recovery_point(recovery);
-        // Nothing was synced in this segment. It may follow a cut that only an earlier start knew
-        // of.
+        // Nothing was synced in this segment. It may follow a truncation that only an earlier run
+        // knew about.
         let may_follow_cut = recovery.cut.is_none() && !point.proven && point.at > 0;
         if may_follow_cut && !self.trim_before(point.at) {
             self.drop_segments_from(point.at, recovery)?;
@@ -149,7 +146,7 @@ impl<R: Runtime> Log<R> {
                 .checkpoint
                 .and_then(|checkpoint| checkpoint.epoch_newest),
         };
-        // File names are durable up to the segment in which something was synced, and no further.
+        // Directory entries are durable only up to the last segment with synced data.
         let synced_in = recovery.checkpoint.filter(|point| point.position > 0);
         self.root_dirty = synced_in.is_none();
         self.folder_dirty |= synced_in.is_none_or(|synced| synced.segment < self.last().no);
@@ -159,16 +156,16 @@ impl<R: Runtime> Log<R> {
             .map(|point| point.synced)
             .filter(|synced| end < *synced && self.start < *synced);
         recovery.report.missing = lost.map(|synced| (end, synced));
-        // An earlier process may have shortened this file. Its length is durable only after a sync:
-        // until then a power loss could bring cut records back behind new ones.
+        // An earlier process may have truncated this file. Its length is durable only after an
+        // fsync; until then a power loss could restore truncated records after new ones.
         self.files_cut.push(self.last().no);
         self.settle_tail(lost, recovery)?;
         self.awaits_sync = self.is_second_behind_cut();
         Ok(())
     }
 
-    /// Whether the segment that `checkpoint` names is gone, nothing was synced in it, and records
-    /// are missing before segment `at`.
+    /// Whether the checkpoint's segment is missing, nothing was synced in it, and records are
+    /// missing before segment `at`.
     fn is_lost(&self, checkpoint: &LogCheckpoint, at: usize) -> bool {
         let known = checkpoint.synced.max(self.start);
         let next = self.segments.get(at);
@@ -176,9 +173,9 @@ impl<R: Runtime> Log<R> {
             && next.is_some_and(|next| next.no > checkpoint.segment && next.start > known)
     }
 
-    /// The index of the segment in which the log went on after a truncation below `checkpoint`, if
-    /// there was one since. Such a segment is newer than the checkpoint's, and starts before the
-    /// checkpoint's synced offset.
+    /// The index of the first segment after a later truncation below `checkpoint`, if there was
+    /// one. Such a segment is newer than the checkpoint's segment, and starts before its synced
+    /// offset.
     fn cut_since(&self, checkpoint: &LogCheckpoint) -> Option<usize> {
         let is_behind_cut = |segment: &Segment<_>| {
             segment.no > checkpoint.segment
@@ -190,8 +187,8 @@ impl<R: Runtime> Log<R> {
             .flatten()
     }
 
-    /// Where the last valid batch of a sealed segment ends, as position and offset. A truncation
-    /// may have left cut batches after it.
+    /// The end position and end offset of a sealed segment's last live batch. Truncated batches may
+    /// follow it in the file.
     fn content_end(&self, segment: &Segment<FileOf<R>>) -> Result<(u64, Offset), ReadError> {
         let last = segment.end.0.checked_sub(1).map(Offset);
         let Some(last) = last.filter(|last| *last >= segment.start) else {
@@ -202,17 +199,18 @@ impl<R: Runtime> Log<R> {
                 let len = found.at + found.head.len() as u64;
                 Ok((len, found.head.end_offset()))
             }
-            // The segment lost its last records before; the others end here.
+            // The segment lost its last records earlier; the remaining ones end here.
             Err(ReadError::Missing { at, .. }) => Ok((at, segment.end)),
             Err(error) => Err(error),
         }
     }
 
-    /// Removes cut records that a crash kept at the end of the segment before `at`. If damage hides
-    /// where they begin, they stay: nobody reads past the start of `at`.
+    /// Removes truncated records that a crash left at the end of the segment before `at`. If
+    /// corruption hides where they begin, they are kept: reads of that segment stop at the start
+    /// offset of `at`.
     ///
-    /// Returns false if `at` starts inside a batch. Then the segment that it followed is lost,
-    /// neither was durable, and the caller undoes the truncation.
+    /// Returns false if `at` starts inside a batch. Then its predecessor was lost, neither segment
+    /// was durable, and the caller undoes the truncation.
     fn trim_before(&mut self, at: usize) -> bool {
         let cut = self.segments[at].start;
         let Some(before) = at.checked_sub(1).filter(|_| cut > self.start) else {
@@ -233,7 +231,7 @@ impl<R: Runtime> Log<R> {
         end <= cut
     }
 
-    /// The point right behind the header of segment `at`.
+    /// The recovery point just after the header of segment `at`.
     fn start_point(&self, at: usize) -> RecoveryPoint {
         RecoveryPoint {
             at,
@@ -253,8 +251,8 @@ impl<R: Runtime> Log<R> {
         let Some(checkpoint) = recovery.checkpoint else {
             return start_of(0);
         };
-        // Segment numbers rise with offsets. But if the checkpoint's segment is gone, an older one
-        // may have reappeared and taken new records.
+        // Segment numbers increase with offsets. But if the checkpoint's segment is missing, an
+        // older one may have reappeared and received new records.
         let may_be_unsynced = |segment: &Segment<_>| {
             segment.no >= checkpoint.segment
                 || (segment.start >= checkpoint.synced && segment.broken.is_none())
@@ -262,7 +260,7 @@ impl<R: Runtime> Log<R> {
         let at = self.segments.iter().position(may_be_unsynced);
         let at = at.unwrap_or(self.segments.len());
         let Some(segment) = self.segments.get(at) else {
-            // The checkpoint's segment is gone, with synced records: check the last remaining one.
+            // The checkpoint's segment was lost with synced records: scan the last remaining one.
             return start_of(self.segments.len() - 1);
         };
         if at > 0 && self.is_lost(&checkpoint, at) {
@@ -284,8 +282,8 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Checks every batch from `point` on; the log ends before the first one that is torn or
-    /// damaged. Returns `point`, or a later one if the segments there were deleted ones.
+    /// Verifies every batch from `point` on, and ends the log before the first torn or corrupt one.
+    /// Returns `point`, or a later point if the segments there had been deleted.
     fn scan(
         &mut self,
         mut point: RecoveryPoint,
@@ -301,7 +299,7 @@ impl<R: Runtime> Log<R> {
         loop {
             let next = self.segments.get(at + 1).map(|next| next.start);
             if !recovery.page_cache_trusted && (at > point.at || !point.proven) {
-                // The header may not be on the platter either.
+                // The header may not be durable either.
                 let file = self.segments[at].file(&self.disk, &self.folder)?;
                 recovery.report.no_space |= !rewrite_header(&file)?;
             }
@@ -317,7 +315,8 @@ impl<R: Runtime> Log<R> {
             segment.cache_mut().verified = Verified::from(position);
             active.first_append_ms = has_data.then_some(created_ms.min(recovery.now_ms));
             active.kv_due = good;
-            // An earlier start found synced records missing, and continued the log behind them.
+            // An earlier recovery found synced records missing, and continued the log after the
+            // gap.
             let is_behind_loss = |next: &Segment<_>| {
                 let synced = synced_in.filter(|point| point.segment < next.no);
                 next.start > offset && synced.is_some_and(|point| point.synced == next.start)
@@ -326,7 +325,7 @@ impl<R: Runtime> Log<R> {
                 next.broken.is_none() && (next.start == offset || is_behind_loss(next))
             };
             let goes_on = self.segments.get(at + 1).is_some_and(joins);
-            // A power loss may bring back some files of deleted segments and not others.
+            // A power loss may restore some files of deleted segments but not others.
             let is_deleted = |next: &Segment<_>| next.start <= self.start;
             if !goes_on && self.segments.get(at + 1).is_some_and(is_deleted) {
                 for old in self.segments.drain(..=at).collect::<Vec<_>>() {
@@ -367,9 +366,9 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Checks the batches of one segment from `position` on. Returns where the good ones end, as
-    /// position and offset, and the damage found there. If the page cache is not trusted, the good
-    /// ones are written again.
+    /// Verifies the batches of one segment from `position` on. Returns the end position and end
+    /// offset of the valid batches, and any corruption found there. If the page cache is not
+    /// trusted, the valid batches are rewritten.
     fn scan_segment(
         &self,
         at: usize,
@@ -392,11 +391,11 @@ impl<R: Runtime> Log<R> {
             let accepted = rewriter.next().and_then(|head| {
                 let Some(head) = head else { return Ok(None) };
                 if next.is_some_and(|next| head.base_offset() >= next) {
-                    // The log went on in the next segment: this batch was cut before.
+                    // The log continues in the next segment, so this batch was truncated earlier.
                     return Ok(None);
                 }
-                // Each batch starts where the one before it ends, and epochs never fall. Any other
-                // batch was cut before, and a power loss brought it back.
+                // Offsets are contiguous and epochs never decrease. A batch that violates this was
+                // truncated earlier and restored by a power loss.
                 if head.base_offset() != offset || head.facts.leader_epoch < epoch {
                     let (at, reason) = (Position(batch_at), CorruptReason::Offsets);
                     return Err(Corrupt { at, reason }.into());
@@ -424,7 +423,7 @@ impl<R: Runtime> Log<R> {
 
     fn drop_segments_from(&mut self, at: usize, recovery: &mut Recovery) -> Result<(), LogError> {
         while self.segments.len() > at {
-            let dropped = self.segments.pop().expect("the loop saw one");
+            let dropped = self.segments.pop().expect("checked by the loop condition");
             if dropped.len > FIRST_AT {
                 recovery.report.cut_segments += 1;
                 recovery.report.cut_bytes += dropped.len;

@@ -1,11 +1,11 @@
-//! Repair: the file of a damaged sealed segment is replaced by a copy of a healthy replica's
-//! segment.
+//! Segment repair: replaces the file of a corrupt sealed segment with a healthy replica's copy.
 //!
 //! ```text
-//!  {no}.repair   bytes arrive, checked, synced --rename--> {no}.msg, then the folder is synced
+//!  {no}.repair   received, verified, fsynced --rename--> {no}.msg, then the directory is fsynced
 //! ```
-//! A crash at any moment leaves the old file or the new one, whole; the next start removes an
-//! unfinished one. Readers that have the old file open or mapped keep it: only its name goes.
+//! A crash at any point leaves either the complete old file or the complete new one; the next
+//! startup removes an unfinished file. Readers that have the old file open or mapped can keep using
+//! it.
 
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
@@ -16,33 +16,33 @@ use crate::scan::Hops;
 use crate::segment::{FIRST_AT, path, read_header};
 use crate::verified::Verified;
 
-/// The suffix of the new file's name until the file is whole.
+/// The suffix of the temporary file, until it is complete.
 pub(crate) const SUFFIX: &str = ".repair";
 
-/// Why a segment was not replaced. The old file stays as it is.
+/// The reason why a segment was not replaced. The old file is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplaceError {
-    /// A disk error: try again later, or when there is space.
+    /// An I/O error. Retry later, or when there is space.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The copied bytes are damaged, too: ask another replica.
+    /// The received copy is also corrupt. Try another replica.
     #[error("the copy is {0}")]
     Damaged(#[from] Damage),
-    /// The copied bytes are of another segment, or differ from what the cluster has on record: ask
-    /// another replica.
-    #[error("the copy is not what is on record: {bytes} bytes with checksum {crc:08x}")]
+    /// The received copy is of another segment, or does not match the cluster metadata. Try another
+    /// replica.
+    #[error("the copy does not match the metadata: {bytes} bytes with checksum {crc:08x}")]
     Other {
-        /// How many bytes were copied.
+        /// The number of bytes received.
         bytes: u64,
         /// Their checksum.
         crc: u32,
     },
-    /// The segment is not in the log any more, or cannot be replaced now: look again.
-    #[error("segment {0} has changed meanwhile")]
+    /// The segment is no longer in the log, or cannot be replaced now. Check its state again.
+    #[error("segment {0} changed during the repair")]
     Changed(SegmentNo),
 }
 
-/// A new file for a segment, while its bytes arrive. If it is dropped, the file is removed.
+/// A replacement segment file that is being received. Dropping it removes the file.
 pub struct Replacement<D: Disk> {
     topic_id: TopicId,
     partition: u32,
@@ -52,8 +52,8 @@ pub struct Replacement<D: Disk> {
     file: D::File,
 }
 
-/// A new file that is whole and synced, and does not have the segment's name yet.
-#[must_use = "it takes the damaged file's place by its name only"]
+/// A complete, fsynced replacement file that has not been renamed yet.
+#[must_use = "the corrupt file is replaced only when this file is renamed"]
 pub struct Replaced<D: Disk> {
     wanted: SealedSegment,
     epochs: Vec<(LeaderEpoch, Offset)>,
@@ -68,10 +68,10 @@ struct Temporary<D: Disk> {
 }
 
 impl<D: Disk> Replacement<D> {
-    /// Begins a file for the segment `wanted` in the partition's `folder`.
+    /// Creates a temporary file in the partition's directory for the segment `wanted`.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// An I/O error.
     pub fn new(
         disk: &D,
         folder: &str,
@@ -101,7 +101,7 @@ impl<D: Disk> Replacement<D> {
         })
     }
 
-    /// How many bytes have arrived: the next ones are wanted from here.
+    /// The number of bytes received, which is the position to request next.
     #[must_use]
     pub fn at(&self) -> u64 {
         self.file.len()
@@ -113,16 +113,16 @@ impl<D: Disk> Replacement<D> {
         self.check.next()
     }
 
-    /// Whether all bytes have arrived.
+    /// Whether all bytes have been received.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.at() >= u64::from(self.wanted.bytes)
     }
 
-    /// Takes the next bytes; any past the segment's end are dropped.
+    /// Verifies and appends the next chunk. Bytes after the segment's end are ignored.
     ///
     /// # Errors
-    /// [`ReplaceError`]: begin again, with another replica's bytes.
+    /// [`ReplaceError`]: start again with another replica.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), ReplaceError> {
         let left = u64::from(self.wanted.bytes).saturating_sub(self.at());
         let bytes = &bytes[..bytes.len().min(left as usize)];
@@ -131,10 +131,10 @@ impl<D: Disk> Replacement<D> {
         Ok(())
     }
 
-    /// Compares the whole file with what the cluster has on record, and syncs it.
+    /// Checks the file against the length and checksum in the cluster metadata, and fsyncs it.
     ///
     /// # Errors
-    /// [`ReplaceError`]: begin again, with another replica's bytes.
+    /// [`ReplaceError`]: start again with another replica.
     pub async fn finish(self) -> Result<Replaced<D>, ReplaceError> {
         let bytes = self.at();
         let epochs = self.check.epochs().to_vec();
@@ -158,10 +158,10 @@ impl<D: Disk> Replacement<D> {
 }
 
 impl<D: Disk> Replaced<D> {
-    /// Gives the file the segment's name. Durable once the folder is synced.
+    /// Renames the file to the segment's name. Durable once the directory is fsynced.
     ///
     /// # Errors
-    /// The disk refuses: the old file or the new one has the name.
+    /// An I/O error. Either the old or the new file has the name.
     pub fn publish(mut self) -> Result<(), DiskError> {
         let temporary = &mut self.temporary;
         let to = path(&temporary.folder, temporary.no);
@@ -180,14 +180,14 @@ impl<D: Disk> Temporary<D> {
 impl<D: Disk> Drop for Temporary<D> {
     fn drop(&mut self) {
         if self.is_there {
-            // If this fails, the next start removes the file.
+            // If this fails, the next startup removes the file.
             let _ = self.disk.remove(&self.path());
         }
     }
 }
 
 impl<R: Runtime> Log<R> {
-    /// Begins a new file for the damaged segment `wanted`, as the cluster has it on record.
+    /// Starts a replacement file for the corrupt segment that the metadata describes as `wanted`.
     ///
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
@@ -199,8 +199,8 @@ impl<R: Runtime> Log<R> {
         Ok(Replacement::new(&self.disk, &self.folder, of, wanted)?)
     }
 
-    /// Puts the new file in the damaged one's place. Readers that have the old file open keep it;
-    /// all later reads see the new one. Durable with the next sync job.
+    /// Replaces the corrupt segment file with `new`. Readers that have the old file open keep it;
+    /// all later reads use the new one. Durable after the next sync job.
     ///
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
@@ -210,7 +210,7 @@ impl<R: Runtime> Log<R> {
             return Err(ReplaceError::Changed(wanted.no));
         }
         self.folder_dirty = true;
-        // If `partition.meta` was lost, too, the epoch list was rebuilt without the damaged
+        // If `partition.meta` was also lost, the epoch cache was rebuilt without the corrupt
         // records.
         self.fill_epochs(&new.epochs, wanted.no, wanted.start, wanted.end);
         let published = new.publish();
@@ -219,8 +219,8 @@ impl<R: Runtime> Log<R> {
         Ok(published?)
     }
 
-    /// Says that all of the sealed segment `no` is good. If it was not served because its header
-    /// could not be read, it is from now on.
+    /// Records that the sealed segment `no` is fully verified. If it was not served because its
+    /// header was unreadable, it is served from now on.
     pub fn segment_verified(&mut self, no: SegmentNo) {
         let mut segments = self.segments.iter();
         let broken = segments.find(|one| one.no == no && one.broken.is_some());
@@ -228,7 +228,7 @@ impl<R: Runtime> Log<R> {
             return;
         };
         self.look_anew(no, Some(len));
-        // The epoch list was loaded without this segment.
+        // The epoch cache was loaded without this segment.
         let epochs = self.epochs_of(no, len, end);
         self.fill_epochs(&epochs, no, start, end);
     }
@@ -249,9 +249,9 @@ impl<R: Runtime> Log<R> {
         epochs
     }
 
-    /// Adds the epochs of segment `no`, `[start, end)`, to the list. A sync job publishes the list
-    /// after it has synced the folder: so after a crash the list never has epochs of a new file
-    /// that is gone.
+    /// Merges the epochs of segment `no`, `[start, end)`, into the epoch cache. A sync job writes
+    /// the cache after it fsyncs the directory, so after a crash the cache never has the epochs of
+    /// a lost replacement file.
     fn fill_epochs(
         &mut self,
         found: &[(LeaderEpoch, Offset)],
@@ -263,7 +263,7 @@ impl<R: Runtime> Log<R> {
         self.meta_dirty |= changed;
         let at = self.segments.iter().position(|one| one.no == no);
         let mut before = at.unwrap_or(0);
-        // The epochs of an earlier segment that was repaired before may fit only now.
+        // The epochs of a previously repaired earlier segment may fit only now.
         while changed && before > 0 && self.segments[before - 1].broken.is_none() {
             before -= 1;
             let one = &self.segments[before];
@@ -273,15 +273,15 @@ impl<R: Runtime> Log<R> {
         self.epochs.truncate_start(self.start);
     }
 
-    /// Forgets all that was cached of segment `no`: another file may have its name now. `len` is
-    /// the length of its good bytes, if known.
+    /// Drops all cached state of segment `no`, whose file may have been replaced. `len` is the
+    /// length of its valid data, if known.
     fn look_anew(&mut self, no: SegmentNo, len: Option<u64>) {
         let file = self.disk.open(&path(&self.folder, no));
         let header = file
             .as_ref()
             .map(|file| read_header(file, file.len()).ok().flatten());
         let segment = self.segments.iter_mut().find(|one| one.no == no);
-        let segment = segment.expect("the caller has seen it");
+        let segment = segment.expect("the caller checked that the segment exists");
         if let Some(len) = len
             && let Ok(Some(header)) = header
         {
@@ -298,8 +298,8 @@ impl<R: Runtime> Log<R> {
         self.check();
     }
 
-    /// Whether `wanted` is a sealed segment of this log that no recovery scans again and no
-    /// truncation is about to shorten.
+    /// Whether `wanted` is a sealed segment of this log that recovery will not scan again and that
+    /// has no pending truncation.
     fn may_replace_file(&self, wanted: &SealedSegment) -> bool {
         let same = self
             .sealed(wanted.no)

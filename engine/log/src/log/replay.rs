@@ -1,4 +1,5 @@
-//! Bringing epochs and producer state up to the log end: a snapshot, then the batches behind it.
+//! Rebuilds leader epochs and producer state up to the log end, from a snapshot and the batches
+//! after it.
 
 use highwater_record::BatchHead;
 use highwater_runtime::{Disk, File, Runtime};
@@ -11,19 +12,19 @@ use crate::error::LogError;
 use crate::producer_state::{self, Producers};
 use crate::scan::{Hops, ScanError, fingerprint};
 
-/// What a walk over the log finds.
+/// An item produced by a scan of the log.
 enum Step<'a> {
     /// A batch.
     Batch(&'a BatchHead),
-    /// Records are missing before this offset, below the log start: a power loss brought back a
-    /// deleted segment, but not the one after it. What producers wrote there is unknown, and older
-    /// state would refuse their next batches.
+    /// Records are missing before this offset, below the log start: a power loss restored a deleted
+    /// segment but not its successor. The producer state of that range is unknown, and older state
+    /// would reject the producers' next batches.
     Hole(Offset),
 }
 
 impl<R: Runtime> Log<R> {
-    /// Loads the newest producer snapshot that fits the log; the replay goes on from there
-    /// (kafka rule 25).
+    /// Loads the newest producer snapshot that matches the log. The replay continues from its
+    /// offset (kafka rule 25).
     pub(super) fn load_producers(
         &mut self,
         files: &Files,
@@ -42,7 +43,7 @@ impl<R: Runtime> Log<R> {
         let mut loaded = false;
         for offset in files.snapshots.iter().rev() {
             let is_synced = *offset < recovery.snapshots_synced;
-            // The snapshot at this very offset may not be synced, but it was taken of this log.
+            // A snapshot at exactly this offset may not be synced, but it belongs to this log.
             let is_known = *offset <= recovery.snapshots_synced;
             let mut is_good = *offset <= self.end();
             if is_good && !loaded && *offset >= from {
@@ -59,8 +60,8 @@ impl<R: Runtime> Log<R> {
             }
         }
         self.snapshots.durable.sort_unstable();
-        // The log does not start at 0, and no snapshot tells who wrote before: it may have been
-        // anybody.
+        // The log does not start at 0 and no snapshot covers the earlier records, so any producer
+        // may have written.
         if !loaded && from > Offset::ZERO && !is_empty_at_from {
             self.producers.forget_up_to(producer_state::ANYBODY);
         }
@@ -68,8 +69,8 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// The snapshot at `offset`, if it is whole and fits the log. A `known` one was taken of this
-    /// log: it fits even if damage hides the batch before it.
+    /// Loads the snapshot at `offset` if it is intact and matches the log. A `known` snapshot
+    /// belongs to this log, and matches even if corruption hides the preceding batch.
     fn load_snapshot(&self, offset: Offset, known: bool) -> Option<Producers> {
         let content = self.disk.read(&self.snapshot_path(offset)).ok()?;
         let snapshot = producer_state::decode(&content)?;
@@ -77,12 +78,13 @@ impl<R: Runtime> Log<R> {
         fits.then_some(snapshot.producers)
     }
 
-    /// Whether the batch that ends at the snapshot's offset is the one it was taken after.
+    /// Whether the batch that ends at the snapshot's offset is the one that the snapshot was taken
+    /// after.
     fn fits(&self, snapshot: &producer_state::Snapshot, known: bool) -> bool {
         let Some(last) = snapshot.offset.0.checked_sub(1).map(Offset) else {
             return true;
         };
-        // Segments below the log start may be gone, in any mix.
+        // Any subset of the segments below the log start may be missing.
         let is_deleted = snapshot.offset <= self.start.max(self.segments[0].start);
         let after = self
             .segments
@@ -95,7 +97,7 @@ impl<R: Runtime> Log<R> {
         };
         let end = found.head.end_offset();
         if end > segment.end {
-            // The log was cut inside this batch, and started over there.
+            // The log was reset to an offset inside this batch.
             return is_deleted;
         }
         let len = found.head.len().min(64);
@@ -105,7 +107,8 @@ impl<R: Runtime> Log<R> {
         end == snapshot.offset && (is_unknown || print == Ok(snapshot.print))
     }
 
-    /// The producer table as of `end`: the newest snapshot up to there, and the batches behind it.
+    /// Rebuilds the producer state as of `end` from the newest snapshot up to `end` and later
+    /// batches.
     pub(super) fn producers_at(&self, end: Offset, now_ms: i64) -> Result<Producers, LogError> {
         let first = self.segments[0].start;
         let snapshots = &self.snapshots;
@@ -128,7 +131,7 @@ impl<R: Runtime> Log<R> {
         Ok(producers)
     }
 
-    /// Updates epochs and producers with the batches that they have not seen yet.
+    /// Applies to the epoch cache and the producer state the batches that they do not cover yet.
     pub(super) fn replay(&mut self, recovery: &mut Recovery) -> Result<(), LogError> {
         let end = self.end();
         let epochs_from = recovery.epochs_from.unwrap_or(end);
@@ -151,7 +154,7 @@ impl<R: Runtime> Log<R> {
                     replayed += u64::from(head.facts.producer.is_some());
                 }
             }
-            // The walk may begin earlier, for the epochs. The snapshot covers what producers wrote
+            // The scan may start earlier for the epochs. The snapshot covers the producer state
             // here.
             Step::Hole(end) if end <= producers_from => {}
             Step::Hole(_) => producers = Producers::unknown(),
@@ -163,8 +166,8 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// Calls `see` for each batch in `[from, end)`. Damage hides the rest of its segment; the walk
-    /// goes on with the next one.
+    /// Calls `see` for each batch in `[from, end)`. Corruption hides the rest of its segment; the
+    /// scan continues with the next segment.
     fn walk(
         &self,
         from: Offset,
@@ -183,7 +186,7 @@ impl<R: Runtime> Log<R> {
             let start = match self.seek(segment, reached) {
                 Ok(found) => found.at,
                 Err(crate::ReadError::Disk(error)) => return Err(error.into()),
-                // Nothing is there: the file ends before, or is damaged.
+                // The file ends before this offset, or is corrupt.
                 Err(_) => segment.len,
             };
             let mut hops = Hops::new(&file, start, segment.len).until(segment.end);
@@ -195,7 +198,7 @@ impl<R: Runtime> Log<R> {
                     Ok(None) | Err(ScanError::Corrupt(_)) => break,
                 };
                 if head.end_offset() > segment.end {
-                    // The log was cut inside this batch, and started over there.
+                    // The log was reset to an offset inside this batch.
                     reached = segment.end;
                     break;
                 }
@@ -212,7 +215,7 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// The fingerprint of the last batch; 0 when it is not in the log any more.
+    /// The fingerprint of the last batch, or 0 if that batch is no longer in the log.
     pub(super) fn print_at_end(&self) -> u32 {
         let Some(last) = self.end().0.checked_sub(1).map(Offset) else {
             return 0;

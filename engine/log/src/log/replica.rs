@@ -1,5 +1,5 @@
-//! Replication: followers append the leader's stored batches unchanged, in segments with the same
-//! starts and headers.
+//! Replication: followers append the leader's stored batches unchanged, into segments with the same
+//! start offsets and headers.
 
 use bytes::Bytes;
 use highwater_record::{BatchHead, BatchKind, Corrupt, CorruptReason, StoredBatch};
@@ -12,48 +12,50 @@ use crate::error::{ReadError, ReplicaError};
 use crate::scan::fingerprint;
 use crate::segment::{FIRST_AT, SEGMENT_BYTES_MAX};
 
-/// No log has this many segments: a larger number is damaged.
+/// No log has this many segments, so a larger segment number is corrupt.
 const SEGMENT_NO_MAX: u64 = 1 << 48;
 
-/// Batches for a follower. They are a copy, so the file may be truncated at any time.
+/// Batches read for a follower fetch. They are a copy, so the file may be truncated at any time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSlice {
-    /// The segment that holds the bytes. Without bytes, the segment in which the log goes on.
+    /// The segment that holds `bytes`, or the segment in which the log continues if `bytes` is
+    /// empty.
     pub segment: SegmentPlace,
-    /// Whole stored batches; empty at the log end.
+    /// Complete stored batches; empty at the log end.
     pub bytes: Bytes,
-    /// The offset after the last batch; the asked one when there is none.
+    /// The offset after the last batch, or the requested offset if there is none.
     pub end: Offset,
 }
 
-/// How a leader's batches were appended.
+/// The result of a follower's append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaAppended {
-    /// The log end.
+    /// The new log end offset.
     pub end: Offset,
-    /// A new segment was opened.
+    /// Whether a new segment was created.
     pub rolled: bool,
-    /// How many batches were appended.
+    /// The number of batches appended.
     pub batches: usize,
 }
 
 impl<R: Runtime> Log<R> {
-    /// Whole batches of one segment from `from` on: at most `max_bytes`, but at least one batch.
-    /// `from` is the end of a batch or the log start. Followers read up to the log end, not the
-    /// high watermark.
+    /// Reads complete batches of one segment for a follower fetch: up to `max_bytes`, but at least
+    /// one batch. `from` is a batch boundary or the log start offset. Followers read up to the log
+    /// end offset, not the high watermark.
     ///
-    /// If one segment ends and the next one starts at `from`, the answer is from the later one. If
-    /// that is empty, so is the answer, and its `segment` tells the follower of the roll. At the
-    /// log start the first batch may start before `from`.
+    /// If `from` is a segment boundary, the later segment is read. If that is empty, the result is
+    /// empty and its `segment` informs the follower of the roll. At the log start, the first batch
+    /// may start before `from`.
     ///
     /// # Errors
-    /// See [`ReadError`]. Damage is reported when `from` reaches it; batches before it are served.
+    /// See [`ReadError`]. Corruption is reported when `from` reaches it; earlier batches are
+    /// served.
     pub fn replica_read(&self, from: Offset, max_bytes: usize) -> Result<ReplicaSlice, ReadError> {
         let mut found = self.find(from, self.end(), max_bytes, true)?.copied();
         let segment = &self.segments[self.segment_at(from)];
         if segment.no != self.last().no {
-            // A follower far behind reads bytes that left the page cache since they were written or
-            // checked.
+            // A lagging follower reads bytes that were evicted from the page cache since they were
+            // written or verified.
             found = found.doubted(segment, &self.folder);
         }
         let slice = found.checked()?;
@@ -64,9 +66,9 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    /// Whole batches from `from` on, for a replica that lost them. Also those below the log start
-    /// whose segment is still in the log: the replica's own segments may start earlier. Every frame
-    /// is checked.
+    /// Reads complete batches from `from` for another replica's repair, verifying every frame.
+    /// Batches below the log start are included if their segment is still in the log, because that
+    /// replica's segments may start earlier.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -78,26 +80,28 @@ impl<R: Runtime> Log<R> {
         Ok(found.checked()?.bytes)
     }
 
-    /// The place of the active segment.
+    /// The number, start offset and creation time of the active segment.
     #[must_use]
     pub fn segment_place(&self) -> SegmentPlace {
         self.last().place()
     }
 
-    /// Appends the leader's stored batches `bytes` unchanged; there may be none. `segment` is the
-    /// leader's segment that holds them. If it starts at this log's end, a segment with the same
-    /// number and creation time is opened here too, so that the files are equal byte for byte. If
-    /// the number is used up, the next free one is taken. Otherwise the log rolls only where the
-    /// format's limits demand it, whatever the settings say.
+    /// Appends the leader's stored batches `bytes` unchanged; `bytes` may be empty. Kafka:
+    /// `appendAsFollower`.
     ///
-    /// An empty log may continue at an offset past its end, and may take a batch that holds its log
-    /// start (kafka rule 38).
+    /// `segment` is the leader's segment that holds them. If it starts at this log's end, a local
+    /// segment with the same number and creation time is created, so that the files are
+    /// byte-identical. If that number is taken, the next free one is used. Otherwise the log rolls
+    /// only at the format's limits, regardless of its settings.
     ///
-    /// Every frame is checked before anything is written. No batch may be of an epoch newer than
-    /// `epoch_max`, that of the followed leader. `now_ms` is the wall clock.
+    /// An empty log may continue at an offset after its end, and accepts a batch that contains its
+    /// log start offset (kafka rule 38).
+    ///
+    /// Every frame is verified before anything is written. No batch may have an epoch newer than
+    /// `epoch_max`, the followed leader's epoch. `now_ms` is the wall-clock time.
     ///
     /// # Errors
-    /// See [`ReplicaError`]; no record was appended, unless it is `Failed`.
+    /// See [`ReplicaError`]; no record was appended, except possibly after `Failed`.
     pub fn append_replicated(
         &mut self,
         bytes: &[u8],
@@ -124,13 +128,13 @@ impl<R: Runtime> Log<R> {
                 .append(&[bytes])
                 .map_err(|error| self.replica_refused(error))?;
             let (name, len) = (self.last().name(), self.last().len);
-            assert_eq!(position, len, "somebody else wrote to {name}");
+            assert_eq!(position, len, "{name} was modified outside this log");
             for head in &heads {
                 self.took(head, position, now_ms);
                 position += head.len() as u64;
             }
             self.active.last_print = fingerprint(&bytes[bytes.len() - last.len()..]);
-            // If the first batch starts before the log start, its records from there on are served.
+            // If the first batch starts before the log start offset, keep serving from that offset.
             self.move_start(start.min(self.end()));
         }
         self.check();
@@ -141,22 +145,21 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    /// The number that the next segment gets at least.
+    /// The lowest number that the next segment can get.
     #[must_use]
     pub fn next_segment(&self) -> SegmentNo {
         self.next_segment
     }
 
-    /// A replica has used up all segment numbers below `next`, for example by a truncation. This
-    /// log skips them, so that from the next roll on all replicas have equal files again.
+    /// Skips the segment numbers below `next`, which another replica has consumed, for example in a
+    /// truncation. From the next roll on, all replicas then have identical files again.
     pub fn skip_segments(&mut self, next: SegmentNo) {
         if next.0 < SEGMENT_NO_MAX {
             self.next_segment = self.next_segment.max(next);
         }
     }
 
-    /// Opens the segment for the leader's next bytes if they need a new one; answers whether it
-    /// did.
+    /// Creates a new segment for the fetched batches if they need one. Returns whether it did.
     fn open_for(
         &mut self,
         place: SegmentPlace,
@@ -193,7 +196,7 @@ impl<R: Runtime> Log<R> {
             if self.start < end || !holds_start && at < end {
                 return not_next(end, at);
             }
-            // If the log started over at the batch's offset and then had no space for the batch, it
+            // If the log were reset to the batch's offset and then had no space for the batch, it
             // could end before committed records.
             let needed = len as u64 + FIRST_AT;
             if self.disk.free_bytes().is_ok_and(|free| free < needed) {
@@ -204,8 +207,8 @@ impl<R: Runtime> Log<R> {
         opened.map_err(|error| self.replica_refused(error))
     }
 
-    /// Starts the empty log over at `at`, in a segment with the leader's creation time and, unless
-    /// it is used up, the leader's number.
+    /// Resets the empty log to `at`, in a segment with the leader's creation time and, unless it is
+    /// taken, the leader's segment number.
     fn start_at(&mut self, place: SegmentPlace, at: Offset) -> Result<bool, DiskError> {
         let is_behind = at > self.end();
         let no = place.no.max(self.next_segment);
@@ -216,14 +219,14 @@ impl<R: Runtime> Log<R> {
         Ok(true)
     }
 
-    /// Whether the leader's next bytes need a new segment: where the leader's segment starts at
-    /// this log's end, or the active segment would pass the format's limits.
+    /// Whether the fetched batches need a new segment: the leader's segment starts at this log's
+    /// end, or the active segment would exceed the format's limits.
     fn rolls_for(&self, place: SegmentPlace, last: Offset, len: u64) -> bool {
         let active = self.last();
         if place.start == self.end() {
-            // Segments with the same number and start must have the same header. In a new log the
-            // header is written again (`take_birth`). Any other empty segment may be the only trace
-            // of a truncation: a new segment replaces it.
+            // Segments with the same number and start offset must have the same header. In a new
+            // log the header is rewritten (`take_birth`). Any other empty segment may be the only
+            // evidence of a truncation, so a new segment replaces it.
             let own = active.place();
             let is_other = own.no == place.no && own != place && own.no != SegmentNo(0);
             return !active.is_empty() || place.no >= self.next_segment || is_other;
@@ -251,7 +254,7 @@ impl<R: Runtime> Log<R> {
         Ok(rolls)
     }
 
-    /// Writes the header of segment 0 again, with the leader's creation time. The log never had a
+    /// Rewrites the header of segment 0 with the leader's creation time. The log has never had a
     /// record.
     fn take_birth(&mut self, created_ms: i64) -> Result<(), DiskError> {
         let SegmentPlace { no, start, .. } = self.segment_place();
@@ -279,7 +282,7 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-/// The heads of the batches in `bytes`, each checked down to its last frame.
+/// Verifies every frame of the batches in `bytes`, and returns their headers.
 fn check_batches(bytes: &[u8], epoch_max: LeaderEpoch) -> Result<Vec<BatchHead>, ReplicaError> {
     let mut heads: Vec<BatchHead> = Vec::new();
     let mut rest = bytes;

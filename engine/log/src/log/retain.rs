@@ -1,8 +1,8 @@
-//! Retention: deletes whole segments, oldest first (kafka rule 93), and forgets idle producers.
+//! Retention: deletes whole segments, oldest first (kafka rule 93), and expires idle producers.
 //!
-//! A segment leaves the log at once. Its file is removed later, when the delay is over and
-//! `partition.meta` with the new log start is durable. A power loss may bring back any of the
-//! removed files: recovery ignores records below the log start.
+//! A deleted segment leaves the log immediately. Its file is removed later, once the delay has
+//! passed and `partition.meta` with the new log start offset is durable. A power loss may restore
+//! any of the removed files; recovery ignores records below the log start.
 
 use highwater_runtime::{Disk, DiskErrorKind, Runtime};
 use highwater_types::Offset;
@@ -10,43 +10,43 @@ use highwater_types::Offset;
 use super::{Doomed, Log};
 use crate::error::ReadError;
 
-/// What retention did.
+/// The result of a retention pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retained {
-    /// Segments that left the log.
+    /// The number of segments deleted from the log.
     pub segments: usize,
-    /// How many of them left because of `retention.ms`.
+    /// The number deleted because of `retention.ms`.
     pub by_time: usize,
-    /// How many of them left because of `retention.bytes`.
+    /// The number deleted because of `retention.bytes`.
     pub by_size: usize,
-    /// Their bytes.
+    /// The total size of the deleted segments in bytes.
     pub bytes: u64,
-    /// Whether the active segment was rolled so that its records could go.
+    /// Whether the active segment was rolled so that its records could be deleted.
     pub rolled: bool,
-    /// Files removed from the disk.
+    /// The number of files removed from disk.
     pub files: usize,
 }
 
-/// Why a segment may leave the log.
+/// The reason for deleting a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// It ends below the log start.
+    /// The segment ends below the log start.
     Start,
     Size,
     Time,
 }
 
 impl<R: Runtime> Log<R> {
-    /// Forgets producers that were idle for longer than `producer.id.expiration.ms`; answers how
-    /// many. A forgotten producer may continue with any sequence number.
+    /// Expires producers that were idle for longer than `producer.id.expiration.ms`, and returns
+    /// their number. An expired producer may continue at any sequence number.
     pub fn expire_producers(&mut self, now_ms: i64) -> usize {
         self.producers
             .expire(now_ms, self.config.producer_expiry_ms)
     }
 
-    /// Deletes the segments that the settings do not keep, but nothing at or above `limit`, the
-    /// high watermark. The new log start is durable with the next sync job. Call it when
-    /// [`Log::due`] says so.
+    /// Deletes the segments that exceed the retention settings, but no records at or above `limit`,
+    /// the high watermark. The new log start offset is durable after the next sync job. Call it at
+    /// the time that [`Log::due`] returns. Kafka: `deleteOldSegments`.
     pub fn retain(&mut self, limit: Offset, now_ms: i64) -> Retained {
         let mut retained = Retained::default();
         self.meta_stalled = false;
@@ -73,9 +73,9 @@ impl<R: Runtime> Log<R> {
         retained
     }
 
-    /// As [`Log::retain`], for a follower: deletes only segments that end below the log start,
-    /// which [`Log::follow_start`] moves, and never rolls. Call it when [`Log::due_below_start`]
-    /// says so.
+    /// Like [`Log::retain`] for a follower: never rolls, and deletes only segments that end below
+    /// the log start, which [`Log::follow_start`] advances. Call it at the time that
+    /// [`Log::due_below_start`] returns.
     pub fn retain_below_start(&mut self, limit: Offset, now_ms: i64) -> Retained {
         let mut retained = Retained::default();
         self.meta_stalled = false;
@@ -91,8 +91,8 @@ impl<R: Runtime> Log<R> {
         self.segments.len() > 1 && self.segments[0].end <= self.start
     }
 
-    /// Takes the first segment out of the log, unless the state of some producers is in it only;
-    /// answers whether it did.
+    /// Deletes the first segment, unless it is the only source of some producers' state. Returns
+    /// whether it was deleted.
     fn first_goes(&mut self, limit: Offset, now_ms: i64, retained: &mut Retained) -> bool {
         let is_known = self.producers_are_known_from(self.segments[1].start, limit);
         if is_known {
@@ -119,8 +119,8 @@ impl<R: Runtime> Log<R> {
         (now_ms > expiry_ms).then_some(Cause::Time)
     }
 
-    /// When the newest record of the first segment becomes older than `retention.ms`. A segment
-    /// without timestamps counts from when it was sealed; one with a future timestamp stays.
+    /// The time at which the first segment's newest record exceeds `retention.ms`. A segment
+    /// without timestamps ages from when it was sealed; one with a future timestamp is kept.
     fn expiry_ms_of_first(&self) -> Option<i64> {
         let keep_ms = i64::try_from(self.config.retention_ms?).unwrap_or(i64::MAX);
         let first = &self.segments[0];
@@ -136,7 +136,7 @@ impl<R: Runtime> Log<R> {
         Some(newest.saturating_add(keep_ms))
     }
 
-    /// Takes the first segment out of the log.
+    /// Removes the first segment from the log and schedules its file for deletion.
     fn doom_first(&mut self, now_ms: i64) {
         let first = self.segments.remove(0);
         let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
@@ -169,11 +169,12 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Moves the log start to `offset` (DeleteRecords); durable with the next sync job. Segments
-    /// that end below it go with the next [`Log::retain`].
+    /// Advances the log start offset to `offset` (DeleteRecords). Durable after the next sync job.
+    /// The next [`Log::retain`] deletes the segments that end below it. A lower `offset` has no
+    /// effect.
     ///
     /// # Errors
-    /// [`ReadError::OutOfRange`] when `offset` is past the log end. Going back changes nothing.
+    /// [`ReadError::OutOfRange`] if `offset` is past the log end.
     pub fn delete_before(&mut self, offset: Offset) -> Result<Offset, ReadError> {
         let (start, end) = (self.start, self.end());
         if offset > end {
@@ -188,26 +189,26 @@ impl<R: Runtime> Log<R> {
         Ok(self.start)
     }
 
-    /// The log start that is on the platter: a power loss does not take the log back behind it.
+    /// The durable log start offset. A power loss does not move the log start below it.
     #[must_use]
     pub fn durable_start(&self) -> Offset {
         self.start_published
     }
 
-    /// Whether the last sync job had no space for the log start. No further job begins for that
-    /// alone before [`Log::publish_start`] or retention.
+    /// Whether the last sync job had no space to persist the log start offset. No further job
+    /// starts for that alone until [`Log::publish_start`] is called or retention runs.
     #[must_use]
     pub fn lacks_space_for_start(&self) -> bool {
         self.meta_stalled
     }
 
-    /// Asks the next sync job to make the log start durable, also when the last one had no space
-    /// for it.
+    /// Makes the next sync job persist the log start offset, even if the last job had no space for
+    /// it.
     pub fn publish_start(&mut self) {
         self.meta_stalled = false;
     }
 
-    /// Removes the files whose time has come; answers how many.
+    /// Removes the files of deleted segments that are due. Returns their number.
     fn remove_doomed(&mut self, now_ms: i64) -> usize {
         let mut removed = 0;
         for doomed in std::mem::take(&mut self.doomed) {
@@ -222,8 +223,8 @@ impl<R: Runtime> Log<R> {
         removed
     }
 
-    /// Whether no power loss can make the log need the file again. Leftovers of a truncation must
-    /// be gone first: after a power loss they would take this segment's place.
+    /// Whether recovery from a power loss can no longer need the file. Leftovers of a truncation
+    /// must be removed first, because after a power loss they would take this segment's place.
     fn may_go(&self, doomed: &Doomed) -> bool {
         doomed.end <= self.start_published
             && doomed.syncs <= self.syncs_done
@@ -231,11 +232,11 @@ impl<R: Runtime> Log<R> {
             && self.leftovers_gone <= self.syncs_done
     }
 
-    /// Removes the file of the oldest deleted segment, to make space for `partition.meta` with the
-    /// new log start. Only one file goes at a time, so a power loss leaves no hole.
+    /// Removes the file of the oldest deleted segment, to free space for `partition.meta` with the
+    /// new log start offset. Only one file is removed at a time, so a power loss leaves no gap.
     ///
-    /// Without any `partition.meta` the file stays: after a crash the log would seem to have lost
-    /// all its records. It also stays if a power loss could take the segment after it.
+    /// The file is kept if there is no `partition.meta`, because after a crash the log would appear
+    /// to have lost all its records. It is also kept if a power loss could drop the next segment.
     pub(super) fn remove_oldest_doomed(&mut self) {
         let meta = format!("{}/{}", self.folder, crate::meta::FILE);
         if self.disk.open(&meta).is_err() {
@@ -251,8 +252,8 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// When this log wants [`Log::roll_if_idle`] or [`Log::retain`] next, in wall-clock ms.
-    /// `None`: not before something is appended or deleted.
+    /// The wall-clock time in ms at which [`Log::roll_if_idle`] or [`Log::retain`] is next due.
+    /// `None` if nothing is due before the next append or deletion.
     #[must_use]
     pub fn due(&self, now_ms: i64) -> Option<i64> {
         if self.failed.is_some() {
@@ -270,7 +271,7 @@ impl<R: Runtime> Log<R> {
         times.into_iter().flatten().min()
     }
 
-    /// As [`Log::due`], for a follower: when it wants [`Log::retain_below_start`] next.
+    /// Like [`Log::due`] for a follower: the time at which [`Log::retain_below_start`] is next due.
     #[must_use]
     pub fn due_below_start(&self, now_ms: i64) -> Option<i64> {
         if self.failed.is_some() {
@@ -282,13 +283,13 @@ impl<R: Runtime> Log<R> {
         now.into_iter().chain(file).min()
     }
 
-    /// Takes other settings; they act from the next append, roll or retention on.
+    /// Replaces the settings. They apply from the next append, roll or retention pass.
     pub fn reconfigure(&mut self, config: crate::LogConfig) {
         self.config = config;
     }
 }
 
-/// Removes a file; answers whether it is gone.
+/// Removes a file. Returns true if it no longer exists.
 pub(super) fn try_remove<D: Disk>(disk: &D, path: &str) -> bool {
     match disk.remove(path) {
         Ok(()) => true,

@@ -1,15 +1,15 @@
-//! Writing the unproven tail of a crashed log again, where it stands.
+//! Rewrites the unsynced tail of a log in place during crash recovery.
 //!
-//! A sync that failed leaves bytes that the page cache calls clean and the platter does not have;
-//! a later sync of the same file succeeds and proves nothing. The next process cannot know
-//! whether that happened, so it trusts no byte behind the recovery point: it copies them to its
-//! memory, checks them there, and writes them again at their place. The page cache calls them
-//! dirty then, and the next sync is honest. What is written is what was checked: a page that was
-//! evicted in between may come back from the platter with other bytes.
+//! A failed fsync leaves pages that are marked clean but are not on disk, and a later fsync of the
+//! same file succeeds without writing them. A new process that cannot rule this out trusts no byte
+//! after the recovery point: it copies the bytes into memory, verifies them, and writes them back
+//! at the same position. The pages are then dirty, so the next fsync makes them durable. The
+//! verified copy is written because a page that was evicted in between may be reloaded from disk
+//! with different content.
 //!
-//! Where no sync has failed (`no-failed-sync` in the data folder says so) the walk only checks.
+//! If no fsync has failed (`no-failed-sync` exists in the data directory), the scan only verifies.
 //!
-//! Writing a byte over an equal one can be torn by a power loss anywhere without harm.
+//! Overwriting bytes with identical bytes is safe even if a power loss tears the write.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind, File};
@@ -17,23 +17,23 @@ use highwater_types::Position;
 
 use crate::scan::{Front, ScanError, front};
 
-/// How much is read, checked and written again at once; a larger batch asks for more.
+/// The number of bytes read, verified and rewritten at once, unless a batch is larger.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// A walk over the batches in `[at, end)` of a file.
+/// Verifies, and optionally rewrites, the batches in `[at, end)` of a file.
 pub(super) struct Rewriter<'a, F> {
     file: &'a F,
     end: u64,
     /// The file's bytes from `chunk_at` on.
     chunk: Vec<u8>,
     chunk_at: u64,
-    /// Where the next batch would start: past all batches that were accepted.
+    /// The position after the last accepted batch.
     at: u64,
-    /// Up to where accepted batches were written again.
+    /// The position up to which accepted batches have been rewritten.
     written: u64,
-    /// There was no space to write some of them.
+    /// A rewrite failed because the disk was full.
     no_space: bool,
-    /// Whether accepted batches are written again at all.
+    /// Whether accepted batches are rewritten.
     writes: bool,
     /// Whether checksums are verified; false only for a planted bug.
     checks: bool,
@@ -54,12 +54,13 @@ impl<'a, F: File> Rewriter<'a, F> {
         }
     }
 
-    /// Where the next batch would start.
+    /// The position of the next batch.
     pub(super) fn at(&self) -> u64 {
         self.at
     }
 
-    /// The head of the next whole batch. `None`: the walk's end, or a torn or zero tail there.
+    /// Returns the header of the next complete batch, or `None` at the end or at a torn or zero
+    /// tail.
     pub(super) fn next(&mut self) -> Result<Option<BatchHead>, ScanError> {
         let rest = self.end - self.at;
         let mut want = (BatchHead::PROBE_BYTES as u64).min(rest);
@@ -78,7 +79,7 @@ impl<'a, F: File> Rewriter<'a, F> {
         Ok(None)
     }
 
-    /// Checks every frame of the batch that [`Rewriter::next`] answered, and goes past it.
+    /// Verifies every frame of the batch that [`Rewriter::next`] returned, and advances past it.
     pub(super) fn accept(&mut self, head: &BatchHead) -> Result<(), ScanError> {
         let (at, len, checks) = (self.at, head.len() as u64, self.checks);
         match StoredBatch::parse(self.bytes(len)?, Position(at))? {
@@ -97,13 +98,13 @@ impl<'a, F: File> Rewriter<'a, F> {
         Ok(())
     }
 
-    /// Writes again what was accepted last; answers whether there was space for all of it.
+    /// Rewrites the remaining accepted batches. Returns whether there was space for all rewrites.
     pub(super) fn finish(mut self) -> Result<bool, DiskError> {
         self.write()?;
         Ok(!self.no_space)
     }
 
-    /// `want` bytes or more from the walk's place on, fewer only where the file ends.
+    /// Returns at least `want` bytes from the current position, or fewer at the end of the file.
     fn bytes(&mut self, want: u64) -> Result<&[u8], DiskError> {
         let skip = self.at - self.chunk_at;
         if skip + want > self.chunk.len() as u64 {
@@ -129,7 +130,8 @@ impl<'a, F: File> Rewriter<'a, F> {
     }
 }
 
-/// Writes `bytes` again; answers whether there was space, which only some file systems need.
+/// Rewrites `bytes` in place. Returns false if the disk is full; only some file systems need free
+/// space for this.
 fn rewrite<F: File>(file: &F, at: u64, bytes: &[u8]) -> Result<bool, DiskError> {
     match file.rewrite(at, bytes) {
         Ok(()) => Ok(true),
@@ -138,8 +140,8 @@ fn rewrite<F: File>(file: &F, at: u64, bytes: &[u8]) -> Result<bool, DiskError> 
     }
 }
 
-/// Writes the header of a segment file again; answers whether there was space. A damaged header is
-/// left alone: the next start deals with it.
+/// Rewrites the header of a segment file. Returns false if the disk is full. A corrupt header is
+/// left for the next startup to handle.
 pub(super) fn rewrite_header<F: File>(file: &F) -> Result<bool, DiskError> {
     let mut header = [0; SegmentHeader::LEN];
     let found = file.read_at(0, &mut header)?;

@@ -1,9 +1,8 @@
-//! Rolling: the next segment opens, the old one is sealed.
+//! Segment rolling: seals the active segment and creates the next one.
 //!
-//! Each append first checks whether the active segment must be rolled: (a) 10,000 offsets were
-//! written since the last check and the segment is past 90 % of its limit; (b) the batch would pass
-//! the limit; (c) `segment.ms` has passed, by the timestamps of records or, where they are missing,
-//! by the clock.
+//! An append first rolls the active segment if: (a) 10,000 offsets were written since the last size
+//! check and the segment is over 90 % of its size limit; (b) the batch would exceed the limit; or
+//! (c) `segment.ms` has elapsed, measured by record timestamps or, without them, by the clock.
 
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, DiskErrorKind, File, Runtime};
@@ -13,9 +12,9 @@ use super::Log;
 use crate::error::AppendError;
 use crate::segment::SEGMENT_BYTES_MAX;
 
-/// How many offsets lie between two checks of the segment's size (gate a).
+/// The number of offsets between two checks of the segment's size (condition (a)).
 const CHECK_OFFSETS: u64 = 10_000;
-/// The index keeps offsets as 32 bits, relative to the segment's start.
+/// The index stores offsets in 32 bits, relative to the segment's start offset.
 pub(super) const SEGMENT_OFFSETS_MAX: u64 = i32::MAX as u64;
 
 impl<R: Runtime> Log<R> {
@@ -46,8 +45,8 @@ impl<R: Runtime> Log<R> {
         self.is_old(batch.facts().max_timestamp, now_ms)
     }
 
-    /// Whether `segment.ms` passed: between the first batch's timestamp and `timestamp`, or by
-    /// the clock where timestamps are missing.
+    /// Whether `segment.ms` has elapsed between the first batch's timestamp and `timestamp`, or by
+    /// the clock if either is missing.
     fn is_old(&self, timestamp: i64, now_ms: i64) -> bool {
         let first = self.active.first_timestamp;
         let elapsed_ms = if timestamp >= 0 && first >= 0 {
@@ -58,17 +57,19 @@ impl<R: Runtime> Log<R> {
         u64::try_from(elapsed_ms).is_ok_and(|elapsed_ms| elapsed_ms > self.config.segment_ms)
     }
 
-    /// When the active segment must be rolled although nobody writes; `None` while it is empty.
+    /// The time at which the active segment must be rolled even without appends; `None` if it is
+    /// empty.
     pub(super) fn idle_roll_due_ms(&self) -> Option<i64> {
         let first_ms = self.active.first_append_ms?;
         Some(first_ms.saturating_add(i64::try_from(self.config.segment_ms).unwrap_or(i64::MAX)))
     }
 
-    /// Rolls the active segment if `segment.ms` has passed by the clock; the new one holds only its
-    /// header. Answers whether it rolled.
+    /// Rolls the active segment if `segment.ms` has elapsed by the clock. The new segment contains
+    /// only its header. Returns whether it rolled.
     ///
     /// # Errors
-    /// [`AppendError::Full`]: nothing changed, try again later. Others: the log is offline.
+    /// [`AppendError::Full`]: nothing changed; retry later. After any other error the log is
+    /// offline.
     pub fn roll_if_idle(&mut self, now_ms: i64) -> Result<bool, AppendError> {
         if self.idle_roll_due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return Ok(false);
@@ -76,11 +77,11 @@ impl<R: Runtime> Log<R> {
         self.roll(now_ms)
     }
 
-    /// Seals the active segment and opens the next. Does nothing while the segment is empty or a
-    /// truncation is not durable. Answers whether it rolled.
+    /// Seals the active segment and creates the next one. Does nothing if the segment is empty or a
+    /// truncation is not durable yet. Returns whether it rolled.
     ///
     /// # Errors
-    /// [`AppendError::Full`]: nothing changed. Others: the log is offline.
+    /// [`AppendError::Full`]: nothing changed. After any other error the log is offline.
     pub fn roll(&mut self, now_ms: i64) -> Result<bool, AppendError> {
         if let Some(error) = &self.failed {
             return Err(AppendError::Failed(error.clone()));
@@ -100,15 +101,15 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Opens the next segment at the log end and seals the old one.
+    /// Creates the next segment at the log end offset and seals the old one.
     ///
     /// # Errors
-    /// `Full` left everything as it was; also answered until a truncation is durable.
+    /// After `Full` nothing changed. `Full` is also returned while a truncation is not durable.
     pub(super) fn roll_segment(&mut self, now_ms: i64) -> Result<(), DiskError> {
         self.roll_to(self.next_segment, now_ms)
     }
 
-    /// As [`Log::roll_segment`], with the number and creation time of the new segment.
+    /// Like [`Log::roll_segment`], with the given number and creation time for the new segment.
     pub(super) fn roll_to(&mut self, no: SegmentNo, created_ms: i64) -> Result<(), DiskError> {
         if !self.may_roll() {
             return Err(self.no_space("roll"));
@@ -116,11 +117,11 @@ impl<R: Runtime> Log<R> {
         let old = self.segments.len() - 1;
         let max_timestamp = self.active.max_timestamp;
         self.add_segment(no, self.end(), created_ms)?;
-        // With a second segment there must be a `partition.meta`. Without it recovery could not
-        // tell a first segment that retention deleted from one that was never durable.
+        // A log with a second segment needs `partition.meta`. Without it, recovery could not
+        // distinguish a first segment deleted by retention from one that was never durable.
         self.meta_dirty |= !self.meta_exists;
-        // On a full disk a segment's file goes only if `partition.meta` covers the segment after
-        // it: see `remove_oldest_doomed`.
+        // On a full disk a segment file is removed only if `partition.meta` covers the next
+        // segment: see `remove_oldest_doomed`.
         self.meta_dirty |= self.segments[1].no >= self.synced_below;
         if self.segments[old].is_empty() {
             let empty = self.segments.remove(old);
@@ -140,7 +141,7 @@ impl<R: Runtime> Log<R> {
             .clone()
             .expect("the active segment keeps its file open");
         match file.seal() {
-            // Space that stays reserved is only wasted.
+            // Failing to release preallocated space only wastes it.
             Ok(())
             | Err(DiskError {
                 kind: DiskErrorKind::Full,

@@ -1,4 +1,4 @@
-//! Scrubbing: reads a sealed segment again from the disk, to find damage.
+//! Scrubbing: rereads a sealed segment from disk to detect corruption.
 
 use std::future::Future;
 
@@ -10,11 +10,11 @@ use crate::content::{Content, ContentCheck, Damage, DamageReason};
 use crate::segment::Segment;
 use crate::verified::Verified;
 
-/// How much is read at once, and how much of a segment is sent to another replica at once.
+/// The chunk size for scrub reads and for sending a segment to another replica.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// A check of every byte of one sealed segment. It needs no lock of the log.
-#[must_use = "a segment is good when every piece was read"]
+/// A scrub that verifies every byte of one sealed segment. It does not need the log's lock.
+#[must_use = "a segment is verified only after every chunk has been read"]
 pub struct SegmentReading<R: Runtime> {
     file: FileOf<R>,
     len: u64,
@@ -24,8 +24,7 @@ pub struct SegmentReading<R: Runtime> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Begins to check the sealed segment `no`. `None`: there is no such segment, or it is still
-    /// appended to.
+    /// Starts a scrub of the sealed segment `no`. Returns `None` if it does not exist or is active.
     ///
     /// # Errors
     /// The file cannot be opened.
@@ -43,22 +42,22 @@ impl<R: Runtime> Log<R> {
         }))
     }
 
-    /// Damage was found in segment `no`: none of its bytes is served without a check from now on.
+    /// Records that segment `no` is corrupt, so that its bytes are verified before they are served.
     pub fn distrust(&mut self, no: SegmentNo) {
         if let Some(segment) = self.segments.iter_mut().find(|segment| segment.no == no) {
             let cache = segment.cache_mut();
             cache.verified = Verified::default();
-            // The index may end early because of the damage, or have been built before it.
+            // The index may end early because of the corruption, or may predate it.
             cache.index = None;
         }
     }
 
-    /// Bytes of the sealed segment `no` from position `at` on, at most 1 MiB, for a replica that
-    /// lost them. They are not checked: the receiver checks the whole segment. `None`: there is no
-    /// such segment with that start and end. The future needs no lock of the log.
+    /// Reads up to 1 MiB of the sealed segment `no` from position `at`, for another replica's
+    /// repair. The bytes are not verified: the receiver verifies the whole segment. Returns `None`
+    /// if no segment has that number, start and end. The future does not need the log's lock.
     ///
     /// # Errors
-    /// The file cannot be opened; or, later, read.
+    /// The file cannot be opened. The future fails if it cannot be read.
     #[allow(clippy::type_complexity, reason = "a future inside a result")]
     pub fn piece(
         &self,
@@ -78,8 +77,7 @@ impl<R: Runtime> Log<R> {
         }))
     }
 
-    /// The header of the sealed segment `no`, as it must stand in its file. `None`: there is no
-    /// such segment.
+    /// The expected header bytes of the sealed segment `no`, or `None` if it does not exist.
     #[must_use]
     pub fn header_of(&self, no: SegmentNo) -> Option<Vec<u8>> {
         let segment = self.sealed(no)?;
@@ -87,7 +85,7 @@ impl<R: Runtime> Log<R> {
         Some(header.encode().to_vec())
     }
 
-    /// A segment that takes no records any more.
+    /// Returns segment `no` if it is sealed.
     pub(super) fn sealed(&self, no: SegmentNo) -> Option<&Segment<FileOf<R>>> {
         let (_, sealed) = self.segments.split_last()?;
         sealed.iter().find(|segment| segment.no == no)
@@ -95,11 +93,11 @@ impl<R: Runtime> Log<R> {
 }
 
 impl<R: Runtime> SegmentReading<R> {
-    /// Reads and checks the next MiB; does not block this core while the device works. `Some`: that
-    /// was the last one, and every frame is good.
+    /// Reads and verifies the next MiB without blocking the executor on I/O. Returns `Some` after
+    /// the last chunk if every frame is valid.
     ///
     /// # Errors
-    /// [`Damage`]; also when the device cannot give the bytes.
+    /// [`Damage`] on corruption or an I/O error.
     pub async fn step(&mut self) -> Result<Option<Content>, Damage> {
         let want = (self.len - self.at).min(PIECE_BYTES) as usize;
         self.piece.resize(want, 0);
@@ -122,8 +120,7 @@ impl<R: Runtime> SegmentReading<R> {
     }
 }
 
-/// Reads from `at` on without blocking this core while the device works; answers how many bytes
-/// there were.
+/// Reads at `at` without blocking the executor on I/O. Returns the number of bytes read.
 async fn read_patiently<F: File>(file: &F, at: u64, into: &mut [u8]) -> Result<usize, DiskError> {
     if let Some(fetched) = file.prefetch(at, into.len()) {
         fetched.await?;

@@ -1,4 +1,4 @@
-//! Finding the batch that holds an offset: a floor search in the index, then a short walk.
+//! Finds the batch that contains an offset: a floor lookup in the index, then a short scan.
 
 use highwater_record::{BatchHead, Corrupt};
 use highwater_runtime::{DiskError, File, Kv, Runtime};
@@ -10,11 +10,11 @@ use crate::index::{IndexEntry, KV_BYTES, PositionIndex, delta};
 use crate::scan::{Hops, ScanError};
 use crate::segment::{FIRST_AT, Segment};
 
-/// Timestamps are assumed to be at most this far ahead of the clock. Without this limit a damaged
+/// Timestamps are assumed to be at most this far ahead of the clock. Without this limit a corrupt
 /// segment might never expire.
 const AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
-/// A batch and where it stands.
+/// A batch header with its file and position.
 pub(super) struct Found<F> {
     pub(super) file: F,
     pub(super) at: u64,
@@ -47,8 +47,9 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// A walk of `segment` from the entry that `pick` finds, with that entry; from the first batch
-    /// when it finds none. An entry that hits no batch is not used: the index is built anew.
+    /// Returns a scanner of `segment` that starts at the index entry selected by `pick`, and that
+    /// entry. Without an entry it starts at the first batch. If the entry does not point to its
+    /// batch, the index is rebuilt first.
     pub(super) fn hops_from(
         &self,
         segment: &Segment<FileOf<R>>,
@@ -73,7 +74,7 @@ impl<R: Runtime> Log<R> {
         Ok((walk(segment, &file, picked), picked))
     }
 
-    /// The file of a segment whose header could be read.
+    /// Returns the segment's file, or an error if its header is corrupt.
     pub(super) fn healthy_file(
         &self,
         segment: &Segment<FileOf<R>>,
@@ -107,11 +108,11 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Brings the segment's index into memory: from the key store as far as it is good there,
-    /// the rest by a walk.
+    /// Loads the segment's index into memory: valid entries come from the index store, the rest
+    /// from a scan.
     ///
     /// # Errors
-    /// `Disk`: a sector cannot be read. The index knows what lies before it.
+    /// `Disk` if a sector is unreadable. The index then covers the data before that sector.
     pub(super) fn ensure_index(
         &self,
         segment: &Segment<FileOf<R>>,
@@ -137,8 +138,8 @@ impl<R: Runtime> Log<R> {
         self.build_index(segment, file, index)
     }
 
-    /// Completes `index` by a walk from its last entry on. The index ends early at damage: batches
-    /// behind it are not found, and reads that reach the damage report its place.
+    /// Completes `index` by scanning from its last entry. The index ends at the first corruption:
+    /// later batches are not found, and reads that reach the corruption report its position.
     fn build_index(
         &self,
         segment: &Segment<FileOf<R>>,
@@ -163,7 +164,7 @@ impl<R: Runtime> Log<R> {
                     break;
                 }
                 Ok(None) if hops.is_whole() => break,
-                // The timestamps behind the damage are unknown: take the upper bound.
+                // The timestamps after the corruption are unknown, so use the upper bound.
                 Err(ScanError::Corrupt(_)) | Ok(None) => {
                     max = max.max(self.newest_possible_ms(segment));
                     break;
@@ -191,7 +192,7 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// When a sealed segment was sealed: the creation time of the segment after it.
+    /// The time at which `segment` was sealed: the creation time of the next segment.
     pub(super) fn sealed_ms(&self, segment: &Segment<FileOf<R>>) -> i64 {
         let next = self.segments.iter().find(|next| next.no > segment.no);
         next.map_or(segment.created_ms, |next| next.created_ms)
@@ -227,7 +228,7 @@ impl<R: Runtime> Log<R> {
         if let Some(max) = segment.cache().max_timestamp {
             return Ok(max);
         }
-        // The index was there already, from when the segment was active: walk its last stretch.
+        // The index was built while the segment was active: scan from its last entry.
         let index = segment.cache().index.take().unwrap_or_default();
         self.build_index(segment, &file, index)?;
         Ok(segment.cache().max_timestamp.unwrap_or(-1))
@@ -263,7 +264,7 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-/// A walk of `segment` from the batch that `entry` stands for, or from the first one.
+/// Returns a scanner of `segment` that starts at the batch of `entry`, or at the first batch.
 fn walk<F: File>(segment: &Segment<F>, file: &F, entry: Option<IndexEntry>) -> Hops<F> {
     let Some(entry) = entry else {
         return Hops::new(file, FIRST_AT, segment.len).until(segment.end);

@@ -1,7 +1,8 @@
-//! Producer snapshots: files that spare recovery the replay of the whole log.
+//! Producer state snapshots, which let recovery avoid replaying the whole log.
 //!
-//! Taken when a segment is rolled, at a clean stop, and when enough was appended since the last
-//! one, as part of a sync. A snapshot that cannot be written is no failure: the replay is longer.
+//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job once enough bytes
+//! were appended since the last one. A failed snapshot write is not an error; it only lengthens the
+//! replay.
 
 use highwater_runtime::{Disk, DiskErrorKind, File, Runtime};
 use highwater_types::Offset;
@@ -10,16 +11,16 @@ use super::{FileOf, Log};
 use crate::producer_state;
 
 pub(crate) const SUFFIX: &str = ".producers";
-/// A sync takes a snapshot after this many appended bytes: the bound of a later replay.
+/// A sync job takes a snapshot after this many appended bytes, which bounds the replay.
 const EVERY_BYTES: u64 = 4 << 20;
-/// About how many bytes one producer takes in a snapshot. A large table is written less often.
+/// The approximate snapshot size per producer. Large snapshots are written less often.
 const PRODUCER_BYTES: u64 = 200;
 /// This many of the newest snapshots are kept even if they are not at a segment start.
 const KEPT: usize = 2;
 
 /// The snapshot files of a log.
 pub(crate) struct Snapshots<F> {
-    /// Offsets of files that survive a crash, rising.
+    /// The offsets of durable snapshots, in ascending order.
     pub(crate) durable: Vec<Offset>,
     /// Files that a sync job must make durable.
     pub(crate) pending: Vec<(Offset, F)>,
@@ -38,14 +39,14 @@ impl<F> Default for Snapshots<F> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Whether the next sync job must write a snapshot: enough was appended since the last one.
-    /// Appends do not change an empty table: it can wait for the end of the segment.
+    /// Whether enough was appended since the last snapshot that the next sync job must write one.
+    /// An empty producer state is unchanged by appends, so its snapshot can wait until the roll.
     pub(super) fn snapshot_is_due(&self) -> bool {
         let table_bytes = self.producers.len() as u64 * PRODUCER_BYTES;
         !self.producers.is_empty() && self.snapshots.since_bytes >= EVERY_BYTES.max(table_bytes * 8)
     }
 
-    /// Writes the producer table as of the log end.
+    /// Writes a snapshot of the producer state at the log end offset.
     pub(super) fn take_snapshot(&mut self) {
         self.snapshots.since_bytes = 0;
         let offset = self.end();
@@ -60,7 +61,7 @@ impl<R: Runtime> Log<R> {
         let path = self.snapshot_path(offset);
         let made = match self.disk.create(&path) {
             Err(error) if error.kind == DiskErrorKind::Exists => {
-                // Left by an earlier process, or by records that were cut.
+                // The file is from an earlier process, or from before a truncation.
                 self.disk
                     .remove(&path)
                     .and_then(|()| self.disk.create(&path))
@@ -76,9 +77,9 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Takes over a snapshot file that recovery found; answers false if it is damaged. If its sync
-    /// may have failed, the file is written again in place (see `rewrite`), so that the next sync
-    /// makes it durable. If that fails, the log does not rely on the snapshot.
+    /// Registers a snapshot file that recovery found. Returns false if it is corrupt. If its fsync
+    /// may have failed, the file is rewritten in place (see `rewrite`), so that the next sync job
+    /// makes it durable. If the rewrite fails, the log does not rely on the snapshot.
     pub(super) fn adopt_snapshot(&mut self, offset: Offset, is_synced: bool) -> bool {
         if is_synced {
             self.snapshots.durable.push(offset);
@@ -99,9 +100,9 @@ impl<R: Runtime> Log<R> {
         is_whole
     }
 
-    /// Whether a snapshot covers what producers wrote before `start`, so that the segments there
-    /// may go. It must be at or below `limit`, the high watermark, where no truncation removes it.
-    /// Takes a snapshot if there is none; a sync job makes it durable.
+    /// Whether a snapshot covers the producer state before `start`, so that earlier segments may be
+    /// deleted. It must be at or below `limit`, the high watermark, where truncation cannot remove
+    /// it. Takes a snapshot if there is none; a sync job makes it durable.
     pub(super) fn producers_are_known_from(&mut self, start: Offset, limit: Offset) -> bool {
         let has_snapshot = |log: &Self, most: Offset| {
             let pending = log.snapshots.pending.iter().map(|(offset, _)| offset);
@@ -118,7 +119,8 @@ impl<R: Runtime> Log<R> {
         has_snapshot(self, limit)
     }
 
-    /// The snapshots at `offsets` are durable now: removes older ones that are not needed any more.
+    /// Marks the snapshots at `offsets` as durable, and removes older ones that are no longer
+    /// needed.
     pub(super) fn snapshots_synced(&mut self, offsets: &[Offset]) {
         let snapshots = &mut self.snapshots;
         snapshots
@@ -134,12 +136,12 @@ impl<R: Runtime> Log<R> {
         self.drop_old_snapshots();
     }
 
-    /// Removes snapshots, but keeps those at segment starts, the newest ones, and the oldest one
-    /// that covers all deleted segments: a truncation may take the newer ones.
+    /// Removes old snapshots. Keeps those at segment starts, the newest ones, and the oldest one
+    /// that covers all deleted segments, because a truncation may remove the newer ones.
     pub(super) fn drop_old_snapshots(&mut self) {
         let durable = std::mem::take(&mut self.snapshots.durable);
         let newest_from = durable.len().saturating_sub(KEPT);
-        // A power loss may undo a new log start, and bring deleted segments back.
+        // A power loss may undo a new log start offset and restore deleted segments.
         let published = self.start_published;
         let doomed = self.doomed.iter().filter(|doomed| doomed.end > published);
         let doomed: Vec<Offset> = doomed.map(|doomed| doomed.start).collect();
@@ -162,8 +164,7 @@ impl<R: Runtime> Log<R> {
         self.snapshots.durable = kept;
     }
 
-    /// Removes the snapshots whose offset `is_past` selects. The removal is durable with the next
-    /// sync.
+    /// Removes the snapshots whose offset satisfies `is_past`. Durable after the next sync job.
     pub(super) fn drop_snapshots(&mut self, is_past: impl Fn(&Offset) -> bool) {
         let durable = std::mem::take(&mut self.snapshots.durable);
         let pending = std::mem::take(&mut self.snapshots.pending);

@@ -1,26 +1,26 @@
-//! The small parts of a log's state.
+//! Small types that make up a log's in-memory state.
 
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
-/// What is known of the active segment beyond its file.
+/// The in-memory state of the active segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Active {
-    /// The largest timestamp in it; -1 for none.
+    /// The segment's largest timestamp; -1 for none.
     pub(crate) max_timestamp: i64,
     /// The largest timestamp of its first batch; -1 for none.
     pub(crate) first_timestamp: i64,
-    /// When its first batch came, by the broker's wall clock; `None` while it has none.
+    /// The wall-clock time of the first append; `None` while the segment is empty.
     pub(crate) first_append_ms: Option<i64>,
-    /// The log end when the segment's size was last checked (gate (a) in `roll.rs`).
+    /// The log end offset at the last size check (condition (a) in `roll.rs`).
     pub(crate) roll_checked: Offset,
-    /// The next index entry for the key store is due at this position.
+    /// The position at which the next entry for the index store is due.
     pub(crate) kv_due: u64,
     /// The fingerprint of the log's last batch. It ties a producer snapshot to that batch.
     pub(crate) last_print: u32,
 }
 
 impl Active {
-    /// An active segment without batches that starts at `start`.
+    /// The state of an empty active segment that starts at `start`.
     pub(crate) fn empty(start: Offset) -> Self {
         Self {
             max_timestamp: -1,
@@ -33,7 +33,7 @@ impl Active {
     }
 }
 
-/// A place up to which everything is on the platter, with what was known there.
+/// A point up to which the log is durable, with the log's state at that point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SyncPoint {
     pub(crate) segment: SegmentNo,
@@ -45,12 +45,12 @@ pub(crate) struct SyncPoint {
     pub(crate) epoch_newest: Option<LeaderEpoch>,
 }
 
-/// Bytes or a file past the log end. They are removed only when what replaces them is durable: a
-/// power loss before that must leave the old log.
+/// Bytes or a file after the log end. They are removed only once their replacement is durable, so
+/// that a power loss before then restores the old log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leftover {
     pub(crate) what: Left,
-    /// It starts with a whole batch, which a power loss could bring back into the log.
+    /// The leftover starts with a complete batch, which a power loss could restore into the log.
     pub(crate) has_records: bool,
 }
 
@@ -62,18 +62,18 @@ pub(crate) enum Left {
     Segment { path: String },
 }
 
-/// A deleted segment whose file is still there.
+/// A deleted segment whose file has not been removed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Doomed {
     pub(crate) path: String,
-    /// The first offset that may lie in it.
+    /// The segment's start offset.
     pub(crate) start: Offset,
-    /// The end of the segment. The durable log start must have reached it before the file goes.
+    /// The segment's end offset. The durable log start must reach it before the file is removed.
     pub(crate) end: Offset,
-    /// The number of the segment after it.
+    /// The number of the next segment.
     pub(crate) next: SegmentNo,
-    /// `syncs_done` must have reached this before the file goes: only then is the snapshot durable
-    /// that covers the segment's producers.
+    /// `syncs_done` must reach this value before the file is removed. Only then is the snapshot
+    /// that covers the segment's producers durable.
     pub(crate) syncs: u64,
     pub(crate) due_ms: i64,
 }

@@ -1,8 +1,10 @@
-//! Making appended bytes durable: a job is taken under the lock and awaited outside of it.
+//! Sync jobs, which make appended data durable. A job is created under the log's lock and awaited
+//! outside it.
 //!
-//! A job covers everything appended before it was taken: segment files in order, the names of new
-//! files, the folder's own name, producer snapshots, `partition.meta`. `synced` moves when all
-//! of it is on the platter, so it never counts what a power loss could take.
+//! A job covers everything written before its creation: segment files in order, the directory
+//! entries of new files and of the partition directory, producer snapshots and `partition.meta`.
+//! `synced` advances only when all of these are durable, so it never includes data that a power
+//! loss could drop.
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Kv, KvOp, Runtime};
@@ -11,8 +13,8 @@ use highwater_types::{Offset, SegmentNo};
 use super::{FileOf, Log, SyncPoint};
 use crate::meta::PartitionMeta;
 
-/// The writes that must finish before `synced` may move. A log has at most one job under way.
-#[must_use = "appended records are durable only after the job ran"]
+/// The I/O that must finish before `synced` may advance. A log has at most one job in progress.
+#[must_use = "appended records are durable only after the job has run"]
 pub struct SyncJob<R: Runtime> {
     disk: R::Disk,
     kv: Option<R::Kv>,
@@ -22,7 +24,7 @@ pub struct SyncJob<R: Runtime> {
     files: Vec<FileOf<R>>,
     snapshots: Vec<(Offset, FileOf<R>)>,
     meta: Option<(Bytes, Offset, SegmentNo)>,
-    /// The log started over, so nothing is durable without `partition.meta`: no space for it is an
+    /// The log was reset, so nothing is durable without `partition.meta`. A full disk is then an
     /// error.
     needs_meta: bool,
     kv_ops: Vec<KvOp>,
@@ -36,14 +38,14 @@ pub struct SyncDone {
     point: SyncPoint,
     truncations: u64,
     snapshots: Vec<Offset>,
-    /// The log start and the next segment in the `partition.meta` that was published.
+    /// The log start offset and next segment number in the `partition.meta` that was written.
     meta: Option<(Offset, SegmentNo)>,
     /// There was no space for `partition.meta`.
     meta_full: bool,
 }
 
 impl SyncDone {
-    /// Up to where the log is on the platter.
+    /// The offset up to which the log is durable.
     #[must_use]
     pub fn synced(&self) -> Offset {
         self.point.offset
@@ -51,20 +53,20 @@ impl SyncDone {
 }
 
 impl<R: Runtime> SyncJob<R> {
-    /// The log end when the job was taken: what `synced` will be.
+    /// The log end offset when the job was created, which becomes the new `synced`.
     #[must_use]
     pub fn end(&self) -> Offset {
         self.point.offset
     }
 
-    /// Runs the job. Once begun it must be finished: no timeout around it.
+    /// Runs the job. The future must run to completion: do not cancel it or wrap it in a timeout.
     ///
     /// # Errors
-    /// The disk failed: nothing is known about what is durable. The caller passes the error to
+    /// An I/O error, after which it is unknown what is durable. The caller passes the error to
     /// [`Log::fail`] and later reopens the log.
     pub async fn run(self) -> Result<SyncDone, DiskError> {
-        // File names first: the removal of a snapshot must be durable before new records at its
-        // offsets.
+        // Sync the directory first: a snapshot's removal must be durable before new records at its
+        // offsets are.
         if self.sync_folder {
             self.disk.sync_dir(&self.folder).await?;
         }
@@ -91,8 +93,8 @@ impl<R: Runtime> SyncJob<R> {
         if let Some(kv) = &self.kv
             && !self.kv_ops.is_empty()
         {
-            // Without these index entries a later search scans the segment: no reason to fail the
-            // job.
+            // Ignore errors: without these index entries, a later lookup only has to scan the
+            // segment.
             let _ = kv.write(&self.kv_ops);
         }
         Ok(SyncDone {
@@ -110,7 +112,7 @@ impl<R: Runtime> SyncJob<R> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Whether something is not durable yet that a sync job would make durable.
+    /// Whether the log has changes that a sync job would make durable.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
         self.has_unsynced_bytes()
@@ -127,9 +129,9 @@ impl<R: Runtime> Log<R> {
         last.no > synced.segment || last.len > synced.position
     }
 
-    /// A job that makes everything appended so far durable. `None` when nothing is to do, when
-    /// the log is offline, and while another job is under way: ask again after
-    /// [`Log::finish_sync`].
+    /// Returns a job that makes everything appended so far durable. Returns `None` if there is
+    /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
+    /// again after [`Log::finish_sync`].
     pub fn begin_sync(&mut self) -> Option<SyncJob<R>> {
         let stands_still = self.failed.is_some() || self.tail_in_doubt;
         if self.sync_in_flight || stands_still || !self.needs_sync() {
@@ -184,9 +186,9 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    /// Moves `synced` to where the job's log end was.
+    /// Completes a sync job, and advances `synced` to the log end at the job's creation.
     pub fn finish_sync(&mut self, done: SyncDone) {
-        assert!(self.sync_in_flight, "a sync ended that never began");
+        assert!(self.sync_in_flight, "no sync job is in progress");
         self.sync_in_flight = false;
         self.syncs_done += 1;
         if let Some((start, next_segment)) = done.meta {
@@ -196,7 +198,7 @@ impl<R: Runtime> Log<R> {
         self.meta_dirty |= done.meta_full;
         self.meta_stalled = done.meta_full;
         if done.meta_full {
-            // To make space for `partition.meta`, the oldest deleted file goes first: see `retain`.
+            // Remove the oldest deleted file to free space for `partition.meta`: see `retain`.
             self.remove_oldest_doomed();
         }
         if done.truncations == self.truncations {
@@ -210,7 +212,7 @@ impl<R: Runtime> Log<R> {
         self.check();
     }
 
-    /// The log end, with what a scan up to it would have found.
+    /// The sync point at the current log end.
     pub(super) fn point_at_end(&self) -> SyncPoint {
         let last = self.last();
         SyncPoint {
@@ -224,8 +226,8 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Whether the log needs no `partition.meta`: there is none yet, the log starts at offset 0,
-    /// and it has no epoch but 0.
+    /// Whether the log needs no `partition.meta`: none exists yet, the log starts at offset 0, and
+    /// 0 is its only epoch.
     pub(super) fn meta_is_default(&self) -> bool {
         let first = self.segments[0].start;
         let entries = self.epochs.entries();

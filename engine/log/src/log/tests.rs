@@ -39,7 +39,7 @@ pub(super) fn name() -> TopicPartition {
     }
 }
 
-/// Small segments, so that a test reaches every border.
+/// Uses small segments, so that tests cross segment boundaries.
 pub(super) fn config() -> LogConfig {
     LogConfig {
         segment_bytes: 1500,
@@ -50,10 +50,10 @@ pub(super) fn config() -> LogConfig {
 }
 
 pub(super) fn create(rt: &TestRuntime) -> TestLog {
-    Log::create(rt, None, &name(), TOPIC, config(), NOW_MS).expect("a new folder")
+    Log::create(rt, None, &name(), TOPIC, config(), NOW_MS).expect("a new directory")
 }
 
-/// A log whose folder is durable.
+/// Creates a log whose directory is durable.
 pub(super) fn create_synced(rt: &TestRuntime) -> TestLog {
     let mut log = create(rt);
     sync(rt, &mut log);
@@ -83,7 +83,7 @@ pub(super) fn try_open(
     Log::open(rt, None, &name(), options, NOW_MS)
 }
 
-/// A batch of records with these values, all stamped `timestamp`.
+/// A batch of records with these values, all with `timestamp`.
 pub(super) fn batch_at(values: &[&str], timestamp: i64) -> StagedBatch {
     build(values, timestamp, None)
 }
@@ -119,10 +119,10 @@ pub(super) fn build(values: &[&str], timestamp: i64, producer: Option<Producer>)
 pub(super) fn append(log: &mut TestLog, values: &[&str]) -> Appended {
     let epoch = log.epoch_newest().unwrap_or_default();
     log.append(&mut batch(values), epoch, NOW_MS)
-        .expect("the disk takes it")
+        .expect("the append succeeds")
 }
 
-/// Appends until a segment was rolled `count` times more.
+/// Appends until the log has rolled `count` more times.
 pub(super) fn append_until_rolled(log: &mut TestLog, count: usize) {
     let wanted = log.segments().count() + count;
     for _ in 0..1000 {
@@ -137,7 +137,7 @@ pub(super) fn append_until_rolled(log: &mut TestLog, count: usize) {
     );
 }
 
-/// Reads and checks all of segment `no`; `None` when it is not sealed.
+/// Scrubs segment `no`. Returns `None` if it is not sealed.
 pub(super) fn content_of(rt: &TestRuntime, log: &TestLog, no: SegmentNo) -> Option<Content> {
     let mut reading = log.reading(no).expect("it opens")?;
     rt.block_on(async {
@@ -161,10 +161,10 @@ pub(super) fn sync(rt: &TestRuntime, log: &mut TestLog) {
 pub(super) fn records_below(log: &TestLog, limit: Offset) -> Vec<(u64, String)> {
     let (mut at, mut out) = (log.start(), Vec::new());
     while at < limit {
-        let slice = log.read(at, limit, 300, true).expect("the log is whole");
+        let slice = log.read(at, limit, 300, true).expect("the log is intact");
         assert!(
             slice.end > at,
-            "a read at {at} below {limit} answers nothing"
+            "a read at {at} below {limit} returns nothing"
         );
         out.extend(records_of(&slice.bytes, at));
         at = slice.end;
@@ -203,7 +203,7 @@ pub(super) fn values(log: &TestLog) -> Vec<String> {
     records(log).into_iter().map(|(_, value)| value).collect()
 }
 
-/// No rule of the disk was broken.
+/// Asserts that the simulated disk detected no contract violation.
 pub(super) fn assert_no_violations(rt: &TestRuntime) {
     let violations = rt.disk().take_violations();
     assert!(violations.is_empty(), "{violations:#?}");

@@ -1,14 +1,14 @@
-//! Truncation: moves the log end back to a batch border, and all state that depends on it.
+//! Truncation: moves the log end back to a batch boundary, and updates all dependent state.
 //!
 //! ```text
 //! 5.msg  a b c d e                5.msg  a b [c d e]               5.msg  a b
-//!                 truncate_to(c)  6.msg  x y         sync, and on  6.msg  x y z
+//!                 truncate_to(c)  6.msg  x y         sync, append  6.msg  x y z
 //! ```
 //!
-//! Cut records are not overwritten. A power loss could bring some of them back among the new ones,
-//! and whole batches of both would pass for one log. So the log goes on in a new segment, and the
-//! cut records are removed once that segment is durable: a power loss leaves either the old log or
-//! the new one. The new segment also tells recovery that a checkpoint is older than the truncation.
+//! Truncated records are never overwritten: a power loss could mix old and new batches into what
+//! looks like one valid log. Instead the log continues in a new segment, and the truncated records
+//! are removed once that segment is durable, so a power loss leaves either the old log or the new
+//! one. The new segment also shows recovery that a checkpoint predates the truncation.
 
 use highwater_runtime::{DiskErrorKind, File, Runtime};
 use highwater_types::Offset;
@@ -19,21 +19,21 @@ use crate::producer_state::Producers;
 use crate::scan::Hops;
 use crate::segment::{FIRST_AT, Segment};
 
-/// Where a log is cut.
+/// The point at which a log is truncated.
 #[derive(Clone, Copy, Debug)]
 struct Border {
-    /// The index of the segment that holds the border.
+    /// The index of the segment that contains the point.
     at: usize,
-    /// The new log end.
+    /// The new log end offset.
     cut: Offset,
-    /// How many bytes of that segment's file stay.
+    /// The number of bytes to keep in that segment's file.
     position: u64,
-    /// Whether a batch starts at `position`. If not, damage hides the border, and the whole file
-    /// stays.
+    /// Whether a batch starts at `position`. If not, corruption hides the batch boundary, and the
+    /// whole file is kept.
     is_batch: bool,
 }
 
-/// Timestamps of a segment up to some place; -1 for none.
+/// The largest and first timestamps of a segment prefix; -1 for none.
 #[derive(Clone, Copy, Debug)]
 struct Stamps {
     max: i64,
@@ -43,24 +43,26 @@ struct Stamps {
 const NO_STAMPS: Stamps = Stamps { max: -1, first: -1 };
 
 impl<R: Runtime> Log<R> {
-    /// Truncates the log to the last batch border at or before `end`, or to `end` itself if damage
-    /// hides that border; answers the new log end. If this is before the log start, the log starts
-    /// over, empty, at `end`: see [`Log::restart`]. Epochs that start at or after the new end are
-    /// forgotten even if no record is cut (kafka rule 30). Durable with the next sync job; appends
-    /// may usually continue before it, and are refused where they may not.
+    /// Truncates the log to the last batch boundary at or before `end`, or to `end` itself if
+    /// corruption hides that boundary. Returns the new log end offset.
     ///
-    /// The caller has dropped every [`crate::ReadSlice`] that reaches past `end`: the files are
-    /// shortened when a sync job ends, or at once.
+    /// If that is before the log start, the log is reset to an empty log at `end`: see
+    /// [`Log::restart`]. Epochs that start at or after the new end are removed even if no record is
+    /// (kafka rule 30). Durable after the next sync job. Appends may usually continue before then,
+    /// and are rejected when that is unsafe.
+    ///
+    /// The caller must have dropped every [`crate::ReadSlice`] that extends past `end`, because the
+    /// files are shortened either immediately or when a sync job finishes.
     ///
     /// # Errors
-    /// `Full`: nothing changed. Others: the log is offline, reopen it.
+    /// After `Full` nothing changed. After any other error the log is offline: reopen it.
     pub fn truncate_to(&mut self, end: Offset, now_ms: i64) -> Result<Offset, LogError> {
         self.cut(end, now_ms, true)
     }
 
-    /// As [`Log::truncate_to`], for records that readers may have mapped, as after an unclean
-    /// election. No file is shortened. The cut records stay past the end of their segment, where
-    /// nobody reads them, until the segment is deleted or a recovery cuts them.
+    /// Like [`Log::truncate_to`], but shortens no file, for records that readers may have mapped,
+    /// as after an unclean election. The truncated records remain unread after the end of their
+    /// segment until the segment is deleted or recovery removes them.
     ///
     /// # Errors
     /// As [`Log::truncate_to`].
@@ -86,12 +88,12 @@ impl<R: Runtime> Log<R> {
         now_ms: i64,
         may_shorten: bool,
     ) -> Result<(), LogError> {
-        // Everything is read before anything changes. An empty table stays empty, without a walk
-        // through the whole log.
+        // Do all reads before changing anything. An empty producer state stays empty, which avoids
+        // a scan of the whole log.
         let producers = match self.producers.is_empty() {
             true => self.producers.clone(),
             false => match self.producers_at(end, now_ms) {
-                // An unreadable sector must not stop a replica: it is repaired from its leader
+                // An unreadable sector must not stop the replica; it is repaired from the leader
                 // later.
                 Err(LogError::Disk(_)) => Producers::unknown(),
                 found => found?,
@@ -99,7 +101,7 @@ impl<R: Runtime> Log<R> {
         };
         let border = self.border(end);
         if end < self.start || border.cut < self.start {
-            // Nothing remains, not even of the batch that holds the log start.
+            // No records remain, not even the batch that contains the log start offset.
             self.restart_at(self.next_segment, end, now_ms)?;
             self.awaits_sync = true;
         } else {
@@ -108,7 +110,8 @@ impl<R: Runtime> Log<R> {
                 && border.at + 1 == self.segments.len()
                 && border.position > FIRST_AT;
             match self.cut_at(border, now_ms, may_shorten) {
-                // Records that no checkpoint counts may be cut in place, which takes no space.
+                // Records that no checkpoint covers may be truncated in place, which needs no
+                // space.
                 Err(LogError::Disk(error))
                     if error.kind == DiskErrorKind::Full
                         && may_shorten
@@ -121,7 +124,7 @@ impl<R: Runtime> Log<R> {
             self.awaits_sync |= is_second;
         }
         let before = std::mem::replace(&mut self.producers, producers);
-        // Batches from below the log start may be in no file any more: the old table has them.
+        // Batches below the log start may no longer be in any file, but the old state has them.
         self.producers.recall(before, end);
         let end = self.end();
         self.drop_snapshots(|offset| *offset > end);
@@ -130,8 +133,8 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// The start of the batch that holds `end`, or `end` itself if damage or an unreadable sector
-    /// hides that batch.
+    /// The start of the batch that contains `end`, or `end` itself if corruption or an unreadable
+    /// sector hides that batch.
     fn border(&self, end: Offset) -> Border {
         let at = self.segment_at(end);
         let segment = &self.segments[at];
@@ -151,18 +154,18 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Ends the log at `border` and opens the segment in which it goes on.
+    /// Ends the log at `border` and creates the segment in which it continues.
     fn cut_at(&mut self, border: Border, now_ms: i64, may_shorten: bool) -> Result<(), LogError> {
         let Border {
             at, cut, position, ..
         } = border;
         if !border.is_batch {
-            // The cut records stay in their file. Until a sync has made the next segment durable, a
-            // restart must recover from the same checkpoint as before the truncation.
+            // The truncated records stay in their file. Until the next segment is durable, recovery
+            // must start from the same checkpoint as before the truncation.
             let known = self.checkpoint();
             self.opened.get_or_insert(known);
         }
-        // A segment that keeps no batch is removed whole.
+        // A segment with no remaining batch is removed entirely.
         let (kept, position) = match (position > FIRST_AT, at.checked_sub(1)) {
             (true, _) => (Some(at), position),
             (false, Some(before)) => (Some(before), self.segments[before].len),
@@ -172,10 +175,10 @@ impl<R: Runtime> Log<R> {
             Some(kept) => self.stamps_before(&self.segments[kept], position),
             None => NO_STAMPS,
         };
-        // The creation time comes from the records that stay, not from the clock: so replicas that
-        // are truncated alike go on in equal files. It is not before the newest of these records,
-        // unless that is in the future: retention uses it for records without a known time
-        // (`sealed_ms`).
+        // Derive the creation time from the remaining records, not the clock, so that replicas
+        // truncated at the same offset continue with identical files. It is no earlier than the
+        // newest remaining record, unless that is in the future, because retention uses it for
+        // records without a known timestamp (`sealed_ms`).
         let newest = kept.filter(|_| stamps.first >= 0);
         let newest = newest.map(|kept| stamps.max.max(self.segments[kept].created_ms));
         let born_ms = newest.map_or(now_ms, |newest| newest.min(now_ms));
@@ -241,18 +244,18 @@ impl<R: Runtime> Log<R> {
             has_records: true,
         });
         match file.seal() {
-            // Space that stays reserved is only wasted.
+            // Failing to release preallocated space only wastes it.
             Err(error) if error.kind != DiskErrorKind::Full => Err(error.into()),
             _ => Ok(()),
         }
     }
 
-    /// Whether nothing behind `border` was synced, so that no checkpoint can count it.
+    /// Whether nothing after `border` was synced, so that no checkpoint can cover it.
     fn is_unknown(&self, border: Border) -> bool {
         border.is_batch && border.at + 1 == self.segments.len() && border.cut >= self.synced.offset
     }
 
-    /// Cuts the active file in place. Nothing is appended to it before a sync.
+    /// Truncates the active segment's file in place. Appends are blocked until the next sync.
     fn cut_in_place(&mut self, border: Border) -> Result<(), LogError> {
         let Border {
             at, cut, position, ..
@@ -284,7 +287,7 @@ impl<R: Runtime> Log<R> {
         Ok(())
     }
 
-    /// The timestamps of the batches of `segment` before `position`. If the segment is damaged or
+    /// The timestamps of the batches of `segment` before `position`. If the segment is corrupt or
     /// unreadable, `max` is an upper bound and `first` is -1.
     fn stamps_before(&self, segment: &Segment<FileOf<R>>, position: u64) -> Stamps {
         let unknown = Stamps {

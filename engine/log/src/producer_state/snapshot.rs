@@ -1,4 +1,4 @@
-//! The producer table as a file: every producer with all its remembered batches.
+//! The producer snapshot file format: every producer with its retained batches.
 //!
 //! ```text
 //! "HWPS" | version u8 (3) | offset u64 | print u32 | forgotten i64 | count u32
@@ -7,11 +7,11 @@
 //! | crc u32
 //! ```
 //!
-//! `offset` is the end of the log that the table covers. `print` is the fingerprint of the batch
-//! that ends there: after a truncation another batch may end at the same offset. `forgotten` is the
-//! largest id of a producer that may have written and be missing, -1 for none. In version 2 it is a
-//! u8, which is 1 when any producer may be missing; version 1 has no such field. Specified in
-//! `docs/format/log.md`.
+//! `offset` is the log end offset that the snapshot covers. `print` is the fingerprint of the batch
+//! that ends there, because after a truncation another batch may end at the same offset.
+//! `forgotten` is the largest id of a producer whose state may be missing, or -1 for none. In
+//! version 2 it is a u8, which is 1 if any producer may be missing; version 1 has no such field.
+//! Specified in `docs/format/log.md`.
 
 use bytes::{BufMut, Bytes};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
@@ -22,7 +22,8 @@ use crate::coding::{self, Opened, Take};
 const MAGIC: [u8; 4] = *b"HWPS";
 const VERSION: u8 = 3;
 
-/// Encodes the table of a log that ends at `offset` with the batch of fingerprint `print`.
+/// Encodes the producer state of a log that ends at `offset`. `print` is the fingerprint of the
+/// last batch.
 pub(crate) fn encode(producers: &Producers, offset: Offset, print: u32) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
     out.put_u64(offset.0);
@@ -45,7 +46,7 @@ pub(crate) fn encode(producers: &Producers, offset: Offset, print: u32) -> Bytes
     coding::finish(out)
 }
 
-/// What a snapshot file holds.
+/// A decoded producer snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     pub(crate) offset: Offset,
@@ -53,7 +54,8 @@ pub(crate) struct Snapshot {
     pub(crate) producers: Producers,
 }
 
-/// Decodes a snapshot file; `None` when it is damaged or of a newer version: it is rebuilt.
+/// Decodes a snapshot file. Returns `None` if it is corrupt or has a newer version; the caller then
+/// rebuilds the state.
 pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
     let mut version = VERSION;
     let body = loop {

@@ -1,4 +1,4 @@
-//! Producer state: every case of kafka rules 72-80, and the snapshot's bytes.
+//! Tests of sequence and epoch validation (kafka rules 72-80), expiry and the snapshot format.
 
 use highwater_record::{BatchFacts, BatchHead, BatchKind, Producer};
 use highwater_types::LeaderEpoch;
@@ -67,19 +67,19 @@ fn a_producer_that_never_wrote_starts_at_0_unless_it_may_be_forgotten() {
     let mut table = table_of(&[(0, 0, 0, 2)]);
     let (first, second) = (head(8, 0, 0, 2, 1), head(8, 0, 1, 2, 1));
     assert_eq!(check(&table, &first), Ok(None));
-    let passes = "the first batch was refused, and the second one was in flight";
+    let passes = "the first batch was rejected, and the second one was in flight";
     assert!(check(&table, &second).is_err(), "{passes}");
     assert_eq!(table.expire(DAY_MS as i64 + 1, DAY_MS), 1);
     assert!(
         check(&table, &second).is_err(),
-        "it is newer than who expired"
+        "its id is above all expired ids"
     );
     assert_eq!(
         check(&table, &head(6, 0, 1, 2, 1)),
         Ok(None),
         "it may have expired"
     );
-    let snapshot = decode(&encode(&table, Offset(2), 1)).expect("it is whole");
+    let snapshot = decode(&encode(&table, Offset(2), 1)).expect("it is intact");
     assert_eq!(
         snapshot.producers.forgotten,
         ProducerId(7),
@@ -88,7 +88,7 @@ fn a_producer_that_never_wrote_starts_at_0_unless_it_may_be_forgotten() {
 }
 
 #[test]
-fn older_snapshots_are_read_and_tell_less_of_who_is_missing() {
+fn older_snapshot_versions_are_read_with_a_coarser_forgotten_id() {
     let table = table_of(&[(0, 0, 0, 2)]);
     let new = encode(&table, Offset(2), 1).to_vec();
     for (version, flag, forgotten) in [
@@ -142,7 +142,7 @@ fn sequences_wrap_to_0() {
 }
 
 #[test]
-fn a_newer_epoch_starts_at_0_and_an_older_one_is_refused() {
+fn a_newer_epoch_starts_at_0_and_an_older_one_is_rejected() {
     let table = table_of(&[(3, 0, 0, 2)]);
     assert_eq!(check(&table, &head(7, 4, 0, 2, 1)), Ok(None));
     assert!(check(&table, &head(7, 4, 2, 2, 1)).is_err());
@@ -174,7 +174,7 @@ fn a_marker_raises_the_epoch_and_leaves_no_batch() {
 }
 
 #[test]
-fn a_forgotten_producer_goes_on_at_the_batch_that_was_refused() {
+fn a_forgotten_producer_resumes_at_its_rejected_batch() {
     let refuse = |table: &mut Producers, head: &BatchHead| {
         table.refuse(&head.facts.producer.expect("it has one"));
     };
@@ -184,7 +184,7 @@ fn a_forgotten_producer_goes_on_at_the_batch_that_was_refused() {
     assert_eq!(check(&table, &batches[0]), Ok(None), "the one before it");
     refuse(&mut table, &batches[0]);
     refuse(&mut table, &batches[2]);
-    let refusal = check(&table, &batches[1]).expect_err("it was in flight behind the first one");
+    let refusal = check(&table, &batches[1]).expect_err("it was in flight after the first one");
     assert!(matches!(
         refusal,
         ProducerRefusal::OutOfOrder { expected: 40, .. }
@@ -197,7 +197,7 @@ fn a_forgotten_producer_goes_on_at_the_batch_that_was_refused() {
     assert_eq!(
         check(&table, &head(7, 1, 0, 0, 1)),
         Ok(None),
-        "it gave up and began anew"
+        "the producer gave up and started again"
     );
     table.appended(&batches[0], 0);
     assert_eq!(check(&table, &batches[1]), Ok(None));
@@ -208,18 +208,18 @@ fn a_forgotten_producer_goes_on_at_the_batch_that_was_refused() {
 }
 
 #[test]
-fn what_was_refused_is_first_also_where_sequences_wrap() {
+fn a_rejected_batch_stays_first_across_a_sequence_wrap() {
     let mut table = Producers::unknown();
     let (last, first) = (head(7, 0, i32::MAX, 0, 1), head(7, 0, 0, 0, 1));
     for head in [&first, &last] {
         table.refuse(&head.facts.producer.expect("it has one"));
     }
-    check(&table, &first).expect_err("it was in flight behind the other one");
+    check(&table, &first).expect_err("it was in flight after the other one");
     assert_eq!(check(&table, &last), Ok(None));
 }
 
 #[test]
-fn a_new_producer_that_was_refused_is_not_passed_when_others_are_forgotten() {
+fn a_new_producers_rejected_batch_is_not_overtaken_when_others_are_forgotten() {
     let mut table = Producers::default();
     let batches = [0, 1].map(|sequence| head(7, 0, sequence, 0, 1));
     table.refuse(&batches[0].facts.producer.expect("it has one"));
@@ -227,7 +227,7 @@ fn a_new_producer_that_was_refused_is_not_passed_when_others_are_forgotten() {
     let mut next = Producers::unknown();
     next.replaces(&table);
     for table in [table, next] {
-        check(&table, &batches[1]).expect_err("it was in flight behind the first one");
+        check(&table, &batches[1]).expect_err("it was in flight after the first one");
         assert_eq!(check(&table, &batches[0]), Ok(None));
     }
 }
@@ -240,7 +240,7 @@ fn an_idle_producer_is_forgotten_by_the_brokers_clock() {
     assert_eq!(table.expire(late - 1, DAY_MS), 0);
     assert!(
         check(&table, &gap).is_err(),
-        "it is known as long as it is there"
+        "it is known as long as the file exists"
     );
     assert_eq!(table.expire(late, DAY_MS), 1);
     assert_eq!(check(&table, &gap), Ok(None));
@@ -248,7 +248,7 @@ fn an_idle_producer_is_forgotten_by_the_brokers_clock() {
 }
 
 #[test]
-fn a_snapshot_keeps_everything_and_notices_every_damage() {
+fn a_snapshot_round_trips_and_detects_all_corruption() {
     let batches: Vec<_> = (0..6).map(|i| (4, i, i as u64, 1)).collect();
     let mut table = table_of(&batches);
     table.appended(&head(9, -1, -1, 6, 1), 55);
@@ -260,7 +260,7 @@ fn a_snapshot_keeps_everything_and_notices_every_damage() {
     };
     assert_eq!(decode(&bytes), Some(snapshot));
     for cut in 0..bytes.len() {
-        assert_eq!(decode(&bytes[..cut]), None, "cut at {cut}");
+        assert_eq!(decode(&bytes[..cut]), None, "truncated at {cut}");
     }
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.to_vec();

@@ -1,4 +1,4 @@
-//! Every record is encoded and decoded, cut, and damaged.
+//! Round-trips every record type, and decodes truncated and corrupted encodings.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -8,7 +8,7 @@ use crate::state::MetadataState;
 
 const ROUNDS: u64 = 50_000;
 
-/// One record of each kind, in an order that fits.
+/// One record of each kind, in an order that can be applied.
 fn every_record() -> Vec<MetadataRecord> {
     let id = TopicId([7; 16]);
     let change = |key: &str, value: Option<&str>| ConfigChange {
@@ -103,12 +103,12 @@ fn sealed(no: u64, start: u64, end: u64) -> SealedSegment {
 }
 
 #[test]
-fn every_record_comes_back_and_no_cut_of_them_does() {
+fn every_record_round_trips_and_no_prefix_decodes() {
     let records = every_record();
     let encoded = encode_all(&records);
     assert_eq!(decode_all(&encoded), Some(records));
     for cut in 0..encoded.len() {
-        assert_eq!(decode_all(&encoded[..cut]), None, "cut at byte {cut}");
+        assert_eq!(decode_all(&encoded[..cut]), None, "truncated at byte {cut}");
     }
 }
 
@@ -143,7 +143,8 @@ fn bytes_of_a_commit_are_golden() {
 fn a_partition_of_version_2_is_read() {
     let mut bytes = vec![2, 0, 0, 0, 1, 5];
     bytes.extend([7; 16]);
-    // Partition 1, led by broker 2 in epoch 3, its 4th state; two replicas, one in sync, one eligible.
+    // Partition 1, leader 2, leader epoch 3, partition epoch 4; two replicas, one in the ISR and
+    // one in the ELR.
     let numbers = [1, 2, 3, 4].map(|number: u32| number.to_be_bytes());
     bytes.extend(numbers.as_flattened());
     bytes.extend([0, 2, 0, 0, 0, 1, 0, 0, 0, 2, 0, 1, 0, 0, 0, 2]);
@@ -184,7 +185,7 @@ fn a_partition_of_version_3_is_version_4_without_its_end() {
 }
 
 #[test]
-fn segments_that_no_log_has_are_not_taken() {
+fn invalid_segment_lists_are_rejected() {
     let taken = |segments| {
         let record = MetadataRecord::SegmentsSealed {
             id: TopicId([7; 16]),
@@ -198,13 +199,13 @@ fn segments_that_no_log_has_are_not_taken() {
     assert!(!taken(vec![sealed(2, 4, 4)]), "an empty one");
     assert!(
         !taken(vec![sealed(2, 4, 8), sealed(3, 7, 10)]),
-        "two of one offset"
+        "overlapping segments"
     );
     assert!(!taken(vec![sealed(2, 4, u64::MAX)]), "no such offset");
 }
 
 #[test]
-fn a_state_comes_back_from_its_records() {
+fn a_state_round_trips_through_its_records() {
     let mut state = MetadataState::default();
     for record in &every_record()[..10] {
         state.apply(record).expect("they fit");
@@ -217,7 +218,7 @@ fn a_state_comes_back_from_its_records() {
 }
 
 #[test]
-fn damaged_commits_never_panic_and_what_is_taken_is_what_would_be_written() {
+fn corrupt_commits_never_panic_and_accepted_ones_re_encode_identically() {
     let all = every_record();
     let mut taken = 0;
     for round in 0..ROUNDS {
@@ -242,12 +243,12 @@ fn damaged_commits_never_panic_and_what_is_taken_is_what_would_be_written() {
         }
         let mut state = MetadataState::default();
         for record in &found {
-            // A record that does not fit is refused, and changes nothing.
+            // An inconsistent record is rejected and changes nothing.
             let before = state.clone();
             if state.apply(record).is_err() {
                 assert_eq!(state, before, "round {round}: {record:?}");
             }
         }
     }
-    assert!(taken > 1_000, "{taken} taken");
+    assert!(taken > 1_000, "only {taken} decoded");
 }

@@ -1,4 +1,5 @@
-//! What the controller does about brokers and their partitions.
+//! Controller commands for brokers and partitions: registration, fencing, ISR changes, elections
+//! and reassignments.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -30,44 +31,45 @@ impl<R: Runtime> Metadata<R> {
         self.shared.ledger.lock().leader(self.broker())
     }
 
-    /// The number of the last commit that is visible here.
+    /// The log index of the last commit visible on this node.
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.shared.ledger.lock().applied()
     }
 
-    /// The newest commit that this broker's partitions, settings and groups already follow; `None`
-    /// while newer ones are being carried out.
+    /// The index of the latest commit published to this broker's partitions, settings and groups;
+    /// `None` while newer commits are still being published.
     #[must_use]
     pub fn acted(&self) -> Option<u64> {
         self.shared.ledger.acted()
     }
 
-    /// Committed changes took effect on this broker: wakes those that wait in [`Metadata::news`].
+    /// Signals that committed changes have been published on this broker, waking the callers of
+    /// [`Metadata::news`].
     pub fn tell_acted(&self) {
         self.shared.ledger.lock().wake();
     }
 
-    /// Waits for the next event: a commit, a commit that took effect, another controller, or a disk
-    /// that fails or works again.
+    /// Waits for the next metadata event: a commit, its publication on this broker, a controller
+    /// change, or a disk failure or recovery.
     pub async fn news(&self) {
         let news = self.shared.ledger.lock().wait();
-        // A dropped sender is news, too.
+        // A dropped sender also counts as an event.
         let _ = news.await;
     }
 
-    /// The controller heard from `broker`; returns whether it had not before.
+    /// Marks `broker` as alive after a heartbeat. Returns whether it was not marked before.
     pub fn hear(&self, broker: BrokerId) -> bool {
         self.shared.ledger.lock().heard().insert(broker)
     }
 
-    /// The controller no longer counts `broker` as alive until it hears from it again.
+    /// Stops counting `broker` as alive until its next heartbeat.
     pub fn doubt(&self, broker: BrokerId) {
         self.shared.ledger.lock().heard().remove(&broker);
     }
 
-    /// Registers a broker that started, and ends the leaderships of its earlier start. Returns the
-    /// number of a commit that includes this.
+    /// Registers a new incarnation of a broker, and ends the leader epochs of its previous one.
+    /// Returns the index of a commit that includes the registration.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -81,9 +83,10 @@ impl<R: Runtime> Metadata<R> {
             if known.is_some_and(|known| known.incarnation == registration.broker.incarnation) {
                 return Ok(());
             }
-            // Planted: a clean stop is believed in an old copy of the folder, too.
+            // Planted bug: the clean shutdown marker is trusted even in an old copy of the data
+            // directory.
             let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known))
-                && !self.shared.runtime.buggify("bug.old-copy-believed");
+                && !self.shared.runtime.buggify("bug.stale-copy-trusted");
             let is_doubted = (!registration.clean || is_old_copy) && known.is_some();
             let lost = {
                 let state = draft.state();
@@ -95,17 +98,20 @@ impl<R: Runtime> Metadata<R> {
                 }
             };
             if is_old_copy {
-                self.shared.runtime.mark("broker.old-copy");
+                self.shared.runtime.mark("broker.stale-copy");
                 self.shared.runtime.log(format_args!(
-                    "broker {id} comes back with an old copy of its data folder: it leads nothing that another \
-                     replica has until it has copied what it lacks"
+                    "broker {id} registered with an old copy of its data directory: until it has \
+                     caught up, it will not lead partitions that have other replicas"
                 ));
                 for record in &lost {
                     self.tell_lost(draft.state(), id, record);
                 }
             }
             let mut registration = registration.clone();
-            let goes_on = self.shared.runtime.buggify("bug.leads-on-after-restart");
+            let goes_on = self
+                .shared
+                .runtime
+                .buggify("bug.keeps-leadership-after-restart");
             registration.broker.fenced &= !goes_on;
             let record = draft.state().register(&registration);
             draft.add(record);
@@ -121,8 +127,9 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.applied())
     }
 
-    /// Takes the `earlier` starts that the data folder names ([`Registration::after`]). Call it
-    /// before the quorum gets messages: a node whose folder is an old copy must not vote.
+    /// Sets the `earlier` incarnations recorded in the data directory ([`Registration::after`]).
+    /// Call this before the quorum receives messages: a node restored from an old copy must not
+    /// vote.
     pub fn starts_after(&self, earlier: &[u64]) {
         if !earlier.is_empty() {
             let this = self.shared.runtime.incarnation();
@@ -130,7 +137,8 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Notes that `broker` came back with an empty disk, at `address`: it lost all its replicas.
+    /// Records that `broker` came back at `address` with an empty disk, having lost all its
+    /// replicas.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -153,9 +161,9 @@ impl<R: Runtime> Metadata<R> {
         self.run(command, false).await.map(drop)
     }
 
-    /// Notes that the disk of `broker` lost records of `partitions`, or cannot read them (`loss`).
-    /// Where another replica is complete, this one is neither in sync nor eligible until it has
-    /// caught up. Returns the number of a commit that includes this.
+    /// Records that `broker` lost records of `partitions`, or cannot read them (`loss`). Where the
+    /// ISR or ELR has another member, the broker is removed from both until it catches up. Returns
+    /// the index of a commit that includes the change.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -169,9 +177,9 @@ impl<R: Runtime> Metadata<R> {
         self.forget(broker, loss, is_lost).await
     }
 
-    /// Notes that the logs of `partitions` end earlier at `broker` than at `ahead`. Where `ahead` is
-    /// still complete, `broker` is neither in sync nor eligible until it has caught up. Returns the
-    /// number of a commit that includes this.
+    /// Records that the logs of `partitions` are shorter on `broker` than on `ahead`. Where `ahead`
+    /// is still in the ISR or ELR, `broker` is removed from both until it catches up. Returns the
+    /// index of a commit that includes the change.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -207,8 +215,8 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.applied())
     }
 
-    /// Logs when `record` gives a partition to replicas that may lack acknowledged records: only
-    /// `broker`, whose disk is lost, was sure to have them all.
+    /// Logs possible data loss if `record` changes a partition whose only ISR or ELR member was
+    /// `broker`, which has lost its disk.
     fn tell_lost(&self, state: &MetadataState, broker: BrokerId, record: &MetadataRecord) {
         let MetadataRecord::PartitionChanged { id, partition, .. } = record else {
             return;
@@ -220,8 +228,8 @@ impl<R: Runtime> Metadata<R> {
         if before.in_sync == [broker] && before.eligible.is_empty() {
             self.shared.runtime.mark("partition.only-copy-lost");
             let rest = match before.replicas.len() {
-                1 => "it begins anew, with nothing",
-                _ => "the other replicas go on with what they have",
+                1 => "the partition restarts empty",
+                _ => "the other replicas continue with the records they have",
             };
             self.shared.runtime.log(format_args!(
                 "{}-{partition}: only broker {broker}, whose disk is lost, had all acknowledged records; {rest}",
@@ -230,8 +238,8 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Sets whether a broker is fenced and whether it is leaving, and updates
-    /// partitions accordingly.
+    /// Sets whether a broker is fenced and whether it is shutting down, and updates leaders and
+    /// ISRs accordingly.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -251,7 +259,7 @@ impl<R: Runtime> Metadata<R> {
         self.run(command, false).await.map(drop)
     }
 
-    /// Updates leaders and in-sync replicas of all partitions to the brokers that are alive.
+    /// Reconciles the leader and ISR of every partition with the brokers that are alive.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -263,7 +271,7 @@ impl<R: Runtime> Metadata<R> {
         self.run(command, false).await.map(drop)
     }
 
-    /// Removes a broker that is gone for good; `false` if it is not fenced or still holds replicas.
+    /// Unregisters a broker permanently. Returns `false` if it is not fenced or still has replicas.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -281,7 +289,8 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.run(command, false).await?.0)
     }
 
-    /// Changes in-sync sets as the partitions' leader `sender` asks, each on its own.
+    /// Handles an AlterIsr request from the leader `sender`. Each change succeeds or fails
+    /// independently.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -293,16 +302,16 @@ impl<R: Runtime> Metadata<R> {
         self.each(changes, |state, change, rulers| {
             let decided = state.alter_in_sync(sender, change, rulers);
             if decided == Err(AlterRefused::Outdated) {
-                // The leader asked twice, or too late: nothing changes.
-                self.shared.runtime.mark("in-sync.outdated");
+                // A duplicate or stale request: nothing changes.
+                self.shared.runtime.mark("isr.stale-request");
             }
             decided
         })
         .await
     }
 
-    /// Records the sealed segments that the partitions' leader `sender` reports,
-    /// each report on its own.
+    /// Records the sealed segments reported by the leader `sender`. Each report succeeds or fails
+    /// independently.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -317,7 +326,7 @@ impl<R: Runtime> Metadata<R> {
         .await
     }
 
-    /// Moves leaderships as an operator asks, each on its own.
+    /// Runs the leader elections that an operator requested (ElectLeaders), each independently.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -331,7 +340,7 @@ impl<R: Runtime> Metadata<R> {
         .await
     }
 
-    /// Moves replicas, or cancels a move (`None`), each on its own.
+    /// Starts reassignments, or cancels them (`None`), each independently.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -345,7 +354,7 @@ impl<R: Runtime> Metadata<R> {
         .await
     }
 
-    /// What `broker` can do at this moment, as the controller knows it.
+    /// The controller's current view of `broker`.
     #[must_use]
     pub fn standing(&self, broker: BrokerId) -> Standing {
         let state = self.state();
@@ -384,8 +393,8 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.run(command, false).await?.0)
     }
 
-    /// Adds a decision. Marks the case that an eligible replica, which was not in
-    /// sync, leads (KIP-966).
+    /// Adds `record` to the draft, and records a coverage mark if it elects an ELR member
+    /// (KIP-966).
     fn enact(&self, draft: &mut Draft<'_>, record: MetadataRecord) {
         if let MetadataRecord::PartitionChanged {
             id,
@@ -397,14 +406,14 @@ impl<R: Runtime> Metadata<R> {
         {
             let before = &topic.partitions[*partition as usize];
             if before.eligible.contains(&leader) && !before.in_sync.contains(&leader) {
-                self.shared.runtime.mark("leader.was-eligible");
+                self.shared.runtime.mark("leader.elected-from-elr");
             }
         }
         draft.add(record);
     }
 
-    /// Adds the changes of partitions that follow from the draft's state. The
-    /// leaderships of `over` end.
+    /// Adds the leader and ISR changes that follow from the draft's state. The leader epochs of
+    /// broker `over` end.
     pub(super) fn settle(&self, draft: &mut Draft<'_>, over: Option<BrokerId>) {
         if draft.state().brokers().next().is_none() {
             // No broker has registered yet, so no broker counts as alive.
@@ -436,7 +445,7 @@ impl<R: Runtime> Metadata<R> {
             let layers = state.layers(self.broker(), self.statics());
             let settings = layers.topic_settings(&topic.configs);
             let min = usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX);
-            let unclean = self.shared.runtime.buggify("bug.elects-anybody");
+            let unclean = self.shared.runtime.buggify("bug.elects-outside-isr");
             (min, settings.unclean_leader_election || unclean)
         };
         decide(&ElectionContext {
@@ -446,7 +455,7 @@ impl<R: Runtime> Metadata<R> {
         })
     }
 
-    /// Whether records of `topic` are acknowledged before they are synced.
+    /// Whether `topic` acknowledges records before they are fsynced (`durability=replicated`).
     pub(super) fn is_from_memory(&self, state: &MetadataState, topic: &Topic) -> bool {
         let layers = state.layers(self.broker(), self.statics());
         layers.topic_settings(&topic.configs).durability == Durability::Replicated

@@ -1,4 +1,4 @@
-//! Opening the metadata of a data folder: what is there, what is begun anew, why it fails.
+//! Opens the metadata in a data directory: recovers it, or bootstraps a new cluster.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,14 +16,15 @@ use crate::settings::{Layers, SettingError, StaticSettings, broker_key, topic_ke
 use crate::state::{Limits, MetadataRecord, MetadataState};
 use crate::state_machine::Ledger;
 
-/// How metadata is kept; [`Default`] is right for production.
+/// Options for the metadata store. [`Default`] gives the production values.
 #[derive(Clone, Copy, Debug)]
 pub struct MetadataOptions {
-    /// How much the cluster may hold.
+    /// The limits on partition counts.
     pub limits: Limits,
-    /// The size of the quorum's journal at which a snapshot is made.
+    /// The size of the quorum's journal, in bytes, that triggers a snapshot.
     pub journal_bytes_max: u64,
-    /// Whether a node with an empty folder waits to be added to a cluster, instead of founding one.
+    /// Whether a node with an empty data directory waits to be added to an existing cluster instead
+    /// of bootstrapping a new one.
     pub joins: bool,
 }
 
@@ -37,31 +38,31 @@ impl Default for MetadataOptions {
     }
 }
 
-/// What a start found.
+/// The result of metadata recovery at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Whether there was nothing: a new data folder.
+    /// Whether the data directory had no metadata.
     pub fresh: bool,
-    /// A torn end that was cut.
+    /// The torn tail that was truncated, if any.
     pub cut: Option<Cut>,
 }
 
-/// Why metadata does not open.
+/// Why the metadata could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum OpenError {
-    /// The disk refuses.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The quorum's folder cannot be used.
+    /// The quorum's directory is unusable.
     #[error(transparent)]
     Quorum(#[from] highwater_quorum::OpenError),
-    /// The folder of an older version cannot be used.
+    /// The metadata directory of an older version is unusable.
     #[error(transparent)]
     Old(#[from] old::RecoverError),
-    /// A stored setting that this version does not know: start the version that wrote it.
-    #[error("{place} has a stored setting that this version refuses: {error}")]
+    /// A stored setting is not valid in this version. Run the version that wrote it.
+    #[error("{place} has a stored setting that this version rejects: {error}")]
     Setting {
-        /// Whose setting.
+        /// The topic, broker or cluster that has the setting.
         place: String,
         /// What is wrong with it.
         error: SettingError,
@@ -69,7 +70,8 @@ pub enum OpenError {
 }
 
 impl<R: Runtime> Metadata<R> {
-    /// Recovers the metadata of the data folder; a new folder becomes a new cluster of one.
+    /// Recovers the metadata from the data directory. An empty directory bootstraps a single-node
+    /// cluster.
     ///
     /// # Errors
     /// [`OpenError`], which names the file. The operator must act; nothing is lost.
@@ -81,7 +83,7 @@ impl<R: Runtime> Metadata<R> {
         Self::open_among(runtime, statics, options, Arc::new(Nobody)).await
     }
 
-    /// As [`Metadata::open`], for a node that reaches others by `post`.
+    /// Like [`Metadata::open`], for a node that reaches its peers through `post`.
     ///
     /// # Errors
     /// As [`Metadata::open`].
@@ -123,10 +125,10 @@ impl<R: Runtime> Metadata<R> {
         let (quorum, recovery) = opened;
         check_stored_settings(&ledger.state())?;
         if found && matches!(runtime.disk().list(old::FOLDER), Ok(entries) if !entries.is_empty()) {
-            // An earlier start has taken this folder over, durably, so nothing needs it any more.
+            // An earlier startup has durably migrated this directory, so it is no longer needed.
             let _ = runtime.disk().remove_dir(old::FOLDER);
         }
-        // What was recovered is in the state already: it must not be applied as a change.
+        // Recovered records are already in the state and must not be delivered as changes.
         let mut turn = changes.turn().await;
         while turn.next_commit().is_some() {}
         drop(turn);
@@ -157,10 +159,10 @@ impl<R: Runtime> Metadata<R> {
         ))
     }
 
-    /// Whether the data folder has metadata, of any version.
+    /// Whether the data directory has metadata of any version.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// [`DiskError`] if the directory cannot be read.
     pub fn exists(runtime: &R) -> Result<bool, DiskError> {
         if Quorum::<R, Ledger>::exists(runtime)? {
             return Ok(true);
@@ -173,15 +175,15 @@ impl<R: Runtime> Metadata<R> {
     }
 }
 
-/// For a node that has no peers.
+/// The transport of a node without peers: drops every message.
 struct Nobody;
 
 impl Post for Nobody {
     fn send(&self, _to: BrokerId, _message: Bytes) {}
 }
 
-/// 22 characters of base64 for URLs, as Kafka names clusters. The first is a letter or a digit:
-/// Kafka's tools take a leading dash for an option.
+/// Generates a cluster id in Kafka's format, 22 URL-safe base64 characters. The first is
+/// alphanumeric, because Kafka's tools parse a leading dash as an option.
 fn cluster_id<R: Runtime>(runtime: &R) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let high = runtime.draw("metadata.cluster-id") ^ runtime.incarnation();

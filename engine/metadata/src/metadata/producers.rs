@@ -1,4 +1,4 @@
-//! Ids for idempotent producers: unique for ever, given out in blocks.
+//! Allocates producer ids for idempotent producers, in blocks. An id is never reused.
 
 use std::convert::Infallible;
 use std::sync::MutexGuard;
@@ -27,13 +27,13 @@ impl<R: Runtime> Metadata<R> {
         })
     }
 
-    /// Makes `[first, end)` this broker's block. If two callers asked for one at the same time, the
-    /// rest of the older block is lost.
+    /// Sets this broker's block to `[first, end)`. If two callers allocated blocks concurrently,
+    /// the rest of the older block is wasted.
     pub fn give_producer_ids(&self, first: i64, end: i64) {
         *self.lock_block() = (first, end);
     }
 
-    /// A new block of producer ids: `[first, end)`.
+    /// Allocates a new block of producer ids, `[first, end)`.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -49,8 +49,8 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.run(command, false).await?.0)
     }
 
-    /// No cluster lives long enough to give out this id or a newer one, even if this metadata is an
-    /// old copy. A client that uses such an id made it up.
+    /// An upper bound on the producer ids that the cluster can have allocated, even if this
+    /// metadata was restored from an old copy. An id at or above it was invented by the client.
     #[must_use]
     pub fn producer_ids_end(&self) -> ProducerId {
         ProducerId(
@@ -61,8 +61,8 @@ impl<R: Runtime> Metadata<R> {
         )
     }
 
-    /// Makes sure that no id up to `newest`, which the logs contain, is given out again: this
-    /// metadata is older than the logs. Ignores ids from [`Metadata::producer_ids_end`] on.
+    /// Ensures that no id up to `newest`, which was found in a log, is allocated again. Needed when
+    /// the metadata is older than the logs. Ignores ids at or above [`Metadata::producer_ids_end`].
     ///
     /// # Errors
     /// [`CommitError`].

@@ -1,4 +1,4 @@
-//! The broker's access to metadata, over restarts.
+//! Tests the `Metadata` handle across restarts.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ fn open(world: &TestRuntime) -> Metadata<TestRuntime> {
         statics,
         MetadataOptions::default(),
     ));
-    opened.expect("the folder is good").0
+    opened.expect("the directory is valid").0
 }
 
 fn create(world: &TestRuntime, metadata: &Metadata<TestRuntime>, name: &str) -> Arc<Topic> {
@@ -27,7 +27,7 @@ fn create(world: &TestRuntime, metadata: &Metadata<TestRuntime>, name: &str) -> 
 }
 
 #[test]
-fn the_cluster_id_is_made_once_and_has_22_characters() {
+fn the_cluster_id_is_generated_once_and_has_22_characters() {
     let world = TestRuntime::new(1);
     let id = open(&world).state().cluster_id().clone();
     assert_eq!(id.len(), 22);
@@ -61,7 +61,7 @@ fn producer_ids_are_unique_over_restarts() {
 }
 
 #[test]
-fn ids_that_the_logs_know_are_given_to_nobody() {
+fn producer_ids_found_in_logs_are_never_allocated() {
     let world = TestRuntime::new(1);
     let metadata = open(&world);
     let skip =
@@ -79,7 +79,7 @@ fn ids_that_the_logs_know_are_given_to_nobody() {
 }
 
 #[test]
-fn a_topic_made_again_has_another_id_also_when_randomness_repeats() {
+fn a_recreated_topic_gets_a_new_id_even_if_the_random_stream_repeats() {
     let (first, second) = (TestRuntime::new(1), TestRuntime::new(1).kill());
     let one = create(&first, &open(&first), "t").id;
     let other = create(&second, &open(&second), "t").id;
@@ -87,13 +87,13 @@ fn a_topic_made_again_has_another_id_also_when_randomness_repeats() {
 }
 
 #[test]
-fn a_folder_is_read_from_outside_and_stays_as_it_is() {
+fn read_state_does_not_modify_the_directory() {
     let world = TestRuntime::new(1);
     assert_eq!(crate::read_state(world.disk()), Ok(None));
     let metadata = open(&world);
     create(&world, &metadata, "a");
     create(&world, &metadata, "b");
-    let before = world.disk().list("quorum").expect("a folder");
+    let before = world.disk().list("quorum").expect("a directory");
     let state = crate::read_state(world.disk()).expect("it is good");
     assert_eq!(state, Some(metadata.state()));
     assert_eq!(world.disk().list("quorum"), Ok(before));
@@ -101,7 +101,11 @@ fn a_folder_is_read_from_outside_and_stays_as_it_is() {
 
 /// Every file of the quorum, with its content.
 fn journal(world: &TestRuntime) -> Vec<(String, Bytes)> {
-    let entries = world.disk().list("quorum").expect("a folder").into_iter();
+    let entries = world
+        .disk()
+        .list("quorum")
+        .expect("a directory")
+        .into_iter();
     let files = entries.map(|entry| {
         let content = world.disk().read(&format!("quorum/{}", entry.name));
         (entry.name, content.expect("it is there"))
@@ -135,13 +139,13 @@ fn a_commit_of_a_newer_version_stays_in_the_log_for_that_version() {
 }
 
 #[test]
-fn validate_only_answers_and_makes_nothing() {
+fn validate_only_returns_results_and_creates_nothing() {
     let world = TestRuntime::new(1);
     let metadata = open(&world);
     let topics = [NewTopic::named("a.b"), NewTopic::named("a_b")];
     let (answers, records) = world
         .block_on(metadata.create_topics(&topics, true))
-        .expect("heard");
+        .expect("it is the controller");
     assert!(answers[0].is_ok());
     assert!(matches!(answers[1], Err(CreateTopicError::Collides { .. })));
     assert!(records.is_empty());
@@ -158,7 +162,7 @@ fn changes_come_in_commit_order_and_once() {
         let gone = metadata.delete_topics(&[topic.id]).await.expect("on disk");
         assert_eq!(gone, [Ok(())]);
         let mut changes = metadata.changes().await;
-        let made = changes.next_commit().expect("the topic was made");
+        let made = changes.next_commit().expect("the topic was created");
         assert!(matches!(
             made.records[..],
             [MetadataRecord::TopicCreated { .. }]
@@ -173,7 +177,7 @@ fn changes_come_in_commit_order_and_once() {
 }
 
 #[test]
-fn dynamic_settings_act_at_once_and_survive() {
+fn dynamic_settings_apply_immediately_and_survive_a_restart() {
     let world = TestRuntime::new(1);
     let metadata = open(&world);
     let op = |key: &str, value: &str| ConfigOp::set(key, Some(value));

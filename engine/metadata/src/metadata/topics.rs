@@ -14,18 +14,18 @@ use crate::state::{
 };
 use crate::state_machine::Draft;
 
-/// How settings are to change.
+/// A request to change settings.
 #[derive(Clone, Copy, Debug)]
 pub enum ConfigsChange<'a> {
-    /// One by one: IncrementalAlterConfigs.
+    /// Applies individual operations (IncrementalAlterConfigs).
     Ops(&'a [ConfigOp]),
-    /// To exactly these: AlterConfigs.
+    /// Replaces all settings (AlterConfigs).
     Replace(&'a [(String, Option<String>)]),
 }
 
 impl<R: Runtime> Metadata<R> {
-    /// Creates topics. A refused one does not affect the others. With `validate_only` no topic is
-    /// created, and the answers say what would be.
+    /// Creates topics, each independently. With `validate_only`, returns the results without
+    /// creating anything.
     ///
     /// # Errors
     /// [`CommitError`]: no topic was created, or the outcome is unknown.
@@ -59,7 +59,7 @@ impl<R: Runtime> Metadata<R> {
         self.run(command, validate_only).await
     }
 
-    /// Deletes topics by id. A refused one does not affect the others.
+    /// Deletes topics by id, each independently.
     ///
     /// # Errors
     /// [`CommitError`]: no topic was deleted, or the outcome is unknown.
@@ -82,7 +82,7 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.run(command, false).await?.0)
     }
 
-    /// Brings the topic `name` to `count` partitions.
+    /// Increases the partition count of topic `name` to `count`.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -134,7 +134,7 @@ impl<R: Runtime> Metadata<R> {
             };
             let was_from_memory = from_memory(draft);
             draft.add(record);
-            // `min.insync.replicas` decides which replicas hold everything committed.
+            // `min.insync.replicas` affects the ELR.
             self.settle(draft, None);
             if was_from_memory && !from_memory(draft) {
                 let records = self.ruled(draft, |state, rulers| state.not_on_disk(name, rulers));
@@ -176,7 +176,7 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.run(command, validate_only).await?.1)
     }
 
-    /// The brokers that partitions can be placed on, neighbours in different racks.
+    /// The brokers that can host replicas, interleaved by rack.
     fn places(&self, draft: &Draft<'_>) -> Places {
         let state = draft.state();
         let mut racks: std::collections::BTreeMap<Option<&str>, Vec<BrokerId>> = Default::default();
@@ -224,8 +224,8 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// An id that no topic ever had: random, and mixed with this start's number, so that equal
-    /// random streams of two starts give different ids.
+    /// Generates an unused topic id. It is random and mixed with the incarnation, so that two
+    /// incarnations with the same random stream generate different ids.
     fn fresh_topic_id(&self) -> TopicId {
         let runtime = &self.shared.runtime;
         let state = self.state();
@@ -242,7 +242,7 @@ impl<R: Runtime> Metadata<R> {
     }
 }
 
-/// The brokers for new partitions, and which of them are alive or drained.
+/// The brokers available for new partitions, and which of them are live or drained.
 struct Places {
     brokers: Vec<BrokerId>,
     live: Vec<BrokerId>,

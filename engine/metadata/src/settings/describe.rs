@@ -7,7 +7,7 @@ use super::layers::{Layers, Source, Sourced};
 use super::statics::Configs;
 use super::topic_keys::TOPIC_KEYS;
 
-/// One setting with its effective value and where that comes from.
+/// A setting with its effective value and the source of that value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
     /// The key.
@@ -16,9 +16,9 @@ pub struct Described {
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: Source,
-    /// Whether it can change only at a start.
+    /// Whether a change requires a restart.
     pub read_only: bool,
-    /// Whether the value must not be shown. No setting of ours is a secret.
+    /// Whether the value must be hidden. No Highwater setting is sensitive.
     pub sensitive: bool,
     /// Every value that is set at some level, the effective one first.
     pub synonyms: Vec<Sourced>,
@@ -29,7 +29,7 @@ pub struct Described {
 }
 
 impl Layers<'_> {
-    /// Every setting of a topic that overrides `overrides`, sorted by name.
+    /// Describes every setting of a topic with the given `overrides`, sorted by name.
     #[must_use]
     pub fn describe_topic(&self, overrides: &Configs) -> Vec<Described> {
         TOPIC_KEYS
@@ -46,7 +46,7 @@ impl Layers<'_> {
             .collect()
     }
 
-    /// Every setting of this broker, sorted by name.
+    /// Describes every setting of this broker, sorted by name.
     #[must_use]
     pub fn describe_broker(&self) -> Vec<Described> {
         BROKER_KEYS
@@ -61,7 +61,8 @@ impl Layers<'_> {
             .collect()
     }
 
-    /// The dynamic settings of all brokers. Kafka describes them as a broker without a name.
+    /// Describes the cluster-wide dynamic defaults. Kafka reports them as the broker resource with
+    /// an empty name.
     #[must_use]
     pub fn describe_cluster(&self) -> Vec<Described> {
         BROKER_KEYS
@@ -79,7 +80,7 @@ impl Layers<'_> {
             .collect()
     }
 
-    /// The values of the broker keys that are synonyms of `key`, level by level.
+    /// Returns the values of the broker keys that are synonyms of `key`, in order of precedence.
     fn chain_below(&self, key: &'static Key) -> Vec<Sourced> {
         let mut chain: Vec<Sourced> = key
             .synonyms

@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from the tables of keys.
+//! Generates `docs/configuration.md` from the settings tables.
 
 use std::fmt::Write;
 
@@ -9,21 +9,21 @@ use super::topic_keys::TOPIC_KEYS;
 const HEAD: &str = "\
 # Settings
 
-Every setting that Highwater accepts. A key that is not here is refused: nothing is accepted and ignored. This page is made from the code; make it again with
+This page lists every setting that Highwater accepts. Any other key is rejected, never silently ignored. The page is generated from the code; regenerate it with
 `cargo run -p highwater-metadata --example configuration > docs/configuration.md`.
 
-A topic's effective value is the first that is set of: the topic's own, the broker's dynamic value, the
-cluster's dynamic value, the file or the command line, the default. Set a broker setting in the file
-(`--config FILE`, TOML), with `-c KEY=VALUE`, or while the broker runs with any Kafka tool
-(`kafka-configs.sh --alter --entity-type brokers`), where the table says so. Set a topic setting when the
-topic is created or with `kafka-configs.sh --alter --entity-type topics`; both act at once.
+A topic's effective value is, in order of precedence: the topic override, the per-broker dynamic value, the
+cluster-wide dynamic value, the config file or command line, the default. Set a broker setting in the config file
+(`--config FILE`, TOML), with `-c KEY=VALUE` or, if the table marks it as dynamic, at runtime with any Kafka tool
+(`kafka-configs.sh --alter --entity-type brokers`). Set a topic setting when you create the
+topic or with `kafka-configs.sh --alter --entity-type topics`; changes take effect immediately.
 ";
 
-/// The whole page.
+/// Renders the page as Markdown.
 #[must_use]
 pub fn configuration_page() -> String {
     let mut page = HEAD.to_owned();
-    page.push_str("\n## Topic settings\n\n| key | values | default | broker setting behind it | what it does |\n|---|---|---|---|---|\n");
+    page.push_str("\n## Topic settings\n\n| key | values | default | broker default | description |\n|---|---|---|---|---|\n");
     for key in TOPIC_KEYS {
         let behind: Vec<String> = key
             .synonyms
@@ -32,14 +32,14 @@ pub fn configuration_page() -> String {
             .collect();
         row(&mut page, key, &behind.join(", "));
     }
-    page.push_str("\n## Broker settings\n\n| key | values | default | changes | what it does |\n|---|---|---|---|---|\n");
+    page.push_str("\n## Broker settings\n\n| key | values | default | update mode | description |\n|---|---|---|---|---|\n");
     for key in BROKER_KEYS {
         row(
             &mut page,
             key,
             match key.update {
-                Update::Dynamic => "while it runs",
-                Update::AtStart => "at the next start",
+                Update::Dynamic => "dynamic",
+                Update::AtStart => "requires a restart",
             },
         );
     }
@@ -59,5 +59,5 @@ fn row(page: &mut String, key: &Key, fourth: &str) {
         page,
         "| {names} | {bounds} | {default} | {fourth} | {doc} |"
     )
-    .expect("a string takes every write");
+    .expect("writing to a String cannot fail");
 }

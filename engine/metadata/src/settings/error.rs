@@ -1,22 +1,22 @@
-//! Why a setting is refused, in words that an operator can act on.
+//! Errors for invalid settings, with messages that an operator can act on.
 
 use highwater_types::BrokerId;
 use thiserror::Error;
 
-/// A setting that is refused.
+/// The reason why a setting is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SettingError {
-    /// No such key; `nearest` is the accepted key that looks most like it.
+    /// The key does not exist; `nearest` is the most similar known key.
     #[error("Unknown {level} setting {key:?}{}", .nearest.map(|near| format!("; did you mean {near:?}?")).unwrap_or_default())]
     UnknownKey {
         /// `topic` or `broker`.
         level: &'static str,
-        /// What was asked.
+        /// The key as given.
         key: String,
-        /// The most similar accepted key, when one is similar at all.
+        /// The most similar known key, if any is close enough.
         nearest: Option<&'static str>,
     },
-    /// Kafka has the key, Highwater does not.
+    /// The key exists in Kafka but not in Highwater.
     #[error(
         "{key:?} is a {level} setting of Kafka that Highwater does not have{}",
         and(why)
@@ -24,12 +24,12 @@ pub enum SettingError {
     KafkaOnly {
         /// `topic` or `broker`.
         level: &'static str,
-        /// What was asked.
+        /// The key as given.
         key: String,
-        /// Why, or what to use instead; empty when there is nothing to add.
+        /// The reason or an alternative; may be empty.
         why: &'static str,
     },
-    /// The key is right and the value is not.
+    /// The key exists, but the value is invalid.
     #[error("Invalid value {value:?} for setting {key}: {why}")]
     BadValue {
         /// The key.
@@ -61,10 +61,10 @@ fn and(why: &str) -> String {
     }
 }
 
-/// Why a value is refused.
+/// The reason why a value is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadValue {
-    /// Not a number at all.
+    /// The value is not an integer.
     #[error("it must be a whole number from {min} to {max}")]
     NotNumber {
         /// The smallest allowed value.
@@ -72,7 +72,7 @@ pub enum BadValue {
         /// The largest allowed value.
         max: i64,
     },
-    /// A number that is too small or too large.
+    /// The number is out of range.
     #[error("it must be from {min} to {max}")]
     OutOfBounds {
         /// The smallest allowed value.
@@ -83,41 +83,41 @@ pub enum BadValue {
     /// Not `true` or `false`.
     #[error("it must be true or false")]
     NotBool,
-    /// Not one of the words.
+    /// The value is not one of the allowed choices.
     #[error("it must be one of {}", .acts.join(", "))]
     NotOneOf {
-        /// The words that act.
+        /// The supported values.
         acts: &'static [&'static str],
     },
     /// Kafka knows the value, but Highwater does not support it.
     #[error("{why}")]
     Refused {
-        /// Why, as a sentence.
+        /// The reason, as a sentence.
         why: &'static str,
     },
-    /// An empty value where one is needed.
+    /// The value is empty but must not be.
     #[error("it must not be empty")]
     Empty,
-    /// An address that cannot be read.
+    /// An address cannot be parsed.
     #[error("{part:?} is not an address such as PLAINTEXT://127.0.0.1:9092")]
     Listener {
-        /// The part that cannot be read.
+        /// The invalid list entry.
         part: String,
     },
-    /// A node that cannot be read.
-    #[error("{part:?} is not a node such as 2@10.0.0.2:7001, its number and where it listens")]
+    /// A node entry cannot be parsed.
+    #[error("{part:?} is not a node such as 2@10.0.0.2:7001 (node id and inter-broker address)")]
     Node {
-        /// The part that cannot be read.
+        /// The invalid list entry.
         part: String,
     },
-    /// Two nodes with one number.
-    #[error("node {id} stands in it twice")]
+    /// Two nodes have the same id.
+    #[error("node {id} is listed twice")]
     NodeTwice {
-        /// The number.
+        /// The duplicate id.
         id: BrokerId,
     },
-    /// A listener of a security protocol that is not served.
-    #[error("listener protocol {protocol:?} is not served; use PLAINTEXT")]
+    /// The listener's security protocol is not supported.
+    #[error("listener protocol {protocol:?} is not supported; use PLAINTEXT")]
     Protocol {
         /// The protocol as given.
         protocol: String,

@@ -1,23 +1,23 @@
-//! Settings of Kafka that this broker does not have, and what to do without them.
+//! Kafka settings that Highwater does not have, with the reason or an alternative.
 //!
-//! They are refused with a reason of their own. The nearest match, which a mistyped key
-//! gets, would mislead here.
+//! These keys are rejected with a specific message. The "did you mean" suggestion that a mistyped
+//! key gets would be misleading for them.
 
-/// Why there is no such setting, or what to use instead; empty when there is nothing to add.
+/// The reason why a setting is absent, or an alternative; may be empty.
 type Why = &'static str;
 
-const NO_ZOOKEEPER: Why = "metadata is in the data folder, without ZooKeeper";
-const NO_CONTROLLER: Why = "any broker can be the controller, and none needs a setting for it";
-const NO_LOGIN: Why = "there is no login and no TLS yet";
+const NO_ZOOKEEPER: Why = "metadata is stored in the data directory, not in ZooKeeper";
+const NO_CONTROLLER: Why = "any broker can become the controller without configuration";
+const NO_LOGIN: Why = "authentication and TLS are not implemented yet";
 const NO_ACLS: Why = "there are no ACLs yet";
 const NO_COMPACTION: Why = "compaction is not implemented";
 const NO_TRANSACTIONS: Why = "transactions are not implemented";
-const NO_REPLICATION: Why = "replicas are kept without it";
+const NO_REPLICATION: Why = "replication does not need it";
 const NO_QUOTAS: Why = "there are no quotas";
 const NO_TIERS: Why = "there is no tiered storage";
-const NEW_GROUPS: Why = "groups of KIP-848 and share groups are not implemented";
-const THREADS: Why = "each core has one thread";
-const OFFSETS: Why = "of the topic of committed offsets only `offsets.topic.num.partitions` and `offsets.topic.replication.factor` can be set";
+const NEW_GROUPS: Why = "KIP-848 consumer groups and share groups are not implemented";
+const THREADS: Why = "the broker runs one thread per core";
+const OFFSETS: Why = "for `__consumer_offsets`, only `offsets.topic.num.partitions` and `offsets.topic.replication.factor` can be set";
 const FLUSH: Why = "use `durability` and `log.flush.interval.ms`";
 
 /// Broker keys, sorted.
@@ -27,9 +27,9 @@ const BROKER: &[(&str, Why)] = &[
     ("background.threads", THREADS),
     ("broker.id.generation.enable", "set `node.id`"),
     ("client.quota.callback.class", NO_QUOTAS),
-    ("compression.gzip.level", "nothing is compressed again"),
-    ("compression.lz4.level", "nothing is compressed again"),
-    ("compression.zstd.level", "nothing is compressed again"),
+    ("compression.gzip.level", "the broker never recompresses"),
+    ("compression.lz4.level", "the broker never recompresses"),
+    ("compression.zstd.level", "the broker never recompresses"),
     ("connection.failed.authentication.delay.ms", NO_LOGIN),
     ("connections.max.reauth.ms", NO_LOGIN),
     ("control.plane.listener.name", NO_CONTROLLER),
@@ -50,7 +50,7 @@ const BROKER: &[(&str, Why)] = &[
     ("log.flush.scheduler.interval.ms", FLUSH),
     (
         "log.flush.start.offset.checkpoint.interval.ms",
-        "log starts are in the metadata",
+        "log start offsets are stored in the metadata",
     ),
     ("log.index.size.max.bytes", "the index has no fixed size"),
     ("log.initial.task.delay.ms", ""),
@@ -58,7 +58,7 @@ const BROKER: &[(&str, Why)] = &[
     ("log.local.retention.ms", NO_TIERS),
     (
         "log.message.downconversion.enable",
-        "old formats are converted as clients need it",
+        "old formats are converted on demand",
     ),
     ("log.message.format.version", "there is one format on disk"),
     (
@@ -96,7 +96,7 @@ const BROKER: &[(&str, Why)] = &[
     ),
     ("queued.max.request.bytes", "use `socket.request.max.bytes`"),
     ("queued.max.requests", ""),
-    ("request.timeout.ms", "it is a setting of clients"),
+    ("request.timeout.ms", "it is a client setting"),
     ("reserved.broker.max.id", "set `node.id`"),
     ("security.inter.broker.protocol", NO_REPLICATION),
     ("security.providers", NO_LOGIN),
@@ -104,8 +104,8 @@ const BROKER: &[(&str, Why)] = &[
     ("socket.connection.setup.timeout.max.ms", NO_REPLICATION),
     ("socket.connection.setup.timeout.ms", NO_REPLICATION),
     ("socket.listen.backlog.size", ""),
-    ("socket.receive.buffer.bytes", "the system sizes it"),
-    ("socket.send.buffer.bytes", "the system sizes it"),
+    ("socket.receive.buffer.bytes", "the OS sizes the buffer"),
+    ("socket.send.buffer.bytes", "the OS sizes the buffer"),
     ("super.users", NO_ACLS),
     ("telemetry.max.bytes", ""),
     ("unstable.api.versions.enable", ""),
@@ -144,9 +144,9 @@ const BROKER_BEGINNINGS: &[(&str, Why)] = &[
 
 /// Topic keys, sorted.
 const TOPIC: &[(&str, Why)] = &[
-    ("compression.gzip.level", "nothing is compressed again"),
-    ("compression.lz4.level", "nothing is compressed again"),
-    ("compression.zstd.level", "nothing is compressed again"),
+    ("compression.gzip.level", "the broker never recompresses"),
+    ("compression.lz4.level", "the broker never recompresses"),
+    ("compression.zstd.level", "the broker never recompresses"),
     ("delete.retention.ms", NO_COMPACTION),
     ("flush.messages", "use `durability`"),
     ("flush.ms", "use `durability`"),
@@ -157,7 +157,7 @@ const TOPIC: &[(&str, Why)] = &[
     ("max.compaction.lag.ms", NO_COMPACTION),
     (
         "message.downconversion.enable",
-        "old formats are converted as clients need it",
+        "old formats are converted on demand",
     ),
     ("message.format.version", "there is one format on disk"),
     (
@@ -174,7 +174,7 @@ const TOPIC: &[(&str, Why)] = &[
     ("segment.jitter.ms", ""),
 ];
 
-/// Why the broker key `name` of Kafka is not here; `None` when Kafka has none of that name.
+/// Returns why Highwater lacks the Kafka broker key `name`, or `None` if Kafka has no such key.
 pub(super) fn broker(name: &str) -> Option<Why> {
     exactly(BROKER, name).or_else(|| {
         let mut beginnings = BROKER_BEGINNINGS.iter();
@@ -183,7 +183,7 @@ pub(super) fn broker(name: &str) -> Option<Why> {
     })
 }
 
-/// Why the topic key `name` of Kafka is not here; `None` when Kafka has none of that name.
+/// Returns why Highwater lacks the Kafka topic key `name`, or `None` if Kafka has no such key.
 pub(super) fn topic(name: &str) -> Option<Why> {
     exactly(TOPIC, name)
 }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_are_sorted_and_name_no_setting_of_ours() {
+    fn tables_are_sorted_and_contain_no_highwater_setting() {
         for table in [BROKER, BROKER_BEGINNINGS, TOPIC] {
             assert!(table.is_sorted_by_key(|(key, _)| *key), "sorted by name");
         }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beginning_hides_no_near_miss_of_ours() {
+    fn prefixes_do_not_match_typos_of_highwater_settings() {
         assert_eq!(broker("zookeeper.connect"), Some(NO_ZOOKEEPER));
         assert_eq!(
             broker("transaction.state.log.min.isr"),

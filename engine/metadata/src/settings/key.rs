@@ -1,51 +1,52 @@
-//! One accepted setting: its name, what its value may be, and what it does.
+//! The definition of a setting: name, type, default and description.
 
 use super::error::SettingError;
 use super::kind::Kind;
 
-/// A setting that Highwater has. A key that is in neither table is refused.
+/// A setting that Highwater supports. A key that is in neither table is rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// The name, as Kafka spells it where Kafka has it.
+    /// The name; the same as in Kafka if Kafka has the setting.
     pub name: &'static str,
     /// Other accepted spellings.
     pub aliases: &'static [&'static str],
-    /// What its value may be.
+    /// The type and bounds of the value.
     pub kind: Kind,
-    /// The value when none is set; `None` when there is none, or another key's value counts then.
+    /// The default value; `None` if there is none or a synonym supplies it.
     pub default: Option<&'static str>,
     /// When a change takes effect.
     pub update: Update,
-    /// For a topic key, the broker keys that give its value when the topic has none; for a broker
-    /// key, other keys for the same thing. The first that is set counts.
+    /// For a topic key, the broker keys that supply its default; for a broker key, the keys that
+    /// configure the same thing. The first one that is set wins.
     pub synonyms: &'static [Synonym],
-    /// What it does, in one or two sentences.
+    /// The description, in one or two sentences.
     pub doc: &'static str,
 }
 
 /// When a change of a setting takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// At once, on every broker or on one.
+    /// Immediately, cluster-wide or on one broker.
     Dynamic,
-    /// At the next start: DescribeConfigs calls it read-only.
+    /// After a restart. DescribeConfigs reports the setting as read-only.
     AtStart,
 }
 
-/// A broker key that gives another key its value: its own value times `factor`.
+/// A broker key that supplies another key's value: its own value times `factor`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// The broker key.
     pub key: &'static str,
-    /// Milliseconds in one unit of it; 1 when both count alike. A negative value stays -1.
+    /// Milliseconds per unit of this key; 1 if both keys use the same unit. A negative value
+    /// converts to -1.
     pub factor: i64,
 }
 
-/// Bounds that differ between production and experiments.
+/// Bounds that differ between production and tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SettingsLimits {
-    /// The smallest allowed `segment.bytes`. Kafka refuses less than 1 MiB (kafka rule 20) and so
-    /// does production; simulations and tests set it low to make many segments of few records.
+    /// The minimum `segment.bytes`. It is 1 MiB in production, as in Kafka (kafka rule 20).
+    /// Simulations and tests lower it to get many small segments.
     pub segment_bytes_min: i64,
 }
 
@@ -65,10 +66,10 @@ impl Default for SettingsLimits {
 }
 
 impl Key {
-    /// Returns `value` in the form in which it is stored.
+    /// Validates `value` and returns its canonical form.
     ///
     /// # Errors
-    /// [`SettingError::BadValue`], whose text says what is allowed.
+    /// [`SettingError::BadValue`], whose message lists the allowed values.
     pub fn check(&self, value: &str, limits: SettingsLimits) -> Result<String, SettingError> {
         let kind = match self.kind {
             Kind::Int { max, .. } if matches!(self.name, "segment.bytes" | "log.segment.bytes") => {
@@ -86,11 +87,12 @@ impl Key {
         })
     }
 
-    /// Returns `value`, from a file or the command line, in the form in which it is stored. `None`
-    /// for an empty value of a key without a default, which means that nothing is set.
+    /// Validates `value` from the config file or command line and returns its canonical form.
+    ///
+    /// Returns `None`, meaning unset, for an empty value of a key without a default.
     ///
     /// # Errors
-    /// [`SettingError::BadValue`], whose text says what is allowed.
+    /// [`SettingError::BadValue`], whose message lists the allowed values.
     pub fn check_static(
         &self,
         value: &str,
@@ -102,14 +104,14 @@ impl Key {
         self.check(value, limits).map(Some)
     }
 
-    /// Whether `name` is this key or another spelling of it.
+    /// Whether `name` is this key's name or one of its aliases.
     #[must_use]
     pub fn answers_to(&self, name: &str) -> bool {
         self.name == name || self.aliases.contains(&name)
     }
 }
 
-/// A client's value, short enough for an error text.
+/// Truncates a client-supplied value for use in an error message.
 fn shortened(value: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 100;
     match value.char_indices().nth(SHOWN_CHARS_MAX) {
@@ -118,7 +120,7 @@ fn shortened(value: &str) -> String {
     }
 }
 
-/// Starts a row of a table. The other fields get the values that most rows need.
+/// Creates a table row: a dynamic setting without aliases or synonyms.
 pub(super) const fn key(
     name: &'static str,
     kind: Kind,

@@ -1,4 +1,4 @@
-//! What values a setting may have, and why others are refused.
+//! The types of settings and the validation of their values.
 
 use super::error::BadValue;
 
@@ -7,43 +7,43 @@ use super::error::BadValue;
 pub enum Kind {
     /// `true` or `false`.
     Bool,
-    /// A whole number of at most 32 bits; both bounds are allowed values.
+    /// A 32-bit integer; the bounds are inclusive.
     Int {
         /// The smallest allowed value.
         min: i64,
         /// The largest allowed value.
         max: i64,
     },
-    /// A whole number of at most 64 bits; both bounds are allowed values.
+    /// A 64-bit integer; the bounds are inclusive.
     Long {
         /// The smallest allowed value.
         min: i64,
         /// The largest allowed value.
         max: i64,
     },
-    /// One of a few words.
+    /// One of a fixed set of strings.
     Choice {
-        /// The words that act.
+        /// The supported values.
         acts: &'static [&'static str],
-        /// Kafka's other words, and why each is refused.
+        /// The values that only Kafka supports, each with the reason for rejecting it.
         refused: &'static [(&'static str, &'static str)],
     },
-    /// `delete` or nothing.
+    /// `delete` or the empty list.
     CleanupPolicy {
-        /// Whether `compact` is accepted here. Only internal topics may have it in the end.
+        /// Whether `compact` passes this check. A later check restricts it to internal topics.
         compact: bool,
     },
-    /// Addresses to listen on or to tell clients, such as `PLAINTEXT://127.0.0.1:9092`.
+    /// Addresses to bind or advertise, such as `PLAINTEXT://127.0.0.1:9092`.
     Listeners,
     /// One address to listen on, with a fixed port that other nodes know.
     Address,
     /// The nodes of a cluster, such as `1@10.0.0.1:7001,2@10.0.0.2:7001`.
     Nodes,
-    /// Any text of at least one character.
+    /// Any non-empty string.
     Text,
 }
 
-/// Kafka's number for a setting's type, in DescribeConfigs. Source: KIP-569.
+/// Kafka's code for a setting's type in DescribeConfigs. Source: KIP-569.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueType {
     /// `true` or `false`.
@@ -54,7 +54,7 @@ pub enum ValueType {
     Int = 3,
     /// 64 bits.
     Long = 5,
-    /// Words with commas between them.
+    /// A comma-separated list.
     List = 7,
 }
 
@@ -71,16 +71,16 @@ impl Kind {
         }
     }
 
-    /// Whether APPEND and SUBTRACT make sense.
+    /// Whether the APPEND and SUBTRACT operations of IncrementalAlterConfigs apply.
     #[must_use]
     pub fn is_list(self) -> bool {
         self.value_type() == ValueType::List
     }
 
-    /// Returns the value in the form in which it is stored: trimmed, and booleans in lower case.
+    /// Validates `value` and returns its canonical form: trimmed, with booleans in lower case.
     ///
     /// # Errors
-    /// [`BadValue`], whose text says what is allowed.
+    /// [`BadValue`], whose message lists the allowed values.
     pub fn check(self, value: &str) -> Result<String, BadValue> {
         let value = value.trim();
         match self {
@@ -113,7 +113,7 @@ impl Kind {
             }
             Self::Address => match super::listeners::parse_one(value)?.port {
                 0 => Err(BadValue::Refused {
-                    why: "the other nodes must know its port: it cannot be 0",
+                    why: "the port cannot be 0, because the other nodes must know it",
                 }),
                 _ => Ok(value.to_owned()),
             },
@@ -140,12 +140,10 @@ impl Kind {
                 .map(|word| format!("`{word}`"))
                 .collect::<Vec<_>>()
                 .join(", "),
-            Self::CleanupPolicy { .. } => "`delete`, or nothing".to_owned(),
-            Self::Listeners => {
-                "`PLAINTEXT://HOST:PORT`, `HOST:PORT`, with commas between".to_owned()
-            }
+            Self::CleanupPolicy { .. } => "`delete`, or empty".to_owned(),
+            Self::Listeners => "comma-separated `PLAINTEXT://HOST:PORT` or `HOST:PORT`".to_owned(),
             Self::Address => "`HOST:PORT`".to_owned(),
-            Self::Nodes => "`NUMBER@HOST:PORT`, with commas between".to_owned(),
+            Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Text => "text".to_owned(),
         }
     }
@@ -158,7 +156,7 @@ impl Kind {
     }
 }
 
-/// The reason that is given wherever `compact` is refused.
+/// The error message for `compact`.
 pub(crate) const NO_COMPACTION: &str = "compaction is not implemented; use 'delete'";
 
 fn check_cleanup_policy(value: &str, compact: bool) -> Result<String, BadValue> {

@@ -1,9 +1,9 @@
-//! Decides which of a setting's several values counts.
+//! Resolves a setting's effective value from its configuration levels.
 //!
 //! ```text
-//! topic's own > this broker's dynamic > cluster's dynamic > file and command line > default
+//! topic override > per-broker dynamic > cluster-wide dynamic > file and command line > default
 //! ```
-//! Source: kafka rule 120; KIP-226 for the order, KIP-524 for synonyms.
+//! Source: KIP-226 for the order, KIP-524 for synonyms (kafka rule 120).
 
 use super::error::SettingError;
 use super::key::{Key, SettingsLimits, Synonym};
@@ -15,13 +15,13 @@ use super::statics::{Configs, StaticSettings};
 pub enum Source {
     /// Set on the topic.
     DynamicTopic = 1,
-    /// Set on this broker while it runs.
+    /// Set dynamically for this broker.
     DynamicBroker = 2,
-    /// Set on all brokers while they run.
+    /// Set dynamically for all brokers.
     DynamicDefaultBroker = 3,
     /// From the file or the command line.
     Static = 4,
-    /// Nobody set it.
+    /// Not set at any level.
     Default = 5,
 }
 
@@ -36,7 +36,7 @@ pub struct Sourced {
     pub source: Source,
 }
 
-/// Every level of broker settings. A topic's own settings come as an argument.
+/// All levels of broker settings. Topic overrides are passed as arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Layers<'a> {
     /// From the file and the command line.
@@ -50,7 +50,7 @@ pub struct Layers<'a> {
 static NO_CONFIGS: Configs = Configs::new();
 
 impl<'a> Layers<'a> {
-    /// Only what a broker was started with.
+    /// Creates layers that hold only the static settings.
     #[must_use]
     pub fn of_statics(statics: &'a StaticSettings) -> Self {
         Self {
@@ -60,17 +60,17 @@ impl<'a> Layers<'a> {
         }
     }
 
-    /// The effective value of the broker key `name`; `None` when only a synonym may have one.
+    /// Returns the effective value of the broker key `name`, or `None` if it is unset and has no
+    /// default.
     ///
     /// # Panics
-    /// When there is no such key: keys in code are written by us.
+    /// If the key does not exist. Callers pass literal key names.
     #[must_use]
     pub fn broker_value(&self, name: &'static str) -> Option<Sourced> {
         self.chain_of(name).into_iter().next()
     }
 
-    /// The keys from the file or the command line whose value a dynamic one replaces, each with
-    /// the value that counts.
+    /// Returns the static settings that a dynamic setting overrides, each with its effective value.
     pub fn overridden(&self) -> impl Iterator<Item = Sourced> {
         let given = self.statics.values().iter();
         given.filter_map(|(name, value)| {
@@ -79,13 +79,13 @@ impl<'a> Layers<'a> {
         })
     }
 
-    /// The effective value of the topic key `name`, in that key's unit.
+    /// Returns the effective value of the topic key `name`, in that key's unit.
     ///
     /// # Panics
-    /// When there is no such key: keys in code are written by us.
+    /// If the key does not exist. Callers pass literal key names.
     #[must_use]
     pub fn topic_value(&self, name: &'static str, overrides: &Configs) -> Sourced {
-        let key = topic_key(name).expect("the code names keys of the table");
+        let key = topic_key(name).expect("the key is in the table");
         if let Some(value) = overrides.get(name) {
             return Sourced {
                 key: name,
@@ -101,7 +101,7 @@ impl<'a> Layers<'a> {
         })
     }
 
-    /// A topic key's value from the broker's settings, in the topic key's unit.
+    /// Returns a topic key's default from the broker settings, in the topic key's unit.
     fn below_topic(&self, key: &'static Key) -> Option<Sourced> {
         let levels = [
             (self.broker, Source::DynamicBroker),
@@ -120,9 +120,9 @@ impl<'a> Layers<'a> {
         })
     }
 
-    /// Every value of one broker key that is set at some level, the effective one first.
+    /// Returns a broker key's values at all levels where it is set, the effective one first.
     pub(super) fn chain_of(&self, name: &'static str) -> Vec<Sourced> {
-        let key = broker_key(name).expect("the code names keys of the table");
+        let key = broker_key(name).expect("the key is in the table");
         let at = |value: &String, source| Sourced {
             key: key.name,
             value: value.clone(),
@@ -144,11 +144,11 @@ impl<'a> Layers<'a> {
         chain
     }
 
-    /// Checks stored values, except for the lower bound of `segment.bytes`, which
-    /// may have changed since.
+    /// Validates stored values, except for the minimum of `segment.bytes`, which may have changed
+    /// since they were stored.
     ///
     /// # Errors
-    /// The first setting that this version refuses.
+    /// The first setting that this version rejects.
     pub(crate) fn check_stored(
         configs: &Configs,
         find: fn(&str) -> Result<&'static Key, SettingError>,
@@ -158,7 +158,7 @@ impl<'a> Layers<'a> {
             .try_for_each(|(name, value)| find(name)?.check(value, SettingsLimits::TINY).map(drop))
     }
 
-    /// The first pair of effective settings that contradict each other.
+    /// Returns the first conflict between two effective settings.
     pub(crate) fn crossed(&self) -> Option<SettingError> {
         const ORDERED: &[(&str, &str)] = &[(
             "group.min.session.timeout.ms",
@@ -175,10 +175,10 @@ impl<'a> Layers<'a> {
         })
     }
 
-    /// The effective value of a broker key that is a number.
+    /// Returns the effective value of a numeric broker key.
     ///
     /// # Panics
-    /// When the value is not a number: values are checked before they get here.
+    /// If the value is not a number. Values are validated when they are set.
     pub(super) fn number(&self, name: &'static str) -> i64 {
         let sourced = self.broker_value(name).expect("a number has a default");
         sourced
@@ -188,7 +188,7 @@ impl<'a> Layers<'a> {
     }
 }
 
-/// A synonym's value in the unit of the topic key; negative means "no limit" in both.
+/// Converts a synonym's value to the unit of the topic key. A negative value means no limit.
 fn converted(value: &str, synonym: Synonym) -> String {
     if synonym.factor == 1 {
         return value.to_owned();

@@ -2,10 +2,10 @@
 
 use super::error::BadValue;
 
-/// One address to bind or to tell clients.
+/// An address to bind or advertise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// A name or an address; an IPv6 address has no brackets here. Empty: every interface.
+    /// A host name or IP address, without brackets for IPv6. Empty means all interfaces.
     pub host: String,
     /// The port; 0 lets the system pick one.
     pub port: u16,
@@ -24,10 +24,10 @@ impl Listener {
     }
 }
 
-/// Reads addresses with commas between them; at least one.
+/// Parses a non-empty, comma-separated list of addresses.
 ///
 /// # Errors
-/// [`BadValue`] when a part is no address or its protocol is not served.
+/// [`BadValue`] if an entry is not an address or its protocol is not supported.
 pub fn parse(text: &str) -> Result<Vec<Listener>, BadValue> {
     let parts: Vec<&str> = text
         .split(',')
@@ -40,7 +40,7 @@ pub fn parse(text: &str) -> Result<Vec<Listener>, BadValue> {
     parts.into_iter().map(parse_one).collect()
 }
 
-/// Reads one address.
+/// Parses one address.
 ///
 /// # Errors
 /// As [`parse`].
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_spellings_of_an_address_are_read() {
+    fn both_address_forms_are_parsed() {
         for (text, host, port, addr) in [
             (
                 "PLAINTEXT://127.0.0.1:9092",
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_named() {
+    fn invalid_addresses_are_rejected() {
         for text in [
             "",
             ",",

@@ -1,4 +1,4 @@
-//! The registry of settings: every accepted key, what it may be, and which value counts.
+//! The settings registry: the supported keys, their validation, and their effective values.
 
 mod broker_keys;
 mod describe;

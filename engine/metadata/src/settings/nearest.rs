@@ -1,11 +1,12 @@
-//! The accepted word that looks most like a mistyped one.
+//! "Did you mean" suggestions for mistyped names.
 
-/// The candidate with the smallest edit distance to `word`; the first one of several.
+/// Returns the candidate with the smallest edit distance to `word`; the first one wins a tie.
 ///
-/// `None` when nothing is closer than half of the word's length: a wrong hint is worse than none.
+/// Returns `None` if every distance exceeds half the word's length: a wrong hint is worse than
+/// none.
 #[must_use]
 pub fn nearest(word: &str, candidates: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    // A client may send a key of any length: only its start is compared.
+    // A client can send a key of any length, so compare only a prefix.
     let word: Vec<u8> = word.bytes().take(WORD_LEN_MAX).collect();
     let limit = (word.len() / 2).max(1);
     candidates
@@ -18,7 +19,7 @@ pub fn nearest(word: &str, candidates: impl Iterator<Item = &'static str>) -> Op
 /// No accepted key is longer.
 const WORD_LEN_MAX: usize = 64;
 
-/// Levenshtein's distance: insertions, deletions and replacements of one byte.
+/// Levenshtein distance: the number of single-byte insertions, deletions and substitutions.
 fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, byte) in a.iter().enumerate() {
@@ -50,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_like_nothing_gets_no_hint() {
+    fn a_dissimilar_word_gets_no_hint() {
         let keys = ["retention.ms", "segment.bytes"];
         assert_eq!(
             nearest("retention.m", keys.into_iter()),

@@ -1,4 +1,4 @@
-//! The nodes of a cluster in settings: `1@HOST:PORT,2@HOST:PORT`.
+//! The node list of `cluster.nodes`: `1@HOST:PORT,2@HOST:PORT`.
 
 use highwater_types::BrokerId;
 
@@ -8,17 +8,17 @@ use super::listeners::{self, Listener};
 /// One node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNode {
-    /// Its number.
+    /// The node id.
     pub id: BrokerId,
-    /// Where it listens for the others.
+    /// The node's inter-broker address.
     pub address: Listener,
 }
 
-/// Reads a list of nodes with commas between them; at least one. Returns them sorted by number, so
-/// that every broker sees the same first node.
+/// Parses a non-empty, comma-separated list of nodes. Returns them sorted by id, so that all
+/// brokers agree on the first node.
 ///
 /// # Errors
-/// [`BadValue`] with the part that is not a node, or the number that is listed twice.
+/// [`BadValue`] with the invalid entry or the duplicate id.
 pub fn parse(text: &str) -> Result<Vec<ClusterNode>, BadValue> {
     let parts = text.split(',').map(str::trim);
     let parts = parts.filter(|part| !part.is_empty());
@@ -56,8 +56,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_come_back_by_number() {
-        let nodes = parse("2@b:7002, 1@[::1]:7001").expect("they are nodes");
+    fn nodes_are_sorted_by_id() {
+        let nodes = parse("2@b:7002, 1@[::1]:7001").expect("the list is valid");
         let shown: Vec<String> = nodes
             .iter()
             .map(|node| format!("{}@{}", node.id, node.address.addr()))
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_node_is_named() {
+    fn invalid_and_duplicate_nodes_are_rejected() {
         for text in [
             "",
             "a:1",
@@ -80,7 +80,7 @@ mod tests {
         ] {
             assert!(parse(text).is_err(), "{text}");
         }
-        let twice = parse("1@a:1,2@b:1,1@c:1").expect_err("a number stands there twice");
-        assert_eq!(twice.to_string(), "node 1 stands in it twice");
+        let twice = parse("1@a:1,2@b:1,1@c:1").expect_err("an id is listed twice");
+        assert_eq!(twice.to_string(), "node 1 is listed twice");
     }
 }

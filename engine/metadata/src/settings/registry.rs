@@ -1,4 +1,4 @@
-//! Finds a key, in either table and in any spelling.
+//! Looks up topic and broker keys by name or alias.
 
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;

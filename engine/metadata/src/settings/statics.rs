@@ -1,4 +1,4 @@
-//! What the operator set in the file and on the command line: fixed until the next start.
+//! Static settings from the config file and the command line, fixed until the next restart.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::key::SettingsLimits;
 use super::layers::Layers;
 use super::registry::broker_key;
 
-/// Settings by their canonical name, each value checked.
+/// Validated settings, by canonical name.
 pub type Configs = BTreeMap<String, String>;
 
 /// The settings that a broker was started with.
@@ -18,10 +18,10 @@ pub struct StaticSettings {
 }
 
 impl StaticSettings {
-    /// Checks `pairs` of key and value; a later pair replaces an earlier one of the same key.
+    /// Validates key-value `pairs`. A later pair replaces an earlier one with the same key.
     ///
     /// # Errors
-    /// Every wrong pair, in order.
+    /// One error for each invalid pair, in order.
     pub fn parse<'p>(
         pairs: impl IntoIterator<Item = (&'p str, &'p str)>,
         limits: SettingsLimits,
@@ -38,7 +38,7 @@ impl StaticSettings {
     /// the value that is set here.
     ///
     /// # Errors
-    /// Every wrong pair, in order.
+    /// One error for each invalid pair, in order.
     pub fn overridden_by<'p>(
         mut self,
         pairs: impl IntoIterator<Item = (&'p str, &'p str)>,
@@ -81,7 +81,7 @@ impl StaticSettings {
         self.values.get(key).map(String::as_str)
     }
 
-    /// Everything that the operator set, by canonical name.
+    /// All static settings, by canonical name.
     #[must_use]
     pub fn values(&self) -> &Configs {
         &self.values

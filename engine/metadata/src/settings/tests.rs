@@ -1,21 +1,22 @@
-//! Settings from outside: parsing, layers, descriptions and the generated page.
+//! Tests of setting validation, precedence, descriptions and the generated page.
 
 use super::*;
 
 fn statics(pairs: &[(&str, &str)]) -> StaticSettings {
-    StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default()).expect("they are right")
+    StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default())
+        .expect("the pairs are valid")
 }
 
 fn errors(pairs: &[(&str, &str)]) -> Vec<String> {
     StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default())
-        .expect_err("they are wrong")
+        .expect_err("the pairs are invalid")
         .iter()
         .map(ToString::to_string)
         .collect()
 }
 
 #[test]
-fn tables_are_sorted_and_their_defaults_and_synonyms_hold() {
+fn tables_are_sorted_with_valid_defaults_and_synonyms() {
     for table in [TOPIC_KEYS, BROKER_KEYS] {
         assert!(table.is_sorted_by_key(|key| key.name), "sorted by name");
         for key in table {
@@ -40,13 +41,13 @@ fn tables_are_sorted_and_their_defaults_and_synonyms_hold() {
 }
 
 #[test]
-fn topic_defaults_are_those_of_the_broker_keys_behind_them() {
+fn topic_defaults_match_their_broker_synonyms() {
     let none = statics(&[]);
     let layers = Layers::of_statics(&none);
-    // Settings that every topic stores itself have no broker key behind them.
+    // A setting that is stored with every topic has no broker synonym.
     for key in TOPIC_KEYS.iter().filter(|key| !key.synonyms.is_empty()) {
         let behind = key.synonyms.iter().find_map(|synonym| {
-            let value = broker_key(synonym.key).expect("it is there").default?;
+            let value = broker_key(synonym.key).expect("the key exists").default?;
             match synonym.factor {
                 1 => Some(value.to_owned()),
                 factor => Some((value.parse::<i64>().expect("a number") * factor).to_string()),
@@ -58,7 +59,7 @@ fn topic_defaults_are_those_of_the_broker_keys_behind_them() {
 }
 
 #[test]
-fn refusals_say_what_is_wrong_and_what_is_near() {
+fn errors_explain_the_problem_and_suggest_the_nearest_key() {
     for (key, value, text) in [
         (
             "log.retention.mss",
@@ -98,7 +99,7 @@ fn refusals_say_what_is_wrong_and_what_is_near() {
         (
             "compression.type",
             "gzip",
-            "Invalid value \"gzip\" for setting compression.type: only 'producer' acts: records are kept and served as the producer sent them, never recompressed",
+            "Invalid value \"gzip\" for setting compression.type: only 'producer' is supported: records are stored and served as the producer sent them, never recompressed",
         ),
         (
             "log.cleanup.policy",
@@ -113,7 +114,7 @@ fn refusals_say_what_is_wrong_and_what_is_near() {
         (
             "num.io.threads",
             "8",
-            "\"num.io.threads\" is a broker setting of Kafka that Highwater does not have: each core has one thread",
+            "\"num.io.threads\" is a broker setting of Kafka that Highwater does not have: the broker runs one thread per core",
         ),
         (
             "log.preallocate",
@@ -123,7 +124,7 @@ fn refusals_say_what_is_wrong_and_what_is_near() {
         (
             "listeners",
             "SSL://a:1",
-            "Invalid value \"SSL://a:1\" for setting listeners: listener protocol \"SSL\" is not served; use PLAINTEXT",
+            "Invalid value \"SSL://a:1\" for setting listeners: listener protocol \"SSL\" is not supported; use PLAINTEXT",
         ),
     ] {
         assert_eq!(errors(&[(key, value)]), [text]);
@@ -137,19 +138,19 @@ fn refusals_say_what_is_wrong_and_what_is_near() {
 }
 
 #[test]
-fn an_empty_value_takes_back_what_has_no_default() {
+fn an_empty_value_unsets_a_key_without_a_default() {
     let file = statics(&[("log.retention.ms", "5"), ("advertised.listeners", " ")]);
     assert_eq!(file.value("advertised.listeners"), None);
     assert_eq!(file.value("log.retention.ms"), Some("5"));
     let both = file
         .overridden_by([("log.retention.ms", "")])
-        .expect("right");
+        .expect("valid");
     assert_eq!(both.value("log.retention.ms"), None);
 }
 
 #[test]
-fn a_topic_setting_of_kafka_alone_gets_no_nearest_match() {
-    let error = topic_key("flush.messages").expect_err("we have none");
+fn a_kafka_only_topic_setting_gets_no_nearest_match() {
+    let error = topic_key("flush.messages").expect_err("only Kafka has the key");
     assert_eq!(
         error.to_string(),
         "\"flush.messages\" is a topic setting of Kafka that Highwater does not have: use `durability`"
@@ -157,7 +158,7 @@ fn a_topic_setting_of_kafka_alone_gets_no_nearest_match() {
 }
 
 #[test]
-fn other_spellings_and_the_command_line_count() {
+fn aliases_and_command_line_overrides_apply() {
     let file = statics(&[
         ("data_fold", "/a"),
         ("max_segment_size", "2097152"),
@@ -165,7 +166,7 @@ fn other_spellings_and_the_command_line_count() {
     ]);
     let both = file
         .overridden_by([("log.retention.hours", "1"), ("log.dirs", "/b")])
-        .expect("right");
+        .expect("valid");
     let layers = Layers::of_statics(&both);
     let settings = layers.topic_settings(&Configs::new());
     assert_eq!(settings.segment_bytes, 2_097_152);
@@ -178,7 +179,7 @@ fn other_spellings_and_the_command_line_count() {
 }
 
 #[test]
-fn the_topic_then_the_broker_then_the_cluster_then_the_file_counts() {
+fn precedence_is_topic_then_broker_then_cluster_then_file() {
     let statics = statics(&[("log.retention.hours", "-1")]);
     let (mut cluster, mut broker, mut topic) = (Configs::new(), Configs::new(), Configs::new());
     let effective = |cluster: &Configs, broker: &Configs, topic: &Configs| {
@@ -220,7 +221,7 @@ fn a_description_lists_every_level_that_is_set() {
     let segment = described
         .iter()
         .find(|one| one.name == "segment.bytes")
-        .expect("it is there");
+        .expect("the key exists");
     let chain: Vec<(&str, &str, Source)> = segment
         .synonyms
         .iter()
@@ -253,7 +254,7 @@ fn a_topic_that_compacts_and_does_not_delete_keeps_everything() {
 }
 
 #[test]
-fn tiny_segments_are_for_those_who_ask_for_them() {
+fn tiny_limits_allow_tiny_segments() {
     let tiny = StaticSettings::parse([("log.segment.bytes", "100")], SettingsLimits::TINY);
     let settings = tiny.expect("allowed");
     assert_eq!(
@@ -265,10 +266,10 @@ fn tiny_segments_are_for_those_who_ask_for_them() {
 }
 
 #[test]
-fn the_page_of_all_settings_is_current() {
+fn the_configuration_page_is_up_to_date() {
     let page = include_str!("../../../../docs/configuration.md");
     assert!(
         page == configuration_page(),
-        "make it again: cargo run -p highwater-metadata --example configuration > docs/configuration.md"
+        "regenerate it: cargo run -p highwater-metadata --example configuration > docs/configuration.md"
     );
 }

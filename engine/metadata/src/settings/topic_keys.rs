@@ -1,4 +1,4 @@
-//! Every setting that a topic can have.
+//! The table of topic settings.
 
 use super::key::{Key, Synonym, int, key, long, same, scaled};
 use super::kind::Kind;
@@ -16,7 +16,7 @@ pub(super) const DURABILITY: Kind = Kind::Choice {
     refused: &[],
 };
 
-const ONLY_PRODUCER: &str = "only 'producer' acts: records are kept and served as the producer sent them, never recompressed";
+const ONLY_PRODUCER: &str = "only 'producer' is supported: records are stored and served as the producer sent them, never recompressed";
 
 pub(super) const COMPRESSION: Kind = Kind::Choice {
     acts: &["producer"],
@@ -44,97 +44,97 @@ pub static TOPIC_KEYS: &[Key] = &[
         "cleanup.policy",
         Kind::CleanupPolicy { compact: true },
         Some("delete"),
-        "What happens to old records: `delete` removes whole segments by `retention.ms` and `retention.bytes`; with nothing here all records stay. `compact` is refused; internal topics alone have it, and nothing in them expires.",
+        "The retention policy. `delete` removes whole segments according to `retention.ms` and `retention.bytes`; an empty value keeps all records. `compact` is rejected, except on internal topics, whose records never expire.",
     )
     .synonyms(&[same("log.cleanup.policy")]),
     key(
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "Only `producer` acts: every codec of a producer is accepted, and nothing is compressed again by the broker.",
+        "Only `producer` is supported: the broker accepts every codec and never recompresses.",
     )
     .synonyms(&[same("compression.type")]),
     key(
         "durability",
         DURABILITY,
         Some("fsync"),
-        "What an acknowledgement means. `fsync`: the records are on disk. `replicated`: the records are in the memory of the in-sync replicas and reach the disk within `log.flush.interval.ms`. Readers see a record when it is that safe. Ours, not Kafka's.",
+        "What an acknowledgement guarantees. `fsync`: the records are on disk. `replicated`: the records are in the page cache of the in-sync replicas and are fsynced within `log.flush.interval.ms`. Consumers see a record once the same guarantee holds. Specific to Highwater.",
     ),
     key(
         "file.delete.delay.ms",
         long(0),
         Some("60000"),
-        "How long the files of a deleted segment stay on disk, for readers that are still at them.",
+        "How long the files of a deleted segment stay on disk, so that reads in progress can finish.",
     )
     .synonyms(&[same("log.segment.delete.delay.ms")]),
     key(
         "index.interval.bytes",
         int(0),
         Some("4096"),
-        "Bytes of log between two entries of the position index: smaller makes seeks shorter and the index larger.",
+        "The number of log bytes between two entries of the position index. A smaller value gives faster seeks and a larger index.",
     )
     .synonyms(&[same("log.index.interval.bytes")]),
     key(
         "inflated.batch.bytes.max",
         int(1024),
         Some("33554432"),
-        "The largest size of a batch after it is unpacked; a batch that unpacks to more is refused with MESSAGE_TOO_LARGE. Ours, not Kafka's.",
+        "The maximum size of a batch after decompression. A larger batch is rejected with MESSAGE_TOO_LARGE. Specific to Highwater.",
     )
     .synonyms(&[same("inflated.batch.bytes.max")]),
     key(
         "max.message.bytes",
         int(0),
         Some("1048588"),
-        "The largest batch, in bytes as the producer sent it; a larger one is refused with MESSAGE_TOO_LARGE.",
+        "The maximum size of a batch as the producer sent it. A larger batch is rejected with MESSAGE_TOO_LARGE.",
     )
     .synonyms(&[same("message.max.bytes")]),
     key(
         "message.timestamp.after.max.ms",
         long(0),
         Some("3600000"),
-        "How far a record's timestamp may be ahead of the broker's clock; further ahead is refused with INVALID_TIMESTAMP. Acts with CreateTime.",
+        "How far a record's timestamp can be ahead of the broker's clock before the record is rejected with INVALID_TIMESTAMP. Applies to `CreateTime` only.",
     )
     .synonyms(&[same("log.message.timestamp.after.max.ms")]),
     key(
         "message.timestamp.before.max.ms",
         long(0),
         Some("9223372036854775807"),
-        "How far a record's timestamp may be behind the broker's clock; further behind is refused with INVALID_TIMESTAMP. Acts with CreateTime.",
+        "How far a record's timestamp can be behind the broker's clock before the record is rejected with INVALID_TIMESTAMP. Applies to `CreateTime` only.",
     )
     .synonyms(&[same("log.message.timestamp.before.max.ms")]),
     key(
         "message.timestamp.type",
         TIMESTAMP_TYPE,
         Some("CreateTime"),
-        "Whose clock stamps records: `CreateTime` keeps the producer's timestamps, `LogAppendTime` replaces them by the broker's.",
+        "The source of record timestamps. `CreateTime` keeps the producer's timestamps; `LogAppendTime` replaces them with the broker's time.",
     )
     .synonyms(&[same("log.message.timestamp.type")]),
     key(
         "min.insync.replicas",
         int(1),
         Some("1"),
-        "How many in-sync replicas an `acks=all` produce needs; with fewer it is refused with NOT_ENOUGH_REPLICAS. A topic of fewer replicas needs all of them.",
+        "The minimum ISR size for a Produce request with `acks=all`; below it, the request fails with NOT_ENOUGH_REPLICAS. A topic with fewer replicas requires all of them.",
     )
     .synonyms(&[same("min.insync.replicas")]),
     key(
         "retention.bytes",
         long(-1),
         Some("-1"),
-        "The size of a partition beyond which its oldest segments are deleted; -1 for no limit.",
+        "The partition size above which the oldest segments are deleted; -1 for no limit.",
     )
     .synonyms(&[same("log.retention.bytes")]),
     key(
         "retention.ms",
         long(-1),
         Some("604800000"),
-        "The age of a segment's newest record at which the segment is deleted; -1 for no limit.",
+        "A segment is deleted when its newest record reaches this age; -1 for no limit.",
     )
     .synonyms(RETENTION_SYNONYMS),
     key(
         "segment.bytes",
         int(1 << 20),
         Some("1073741824"),
-        "The size at which a segment is sealed and the next one starts; records are deleted a segment at a time.",
+        "The size at which the log rolls to a new segment. Retention deletes whole segments.",
     )
     .aliases(&["max_segment_size"])
     .synonyms(&[same("log.segment.bytes")]),
@@ -142,14 +142,14 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.ms",
         long(1),
         Some("604800000"),
-        "The time after which a segment that is not full is sealed, also when nobody writes any more.",
+        "The time after which the log rolls to a new segment even if the active one is not full or receives no writes.",
     )
     .synonyms(ROLL_SYNONYMS),
     key(
         "unclean.leader.election.enable",
         super::key::bool(),
         Some("false"),
-        "Whether a replica that may lack acknowledged records leads when no complete one is left: the partition serves again sooner, and those records are lost.",
+        "Whether a replica that may lack acknowledged records can be elected when no replica in the ISR or ELR is available. The partition recovers sooner, but those records are lost.",
     )
     .synonyms(&[same("unclean.leader.election.enable")]),
 ];

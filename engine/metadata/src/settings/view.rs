@@ -1,20 +1,20 @@
-//! Effective settings as numbers and words that code can use.
+//! Typed views of the effective topic and broker settings.
 
 use super::layers::Layers;
 use super::listeners::{self, Listener};
 use super::nodes::{self, ClusterNode};
 use super::statics::Configs;
 
-/// What an acknowledgement means on a topic.
+/// The guarantee that an acknowledgement gives on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// The records are on disk.
     Fsync,
-    /// The records are in the memory of the in-sync replicas.
+    /// The records are in the page cache of the in-sync replicas.
     Replicated,
 }
 
-/// Whose clock stamps a topic's records.
+/// The source of a topic's record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     /// The producer's.
@@ -28,7 +28,7 @@ pub enum TimestampType {
 pub struct CleanupPolicy {
     /// Whole segments are deleted by age and size.
     pub delete: bool,
-    /// Only the last record of each key need stay.
+    /// Only the latest record of each key must be retained.
     pub compact: bool,
 }
 
@@ -67,7 +67,7 @@ pub struct TopicSettings {
     pub unclean_leader_election: bool,
 }
 
-/// Every effective setting of one broker that is not a default of its topics.
+/// The effective settings of a broker, excluding the topic defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSettings {
     /// `advertised.listeners`; empty means the bound addresses.
@@ -86,7 +86,7 @@ pub struct BrokerSettings {
     pub rack: Option<String>,
     /// `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
-    /// `cluster.nodes`, by number; empty for a broker that was given no other nodes.
+    /// `cluster.nodes`, sorted by id; empty if the setting is absent.
     pub cluster_nodes: Vec<ClusterNode>,
     /// `cluster.secret.file`.
     pub cluster_secret_file: Option<String>,
@@ -98,7 +98,7 @@ pub struct BrokerSettings {
     pub default_replication_factor: u32,
     /// `delete.topic.enable`.
     pub delete_topic: bool,
-    /// `durability`: that of new topics.
+    /// `durability`: the default for new topics.
     pub durability_default: Durability,
     /// `fetch.max.bytes`.
     pub fetch_bytes_max: u64,
@@ -147,7 +147,7 @@ pub struct BrokerSettings {
 }
 
 impl Layers<'_> {
-    /// The effective settings of a topic that overrides `overrides`.
+    /// Returns the effective settings of a topic with the given `overrides`.
     #[must_use]
     pub fn topic_settings(&self, overrides: &Configs) -> TopicSettings {
         let text = |name| self.topic_value(name, overrides).value;

@@ -1,5 +1,5 @@
-//! A partition's leader asks to change the in-sync replicas, by compare and set.
-//! Source: KIP-497, KIP-903.
+//! AlterIsr on the controller: a leader changes its partition's ISR by compare-and-set. Source:
+//! KIP-497, KIP-903.
 
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 use thiserror::Error;
@@ -8,49 +8,50 @@ use super::MetadataState;
 use super::elect::{ElectionContext, Standing};
 use super::record::{MetadataRecord, PartitionState};
 
-/// The leader's request.
+/// An AlterIsr request for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InSyncChange {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: u32,
-    /// The epoch in which the sender leads.
+    /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch of the state that the leader wants to change.
+    /// The partition epoch that the change is based on.
     pub partition_epoch: u32,
-    /// The new in-sync replicas, each with the incarnation in which it caught up, or 0 if
-    /// it was in sync all along. A leader that is not among them resigns. If there are none, its
-    /// disk may have lost records that others have.
+    /// The proposed ISR, each member with the incarnation in which it caught up, or 0 if it was
+    /// already in the ISR. A leader resigns by omitting itself. An empty list also means that its
+    /// disk may have lost records that other replicas have.
     pub in_sync: Vec<(BrokerId, u64)>,
 }
 
 impl InSyncChange {
-    /// Whether `leader`, which asks for this change, resigns.
+    /// Whether the sender, `leader`, resigns with this change.
     fn resigns(&self, leader: BrokerId) -> bool {
         self.in_sync.iter().all(|(broker, _)| *broker != leader)
     }
 }
 
-/// Why the in-sync replicas stay as they are (kafka rule 45).
+/// Why the controller rejected an ISR change (kafka rule 45).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AlterRefused {
     /// No such partition: it was deleted.
     #[error("there is no such partition")]
     Unknown,
-    /// The sender does not lead in this epoch: newer metadata is on its way to it.
-    #[error("the leadership is over")]
+    /// The sender is not the leader in this epoch; a metadata update will follow. Kafka:
+    /// FENCED_LEADER_EPOCH.
+    #[error("the leader epoch is stale")]
     Fenced,
-    /// The state has changed since: newer metadata is on its way to the sender.
-    #[error("the partition has changed since")]
+    /// The partition epoch is stale; a metadata update will follow. Kafka: INVALID_UPDATE_VERSION.
+    #[error("the partition epoch is stale")]
     Outdated,
-    /// A member may not be in sync now: ask again later.
-    #[error("a member is fenced, leaving, or started anew since it caught up")]
+    /// A proposed member may not be in the ISR now. Retry later. Kafka: INELIGIBLE_REPLICA.
+    #[error("a member is fenced, is shutting down, or has restarted since it caught up")]
     Ineligible,
 }
 
 impl MetadataState {
-    /// The record for `change`, which `sender` asks for; `None` if nothing changes.
+    /// Returns the record for the ISR `change` requested by `sender`; `None` if nothing changes.
     ///
     /// # Errors
     /// [`AlterRefused`]; nothing changes.
@@ -106,8 +107,8 @@ impl MetadataState {
         let (min, unclean) = (rulers.topic)(topic);
         next.in_sync = in_sync;
         if next.in_sync.len() < min.min(next.replica_count_before_move()) {
-            // Too few stay to commit anything, so those that leave hold everything committed
-            // until enough are back.
+            // Under min ISR nothing is committed, so the removed replicas keep all committed
+            // records and move to the ELR.
             let left = state.in_sync.iter().chain(&state.eligible).copied();
             next.eligible = left.filter(|b| !next.in_sync.contains(b)).collect();
             next.eligible.sort_unstable();
@@ -132,16 +133,18 @@ impl MetadataState {
     }
 }
 
-/// The partition's new state after its leader resigned: another complete replica leads.
+/// Returns the partition's state after its leader resigned. Another ISR or ELR member becomes
+/// leader.
 ///
-/// If no other complete replica is alive, the leader's disk decides. If acknowledged means synced,
-/// the disk still has everything committed: the leader goes on in a new epoch, in which followers
-/// find where their logs differ from its log. If records are acknowledged from memory
-/// (`from_memory`), the leader may have lost records that others have. The partition then waits for
-/// one of them, and the leader goes on only if no other replica is complete.
+/// If none of them is alive, the topic's durability decides. With `durability=fsync` the old leader
+/// still has all committed records, so it continues in a new epoch, in which followers truncate any
+/// divergence. With `durability=replicated` (`from_memory`) it may have lost records that others
+/// have. The partition then waits for one of those, and the old leader continues only if the ISR
+/// and ELR have no other member.
 ///
-/// A leader `is_complete` if it resigns for another reason. Then it stays eligible while too few
-/// replicas are in sync: the heir may be gone already, with what it had in memory.
+/// `is_complete` is set if the leader resigns without suspecting data loss. It then stays in the
+/// ELR while the partition is under min ISR, because its successor may already have crashed and
+/// lost its unsynced records.
 fn resigned(
     state: &PartitionState,
     (leader, is_complete): (BrokerId, bool),
@@ -163,7 +166,7 @@ fn resigned(
     let next = if standings.iter().any(is_there) {
         heirs
     } else if standings.contains(&Standing::Silent) {
-        // The controller soon knows which brokers are alive; the leader asks again.
+        // The controller will soon know which brokers are alive, and the leader retries.
         return Err(AlterRefused::Ineligible);
     } else if from_memory && !standings.is_empty() {
         heirs
@@ -171,7 +174,7 @@ fn resigned(
         state.clone()
     };
     let next = next.settled(rulers.standing, rules, Some(leader));
-    Ok(next.expect("the leadership ended"))
+    Ok(next.expect("a resignation always bumps the leader epoch"))
 }
 
 #[cfg(test)]

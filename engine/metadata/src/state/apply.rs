@@ -10,26 +10,26 @@ use super::names::folded;
 use super::record::{ConfigChange, MetadataRecord, Topic};
 use crate::settings::Configs;
 
-/// A record that does not fit the state: no correct controller writes it at this place.
+/// A record that is inconsistent with the state. A correct controller never writes one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Inconsistent {
     /// A second cluster id.
     #[error("a second cluster id")]
     ClusterTwice,
     /// A topic whose name or id another one has.
-    #[error("topic {name:?} is made while its name or id is taken")]
+    #[error("topic {name:?} is created, but its name or id is in use")]
     TopicTaken {
         /// Its name.
         name: Arc<str>,
     },
     /// A change of a topic that does not exist.
-    #[error("topic {id} is changed and does not exist")]
+    #[error("topic {id} is changed, but does not exist")]
     UnknownTopic {
         /// Its id.
         id: TopicId,
     },
     /// New partitions that do not follow the old ones.
-    #[error("topic {id} has {count} partitions and gets more from number {first}")]
+    #[error("topic {id} has {count} partitions but the new ones start at index {first}")]
     PartitionGap {
         /// The topic's id.
         id: TopicId,
@@ -47,13 +47,13 @@ pub enum Inconsistent {
         partition: u32,
     },
     /// A change of a broker that never registered.
-    #[error("broker {broker} is changed and never registered")]
+    #[error("broker {broker} is changed, but is not registered")]
     UnknownBroker {
         /// The broker.
         broker: BrokerId,
     },
-    /// Producer ids that were given out before.
-    #[error("producer ids from {first} are given a second time")]
+    /// Producer ids that were already allocated.
+    #[error("producer ids from {first} are allocated twice")]
     ProducerIds {
         /// The first of them.
         first: i64,
@@ -64,8 +64,8 @@ impl MetadataState {
     /// Applies one record.
     ///
     /// # Errors
-    /// [`Inconsistent`] for a record that does not fit; the state is unchanged. From a command of
-    /// this state that is a bug; from disk it is damage.
+    /// [`Inconsistent`] if the record contradicts the state, which is left unchanged. For a record
+    /// from a command this is a bug; for one read from disk it is corruption.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), Inconsistent> {
         match record {
             MetadataRecord::Cluster { id } => {

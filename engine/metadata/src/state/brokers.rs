@@ -1,4 +1,4 @@
-//! Brokers that register, are fenced, leave, or lose data: requests in, records out.
+//! Produces the records for broker registration, fencing, controlled shutdown and data loss.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,48 +9,49 @@ use super::MetadataState;
 use super::elect::{ElectionContext, Standing};
 use super::record::{BrokerState, MetadataRecord, PartitionState, Topic};
 
-/// What a broker reports when it starts.
+/// The registration that a broker sends at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// The broker; `fenced` and `leaving` are their first values.
+    /// The broker, with the initial values of `fenced` and `leaving`.
     pub broker: BrokerState,
-    /// Whether its last run stopped cleanly, so that nothing was lost.
+    /// Whether the previous incarnation shut down cleanly, so that no records were lost.
     pub clean: bool,
-    /// The incarnations that its data folder names: one of them was registered last. Empty if
-    /// nothing is known of them.
+    /// The incarnations recorded in the data directory, which should include the last registered
+    /// one. Empty if unknown.
     pub after: Vec<u64>,
 }
 
 impl Registration {
-    /// Whether the data folder is an old copy: `known` is what metadata says of this broker, and
-    /// has registered a later start than any that the folder names. What the broker acknowledged
-    /// since then is not in the folder.
+    /// Whether the data directory was restored from an old copy: it does not record the incarnation
+    /// in `known`, the broker's current registration. Records acknowledged since the copy are
+    /// missing.
     #[must_use]
     pub fn is_old_copy(&self, known: &BrokerState) -> bool {
         lacks_start(&self.after, known.incarnation)
     }
 }
 
-/// Whether a data folder that names `starts` is from before the start `registered`.
+/// Whether a data directory that records the incarnations `starts` predates the incarnation
+/// `registered`.
 pub(crate) fn lacks_start(starts: &[u64], registered: u64) -> bool {
     !starts.is_empty() && !starts.contains(&registered) && registered != NO_START
 }
 
-/// What a broker lost before it came back.
+/// The extent of a broker's data loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Some records: those in memory, because it stopped uncleanly, or a part of a log on disk.
+    /// Some records: the unsynced ones after an unclean shutdown, or part of a log on disk.
     Memory,
-    /// Its whole disk: it holds nothing, or an old copy.
+    /// The whole disk: it is empty or was restored from an old copy.
     Disk,
-    /// Perhaps nothing, but its disk cannot read the log now.
+    /// The log failed to open with an I/O error; its data may be intact.
     Sight,
 }
 
-/// No start has this incarnation: they count from 1.
+/// A placeholder that matches no incarnation. Real ones start at 1.
 pub(crate) const NO_START: u64 = 0;
 
-/// The brokers that the controller has heard from, and so counts as alive.
+/// The brokers from which the controller has a recent heartbeat.
 pub type Heard = BTreeSet<BrokerId>;
 
 impl PartitionState {
@@ -65,10 +66,10 @@ impl PartitionState {
         }
     }
 
-    /// The replicas that may lead after `lost`, the only complete one, lost its disk: the one
-    /// that was in sync last, because the others cut their logs down to the leader's. If it is
-    /// not there, all others. Replicas that a reassignment adds may be empty, too: they count
-    /// only if there are no others.
+    /// Returns the new ISR after `lost`, the only ISR or ELR member, lost its disk. Prefers
+    /// `last_known`, because followers truncate to the leader's log. If that replica is down,
+    /// returns all other replicas. Replicas being added by a reassignment may be empty too, so they
+    /// are used only if there are no others.
     fn best_without(&self, lost: BrokerId, is_there: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
         let others = || self.replicas.iter().copied().filter(|one| *one != lost);
         if let Some(last) = others().find(|one| self.last_known == Some(*one) && is_there(*one)) {
@@ -84,7 +85,8 @@ impl PartitionState {
 }
 
 impl MetadataState {
-    /// What `broker` can do now; `heard` are the brokers that this controller knows to be alive.
+    /// The status of `broker`. `heard` is the set of brokers that this controller knows to be
+    /// alive.
     #[must_use]
     pub fn standing(&self, broker: BrokerId, heard: &Heard) -> Standing {
         match self.broker(broker) {
@@ -97,7 +99,7 @@ impl MetadataState {
         }
     }
 
-    /// Whether an operator wants `broker` to lead nothing.
+    /// Whether an operator has set `broker.drained` on `broker`.
     fn is_drained(&self, broker: BrokerId) -> bool {
         let drained = self.broker_configs(broker).get("broker.drained");
         drained.is_some_and(|value| value == "true")
@@ -109,7 +111,7 @@ impl MetadataState {
         self.brokers().map(|broker| broker.id).collect()
     }
 
-    /// The record that registers a broker that started.
+    /// Returns the record that registers a broker's new incarnation.
     #[must_use]
     pub fn register(&self, registration: &Registration) -> MetadataRecord {
         MetadataRecord::BrokerRegistered {
@@ -117,9 +119,9 @@ impl MetadataState {
         }
     }
 
-    /// The record that invalidates all earlier starts of `broker`, whose disk is lost. Without it,
-    /// a leader that does not know of the loss could still get this broker into the in-sync set.
-    /// The broker now listens at `address`. `None` if metadata says all that already.
+    /// Returns the record that invalidates all earlier incarnations of `broker`, which lost its
+    /// disk and now listens at `address`. Without it, a leader unaware of the loss could still add
+    /// the broker to the ISR. Returns `None` if the metadata is already up to date.
     #[must_use]
     pub fn forget_starts(&self, broker: BrokerId, address: &str) -> Option<MetadataRecord> {
         let known = self
@@ -136,13 +138,12 @@ impl MetadataState {
         })
     }
 
-    /// The records that take the `loss` of `broker` into account, in the partitions
-    /// that `forgotten` selects.
+    /// Returns the records that remove `broker` from the ISR and ELR after a `loss`, in the
+    /// partitions selected by `forgotten`.
     ///
-    /// The broker leaves the in-sync and eligible sets. If no other replica is in them, the best
-    /// copy left counts as complete from now on: after [`Loss::Memory`] the broker's own, after
-    /// [`Loss::Disk`] that of another replica. After [`Loss::Sight`] the partition waits for the
-    /// broker. Source: kafka rule 58.
+    /// If it was their only member, the best remaining copy forms the ISR: the broker's own after
+    /// [`Loss::Memory`], another replica's after [`Loss::Disk`]. After [`Loss::Sight`] the
+    /// partition waits for the broker. Source: KIP-966; kafka rule 58.
     #[must_use]
     pub fn forgot(
         &self,
@@ -162,7 +163,7 @@ impl MetadataState {
                 if next.in_sync.len() > 1 {
                     next.in_sync.retain(|member| *member != broker);
                 } else if next.in_sync == [broker] && !next.eligible.is_empty() {
-                    // The eligible replicas hold everything committed; the broker no longer does.
+                    // The ELR members have all committed records; this broker no longer does.
                     next.in_sync = std::mem::take(&mut next.eligible);
                 } else if next.in_sync == [broker]
                     && match loss {
@@ -175,11 +176,12 @@ impl MetadataState {
                         let is_there = |id| self.broker(id).is_some_and(|broker| !broker.fenced);
                         next.in_sync = next.best_without(broker, is_there);
                     }
-                    // The next leadership may begin without committed records.
+                    // The next leader may lack committed records.
                     next.unclean = LeaderEpoch(state.leader_epoch.0 + 1);
                 }
                 if loss == Loss::Memory {
-                    // It lacks the newest records at most: others may lack far more.
+                    // This broker lacks at most the newest records; other replicas may lack far
+                    // more.
                     next.note_last_known(state);
                 }
                 if next == *state {
@@ -195,10 +197,9 @@ impl MetadataState {
         records
     }
 
-    /// The records for the topic `name`, which no longer acknowledges from memory. Brokers that
-    /// are gone may have lost acknowledged records, and this topic does not count that as a
-    /// loss when they come back. So they leave the in-sync and eligible sets now, where an
-    /// in-sync replica is not gone.
+    /// Returns the records for switching topic `name` to `durability=fsync`. Brokers that are down
+    /// may have lost acknowledged records, and under the new setting their return is not treated as
+    /// a loss. So they are removed from the ISR and ELR now, wherever an ISR member is still up.
     #[must_use]
     pub fn not_on_disk(&self, name: &str, rulers: &ElectionContext<'_>) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
@@ -219,10 +220,9 @@ impl MetadataState {
         records
     }
 
-    /// The records that remove `broker`, which did not stop cleanly, from eligible sets. Its disk
-    /// should hold everything that it acknowledged, but it may be an older copy, or have lied about
-    /// a sync. So where an in-sync replica is alive, nobody relies on this broker before it has
-    /// caught up. Source: kafka rule 58.
+    /// Returns the records that remove `broker` from the ELR after an unclean shutdown, wherever an
+    /// ISR member is alive. Its disk should have every record that it acknowledged, but may be an
+    /// older copy or may have ignored an fsync. Source: KIP-966; kafka rule 58.
     #[must_use]
     pub fn doubted(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
@@ -261,7 +261,7 @@ impl MetadataState {
     /// Whether `broker` leads a partition that another replica can lead, now or soon.
     #[must_use]
     pub fn leads_in_vain(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> bool {
-        // A silent one is heard soon, or is fenced within a session.
+        // A silent broker either sends a heartbeat soon or is fenced within a session timeout.
         let may_lead = |member| {
             let standing = (rulers.standing)(member);
             matches!(standing, Standing::Live | Standing::Silent)
@@ -277,7 +277,7 @@ impl MetadataState {
         partitions.any(could_move)
     }
 
-    /// Whether `broker` holds a replica of anything.
+    /// Whether `broker` has a replica of any partition.
     #[must_use]
     pub fn holds_replicas(&self, broker: BrokerId) -> bool {
         let mut partitions = self.topics().flat_map(|topic| &topic.partitions);

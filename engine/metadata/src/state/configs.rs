@@ -1,4 +1,5 @@
-//! Changes settings: KIP-339's operations in, checked changes out.
+//! Validates setting changes (AlterConfigs; IncrementalAlterConfigs, KIP-339) and produces their
+//! records.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +12,16 @@ use crate::settings::{
     Configs, Key, Kind, SettingsLimits, StaticSettings, Update, broker_key, topic_key,
 };
 
-/// What to do with one setting. Source: KIP-339.
+/// The type of an IncrementalAlterConfigs operation. Source: KIP-339.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigOpKind {
-    /// Give it a value.
+    /// Sets the value.
     Set,
-    /// Remove its value: the next lower level's value counts again.
+    /// Removes the override, so that the next lower layer applies again.
     Delete,
-    /// Add words to a list.
+    /// Adds items to a list.
     Append,
-    /// Remove words from a list.
+    /// Removes items from a list.
     Subtract,
 }
 
@@ -31,7 +32,7 @@ pub struct ConfigOp {
     pub key: String,
     /// What to do.
     pub kind: ConfigOpKind,
-    /// The value; DELETE alone needs none.
+    /// The value; may be `None` only for DELETE.
     pub value: Option<String>,
 }
 
@@ -127,7 +128,8 @@ impl MetadataState {
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
     }
 
-    /// The records that remove a broker and its dynamic settings: another may get its number.
+    /// Returns the records that remove a broker and its dynamic settings, since its id may be
+    /// reused.
     #[must_use]
     pub fn forget_broker(&self, broker: BrokerId) -> Vec<MetadataRecord> {
         let changes = with_the_rest_deleted(self.broker_configs(broker), Vec::new(), false);
@@ -139,7 +141,7 @@ impl MetadataState {
         configured.into_iter().chain([removed]).collect()
     }
 
-    /// Refuses changes after which two effective settings would exclude each other.
+    /// Rejects changes that would make two effective settings conflict.
     fn check_crossed(
         &self,
         broker: Option<BrokerId>,
@@ -162,7 +164,7 @@ impl MetadataState {
     }
 }
 
-/// Checks operations on a topic's settings against what it has.
+/// Validates operations on a topic's settings, given its `present` overrides.
 pub(super) fn checked_changes(
     present: &Configs,
     ops: &[ConfigOp],
@@ -193,7 +195,7 @@ fn checked_broker_changes(
     )
 }
 
-/// Turns each operation into a change; one key twice, in any spelling, is refused.
+/// Converts each operation to a change. Rejects a key that appears twice, under any alias.
 fn each_once(
     ops: &[ConfigOp],
     find: impl Fn(&str) -> Result<&'static Key, AlterConfigError>,
@@ -293,9 +295,8 @@ fn combined(now: &str, given: &str, appends: bool) -> String {
     words.join(",")
 }
 
-/// Whether a setting decides if records expire. Internal topics hold committed offsets, some
-/// of which no group has committed anew for long. A change of another setting must not
-/// remove their `compact`.
+/// Whether `key` controls record expiry. Internal topics store committed offsets that may be old
+/// but still current, so changing another setting must not remove their `compact` policy.
 fn is_policy(key: &str) -> bool {
     key == "cleanup.policy"
 }

@@ -1,4 +1,4 @@
-//! Creates and deletes topics: a request in, records out.
+//! Validates topic creation and deletion, and produces their records.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::names::{check_topic_name, folded};
 use super::record::{MetadataRecord, PartitionState, Topic};
 use crate::settings::{Configs, Durability, SettingsLimits};
 
-/// How much a cluster may hold: absurd requests are refused at once (kafka item 8).
+/// Limits on partition counts, so that oversized requests are rejected up front (kafka item 8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The largest number of partitions of one topic.
@@ -29,26 +29,27 @@ impl Default for Limits {
     }
 }
 
-/// What a new topic or partition depends on, beside the state.
+/// The inputs to topic and partition creation, other than the metadata state.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementRules<'a> {
-    /// How much the cluster may hold.
+    /// The limits on partition counts.
     pub limits: Limits,
     /// Bounds of settings.
     pub settings: SettingsLimits,
-    /// The brokers that can hold partitions, neighbours in different racks where there are several.
+    /// The brokers that can host replicas, interleaved by rack.
     pub brokers: &'a [BrokerId],
-    /// Those of `brokers` that are alive and may lead. The others get in sync once they are back.
+    /// The members of `brokers` that are alive and may lead. The others join the ISR when they
+    /// return.
     pub live: &'a [BrokerId],
-    /// Those that are alive and should lead nothing.
+    /// The members of `brokers` that are alive but drained.
     pub drained: &'a [BrokerId],
-    /// Partitions of a topic whose creator does not say.
+    /// The default partition count.
     pub partitions_default: u32,
-    /// Replicas of a partition whose creator does not say.
+    /// The default replication factor.
     pub replication_default: u32,
-    /// Partitions of the topic of committed offsets when its creator does not say.
+    /// The default partition count of the offsets topic.
     pub offsets_topic_partitions: u32,
-    /// What an acknowledgement means in a topic whose creator does not say.
+    /// The default `durability`.
     pub durability_default: Durability,
 }
 
@@ -61,7 +62,7 @@ impl PlacementRules<'_> {
     }
 }
 
-/// A partition's number and its brokers, as a client sends them.
+/// A manual replica assignment for one partition, as a client sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The partition.
@@ -70,7 +71,7 @@ pub struct Assignment {
     pub brokers: Vec<i32>,
 }
 
-/// The topic that holds committed offsets. Whoever creates it, it is internal and compacted.
+/// The topic that stores committed offsets. It is always internal and compacted.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// A topic to create.
@@ -82,9 +83,9 @@ pub struct NewTopic {
     pub partitions: i32,
     /// How many replicas each; -1 for the default.
     pub replication: i16,
-    /// Where each partition is; empty to let the cluster place them.
+    /// The manual replica assignment; empty for automatic placement.
     pub assignments: Vec<Assignment>,
-    /// The topic's own settings; a null value is refused.
+    /// The topic's setting overrides. Null values are rejected.
     pub configs: Vec<(String, Option<String>)>,
 }
 
@@ -103,7 +104,7 @@ impl NewTopic {
 }
 
 impl MetadataState {
-    /// The record that creates `new` with the id `id`, which no topic ever had.
+    /// Returns the record that creates topic `new` with the unused id `id`.
     ///
     /// # Errors
     /// [`CreateTopicError`]; nothing is created. Source: kafka rules 122 and 123.
@@ -190,7 +191,7 @@ impl MetadataState {
         Ok(())
     }
 
-    /// The record that deletes a topic.
+    /// Returns the record that deletes a topic.
     ///
     /// # Errors
     /// [`DeleteTopicError::Unknown`] when there is no topic of that id.
@@ -272,7 +273,7 @@ fn assigned(
         .collect()
 }
 
-/// Checks one partition's brokers.
+/// Validates the replica list of one partition.
 pub(super) fn assigned_one(
     asked: &[i32],
     expected: usize,

@@ -1,14 +1,14 @@
-//! Decides who leads a partition and who is in sync, from what its brokers can do.
+//! Leader election and ISR maintenance on the controller, based on each broker's status.
 //!
-//! One function, [`PartitionState::settled`], decides after every event: a broker is fenced, comes
-//! back, leaves, restarts, or is removed from the replicas. Its decisions are safe in any order of
-//! events, because it only chooses among replicas that hold everything committed:
-//! - members of the in-sync set: the leader commits nothing without them;
-//! - `eligible` ones: nothing was committed since they left. While there are any, a leader commits
-//!   nothing, whatever `min.insync.replicas` it knows.
+//! One function, [`PartitionState::settled`], runs after every event: a broker is fenced, returns,
+//! shuts down, restarts or is removed from the replicas. It is safe under any order of events
+//! because it elects only replicas that have all committed records:
+//! - ISR members: the leader commits nothing without them;
+//! - ELR members: nothing was committed since they left the ISR. A leader commits nothing while the
+//!   ELR is not empty, whatever `min.insync.replicas` it sees.
 //!
-//! If none of these is alive and the topic allows it (`unclean.leader.election.enable`), another
-//! live replica leads, and committed records may be lost. Source: kafka rules 53 to 59, KIP-966.
+//! If none of these is alive and `unclean.leader.election.enable` is set, another live replica is
+//! elected and committed records may be lost. Source: KIP-966; kafka rules 53 to 59.
 
 use highwater_types::{BrokerId, TopicId};
 use thiserror::Error;
@@ -16,66 +16,65 @@ use thiserror::Error;
 use super::record::{MetadataRecord, PartitionState, Topic};
 use super::{MetadataState, UnknownTopic};
 
-/// What a broker can do for its partitions at this moment.
+/// The controller's view of a broker, for elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It is alive and has caught up.
+    /// Alive and caught up.
     Live,
-    /// It is alive, but an operator wants others to lead. Its replicas stay in sync.
+    /// Alive, but drained by an operator so that other brokers lead. Its replicas stay in the ISR.
     Drained,
-    /// It is about to stop, or its disk hangs: others should lead.
+    /// In controlled shutdown, or its disk hangs. Other brokers should lead.
     Leaving,
-    /// It is not fenced, but the controller has not heard from it yet, or not lately:
-    /// it may be alive or not.
+    /// Not fenced, but without a recent heartbeat to this controller. It may or may not be alive.
     Silent,
-    /// It is fenced, or not part of the cluster.
+    /// Fenced or not registered.
     Gone,
 }
 
 impl Standing {
-    /// Whether the broker is alive and not leaving: its replicas may be in sync.
+    /// Whether the broker is alive and not shutting down, so that it may be in an ISR.
     pub(super) fn stays(self) -> bool {
         matches!(self, Self::Live | Self::Drained)
     }
 }
 
-/// What elections depend on, beside the partition's state.
+/// The inputs to an election, other than the partition's state.
 #[derive(Clone, Copy)]
 pub struct ElectionContext<'a> {
-    /// What each broker can do.
+    /// Returns a broker's status.
     pub standing: &'a dyn Fn(BrokerId) -> Standing,
-    /// The topic's `min.insync.replicas`, and whether any live replica may lead when no complete
-    /// one is alive (`unclean.leader.election.enable`).
+    /// Returns a topic's `min.insync.replicas` and `unclean.leader.election.enable`.
     pub topic: &'a dyn Fn(&Topic) -> (usize, bool),
-    /// Whether the topic's records are acknowledged from memory (`durability=replicated`).
+    /// Returns whether a topic acknowledges records before they are fsynced
+    /// (`durability=replicated`).
     pub from_memory: &'a dyn Fn(&Topic) -> bool,
 }
 
-/// Which leader an operator wants. Source: KIP-460.
+/// The type of election that an operator requests. Source: KIP-460.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica.
+    /// Elect the preferred (first) replica.
     Preferred,
-    /// Any live replica, if no complete one is alive.
+    /// Elect any live replica if no ISR or ELR member is alive.
     Unclean,
-    /// This replica.
+    /// Elect the given replica.
     To(BrokerId),
 }
 
-/// Why an election changes nothing (kafka rule 55).
+/// Why a requested election was not held (kafka rule 55).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ElectError {
     /// There is no such partition.
     #[error("there is no such topic or partition")]
     Unknown,
-    /// The wanted replica leads already.
-    #[error("the wanted replica leads already")]
+    /// The requested replica is already the leader.
+    #[error("the requested replica is already the leader")]
     NotNeeded,
-    /// The wanted replica is not alive, not in sync, or drained.
-    #[error("the wanted replica is not there, not in sync, or on a drained broker")]
+    /// The requested replica is down, not in the ISR, or drained.
+    #[error("the requested replica is down, not in sync, or on a drained broker")]
     PreferredNotAvailable,
     /// No live replica may lead.
-    #[error("no replica is there that could lead")]
+    #[error("no replica is available to become leader")]
     NoneAvailable,
 }
 
@@ -86,9 +85,12 @@ impl From<UnknownTopic> for ElectError {
 }
 
 impl PartitionState {
-    /// The partition's new state, given what its brokers can do now; `None` if nothing changes.
-    /// `over` is a broker that restarted or resigned. Its leaderships end: after a restart it must
-    /// never write in an epoch in which its earlier start wrote. It may lead again in a new epoch.
+    /// Computes the leader, ISR and ELR from the brokers' current status; `None` if nothing
+    /// changes.
+    ///
+    /// `over` is a broker that restarted or resigned. If it is the leader, the leader epoch is
+    /// bumped, because a broker must never write in an epoch in which its previous incarnation
+    /// wrote. It may be re-elected in the new epoch.
     #[must_use]
     pub fn settled(
         &self,
@@ -107,7 +109,8 @@ impl PartitionState {
             .iter()
             .any(|broker| is(*broker, Standing::Silent))
         {
-            // One that leaves still holds everything, so nothing may be lost because of it.
+            // A broker that is shutting down still has all records, so it rules out an unclean
+            // election.
             let all_gone = !self
                 .in_sync
                 .iter()
@@ -120,7 +123,7 @@ impl PartitionState {
             let mut left: Vec<BrokerId> = left.collect();
             left.sort_unstable();
             left.dedup();
-            // After an unclean election no other replica counts as complete.
+            // An unclean election clears the ELR.
             let clean = next.in_sync.iter().all(|broker| self.is_complete(*broker));
             next.eligible = if clean { left } else { Vec::new() };
         } else if next
@@ -128,8 +131,8 @@ impl PartitionState {
             .iter()
             .any(|broker| !matches!(standing(*broker), Standing::Gone | Standing::Silent))
         {
-            // Eligible replicas stay eligible until an in-sync broker is known to be alive. Without
-            // a leader nothing is committed that they lack, and a silent leader may be gone.
+            // Keep the ELR until an ISR member is known to be alive. Without a leader nothing is
+            // committed that the ELR lacks, and a silent leader may be down.
             next.eligible.clear();
         }
         next.finish_move(standing, min_in_sync.min(self.replicas.len()));
@@ -152,16 +155,16 @@ impl PartitionState {
         Some(next)
     }
 
-    /// How many replicas there are without those that a reassignment adds. `min.insync.replicas`
-    /// asks for no more. Otherwise a partition with one replica could commit nothing until a second
-    /// one has copied its whole log.
+    /// The number of replicas, excluding those being added by a reassignment. This caps
+    /// `min.insync.replicas`; otherwise a single-replica partition could commit nothing until a
+    /// second replica had fetched its whole log.
     #[must_use]
     pub fn replica_count_before_move(&self) -> usize {
         let is_old = |broker: &&BrokerId| !self.adding.contains(broker);
         self.replicas.iter().filter(is_old).count()
     }
 
-    /// Notes which replica left the in-sync set last; `before` is the state that this one follows.
+    /// Updates `last_known` to the replica that left the ISR last. `before` is the previous state.
     pub(super) fn note_last_known(&mut self, before: &Self) {
         let is_out =
             |broker: &BrokerId| self.replicas.contains(broker) && !self.in_sync.contains(broker);
@@ -172,21 +175,21 @@ impl PartitionState {
         self.last_known = last_known.filter(is_out);
     }
 
-    /// The replicas that hold everything committed: those in sync, then the eligible ones.
+    /// The replicas that have all committed records: the ISR, then the ELR.
     pub fn complete(&self) -> impl Iterator<Item = BrokerId> {
         self.in_sync.iter().chain(&self.eligible).copied()
     }
 
-    /// Whether the replica certainly holds everything committed.
+    /// Whether `broker` is in the ISR or ELR, and so has all committed records.
     #[must_use]
     pub fn is_complete(&self, broker: BrokerId) -> bool {
         self.complete().any(|one| one == broker)
     }
 
-    /// Picks a leader when no in-sync replica is alive, or all are leaving: a live eligible one. If there is none and
-    /// `unclean`, the one that was in sync last, or else any live one that no reassignment is
-    /// adding. The others cut their logs down to the leader's, so an unclean leader must wait while
-    /// an eligible replica may still be alive.
+    /// Replaces the ISR with a live ELR member when all ISR members are down or shutting down. If
+    /// there is none and `unclean` is set, uses `last_known`, or else any live replica that is not
+    /// being added by a reassignment. Followers truncate to the new leader's log, so an unclean
+    /// election waits while an ELR member may still be alive.
     fn take_over(&mut self, standing: &dyn Fn(BrokerId) -> Standing, unclean: bool) {
         let first = |may: &dyn Fn(&BrokerId) -> bool| {
             let mut wanted = [Standing::Live, Standing::Drained].into_iter();
@@ -208,8 +211,8 @@ impl PartitionState {
         }
     }
 
-    /// Chooses the leader among the in-sync replicas. The current leader stays while it is live or
-    /// silent. Otherwise live replicas come first, then drained ones, then leaving ones.
+    /// Chooses the leader from the ISR. The current leader stays while it is live or silent.
+    /// Otherwise the order of preference is live, drained, leaving.
     fn choose(
         &self,
         standing: &dyn Fn(BrokerId) -> Standing,
@@ -234,9 +237,9 @@ impl PartitionState {
             .or_else(|| in_sync(Standing::Leaving))
     }
 
-    /// Completes a reassignment once every added replica is in sync, a staying one is alive, and
-    /// enough staying ones are in sync: as many as `min_in_sync` asks and as are in sync in total
-    /// now, or all that stay. Otherwise the last good copy of a record could leave.
+    /// Completes a reassignment once every added replica is in the ISR, a target replica is alive,
+    /// and enough target replicas are in the ISR: at least `min_in_sync` and the current ISR size,
+    /// or all of them. Otherwise the last good copy of a record could be removed.
     fn finish_move(&mut self, standing: &dyn Fn(BrokerId) -> Standing, min_in_sync: usize) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
@@ -272,25 +275,24 @@ impl PartitionState {
             leader,
             ..
         } = self;
-        assert!(!in_sync.is_empty(), "nobody is in sync: {self:?}");
+        assert!(!in_sync.is_empty(), "the ISR is empty: {self:?}");
         for broker in in_sync.iter().chain(&self.eligible) {
             assert!(
                 replicas.contains(broker),
-                "{broker} is no replica: {self:?}"
+                "{broker} is not a replica: {self:?}"
             );
         }
         if let Some(leader) = leader {
             assert!(
                 in_sync.contains(leader),
-                "the leader is not in sync: {self:?}"
+                "the leader is not in the ISR: {self:?}"
             );
         }
     }
 }
 
 impl MetadataState {
-    /// The records that adapt every partition to what its brokers can do now; `over` as in
-    /// [`PartitionState::settled`].
+    /// Returns the records that apply [`PartitionState::settled`] to every partition.
     #[must_use]
     pub fn settle(
         &self,
@@ -313,7 +315,7 @@ impl MetadataState {
         records
     }
 
-    /// The record that moves a leadership as an operator asks.
+    /// Returns the record for a leader election requested by an operator.
     ///
     /// # Errors
     /// [`ElectError`]; nothing changes.

@@ -1,17 +1,17 @@
-//! Why a command is refused. The broker gives each its wire code.
+//! The errors with which metadata commands are rejected. The broker maps them to wire error codes.
 
 use highwater_types::BrokerId;
 use thiserror::Error;
 
 use crate::settings::{NO_COMPACTION, SettingError};
 
-/// A name that no topic may have.
+/// Why a topic name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NameError {
-    /// Nothing.
+    /// The name is empty.
     #[error("the empty string is not allowed as a topic name")]
     Empty,
-    /// Longer than a folder's name may be.
+    /// The name is too long to be part of a directory name.
     #[error("a topic name of {len} characters is longer than {max}")]
     TooLong {
         /// Its length.
@@ -52,10 +52,10 @@ pub enum CreateTopicError {
     Collides {
         /// The name.
         name: String,
-        /// The topic that has it.
+        /// The existing topic.
         existing: String,
     },
-    /// A name that Kafka keeps for itself.
+    /// The name is reserved by Kafka.
     #[error("Creation of internal topic {name} is prohibited.")]
     Reserved {
         /// The name.
@@ -67,17 +67,17 @@ pub enum CreateTopicError {
     /// More partitions than one topic may have.
     #[error("{count} partitions are more than the {max} that one topic may have")]
     TooManyPartitions {
-        /// What was asked.
+        /// The requested count.
         count: u64,
         /// The limit.
         max: u64,
     },
-    /// The cluster would hold too many.
+    /// The cluster's partition limit would be exceeded.
     #[error("{count} more partitions would make {total}; the limit is {max}")]
     ClusterFull {
-        /// What was asked.
+        /// The requested count.
         count: u64,
-        /// The sum.
+        /// The resulting total.
         total: u64,
         /// The limit.
         max: u64,
@@ -88,7 +88,7 @@ pub enum CreateTopicError {
     /// More replicas than brokers.
     #[error("Unable to replicate the partition {asked} time(s): there are {brokers} broker(s)")]
     ReplicationFactor {
-        /// What was asked.
+        /// The requested replication factor.
         asked: usize,
         /// How many brokers there are.
         brokers: usize,
@@ -102,7 +102,7 @@ pub enum CreateTopicError {
     /// An assignment that is not valid.
     #[error(transparent)]
     Assignment(#[from] AssignmentError),
-    /// A setting that is refused.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] AlterConfigError),
 }
@@ -110,13 +110,13 @@ pub enum CreateTopicError {
 /// Why an assignment of replicas is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AssignmentError {
-    /// Partition numbers with a gap or twice.
+    /// The partition indexes have a gap or a duplicate.
     #[error("partitions should be a consecutive 0-based integer sequence")]
     NotConsecutive,
-    /// A partition on no broker.
+    /// A partition has an empty replica list.
     #[error("The manual partition assignment includes an empty replica list.")]
     NoReplica,
-    /// A broker twice.
+    /// A replica list contains a broker twice.
     #[error("The manual partition assignment includes the broker {broker} more than once.")]
     Twice {
         /// The broker.
@@ -127,7 +127,7 @@ pub enum AssignmentError {
         "The manual partition assignment includes broker {broker}, but no such broker is registered."
     )]
     UnknownBroker {
-        /// What was asked.
+        /// The requested broker id.
         broker: i32,
     },
     /// Partitions with different numbers of replicas.
@@ -135,9 +135,9 @@ pub enum AssignmentError {
         "The manual partition assignment includes a partition with {found} replica(s), but this is not consistent with previous partitions, which have {expected} replica(s)."
     )]
     Uneven {
-        /// The number of this partition.
+        /// This partition's replica count.
         found: usize,
-        /// The number of those before it.
+        /// The replica count of the preceding partitions.
         expected: usize,
     },
     /// The number of assignments is not that of the new partitions.
@@ -163,10 +163,10 @@ pub enum DeleteTopicError {
     /// It does not exist.
     #[error(transparent)]
     Unknown(#[from] UnknownTopic),
-    /// The operator forbids it.
+    /// `delete.topic.enable` is false.
     #[error("Topic deletion is disabled.")]
     Disabled,
-    /// The broker keeps its own records in it.
+    /// The topic is internal.
     #[error("Topic {name} holds the broker's own records and cannot be deleted.")]
     Internal {
         /// The topic.
@@ -174,25 +174,25 @@ pub enum DeleteTopicError {
     },
 }
 
-/// Why a topic gets no more partitions.
+/// Why partitions cannot be added to a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CreatePartitionsError {
     /// It does not exist.
     #[error(transparent)]
     Unknown(#[from] UnknownTopic),
-    /// The topic is internal: the broker finds its own records in it by the number of partitions.
+    /// The topic is internal, and the placement of its records depends on the partition count.
     #[error("Topic {name} holds the broker's own records; its number of partitions is fixed.")]
     Internal {
         /// The topic.
         name: String,
     },
-    /// The number is what it has already.
+    /// The topic already has the requested count.
     #[error("Topic already has {count} partition(s).")]
     Same {
         /// How many it has.
         count: u32,
     },
-    /// Partitions are never taken away.
+    /// The partition count cannot be reduced.
     #[error(
         "The topic {name} currently has {count} partition(s); {asked} would not be an increase."
     )]
@@ -201,31 +201,31 @@ pub enum CreatePartitionsError {
         name: String,
         /// How many it has.
         count: u32,
-        /// What was asked.
+        /// The requested count.
         asked: i32,
     },
     /// More partitions than one topic may have.
     #[error("{count} partitions are more than the {max} that one topic may have")]
     TooManyPartitions {
-        /// What was asked.
+        /// The requested count.
         count: u64,
         /// The limit.
         max: u64,
     },
-    /// The cluster would hold too many.
+    /// The cluster's partition limit would be exceeded.
     #[error("{count} more partitions would make {total}; the limit is {max}")]
     ClusterFull {
-        /// What was asked.
+        /// The number of partitions to add.
         count: u64,
-        /// The sum.
+        /// The resulting total.
         total: u64,
         /// The limit.
         max: u64,
     },
-    /// More replicas than brokers are left.
+    /// The replication factor exceeds the number of brokers.
     #[error("Unable to replicate the partition {asked} time(s): there are {brokers} broker(s)")]
     ReplicationFactor {
-        /// What the topic has.
+        /// The topic's replication factor.
         asked: usize,
         /// How many brokers there are.
         brokers: usize,
@@ -244,13 +244,13 @@ pub enum AlterConfigError {
     /// No such broker.
     #[error("Unexpected broker id {broker}: there is no such broker")]
     UnknownBroker {
-        /// What was asked.
+        /// The requested broker id.
         broker: BrokerId,
     },
-    /// The key or the value is refused.
+    /// The key or the value is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
-    /// A value that internal topics alone may have.
+    /// Compaction was requested for a topic that is not internal.
     #[error("Invalid value {value:?} for setting {key}: {NO_COMPACTION}")]
     Compact {
         /// The key.
@@ -278,17 +278,17 @@ pub enum AlterConfigError {
         /// The key.
         key: String,
     },
-    /// APPEND or SUBTRACT on a setting that is no list.
+    /// APPEND or SUBTRACT on a setting that is not a list.
     #[error("Can't {op} to key {key} because its type is not LIST.")]
     NotList {
-        /// What was asked.
+        /// The requested operation.
         op: &'static str,
         /// The key.
         key: &'static str,
     },
-    /// A setting that changes only at a start.
+    /// The setting is static and requires a restart.
     #[error(
-        "Cannot update these configs dynamically: {key}; set it in the file or with -c and start again"
+        "Cannot update these configs dynamically: {key}; set it in the file or with -c and restart"
     )]
     AtStart {
         /// The key.

@@ -1,4 +1,4 @@
-//! Metadata as a pure state machine: records go in, in order; commands are answered with records.
+//! The metadata as a pure state machine: commands return records, which are applied in order.
 
 mod alter_isr;
 mod apply;
@@ -43,7 +43,7 @@ pub use sealed::SealedReport;
 /// How many producer ids a broker gets at once; ids that it does not use are lost.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 
-/// Everything that the cluster agrees on. Cheap to share, cheap to change one topic of.
+/// The replicated cluster metadata. Cheap to clone, and cheap to update one topic in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataState {
     cluster_id: Option<Arc<str>>,
@@ -56,12 +56,12 @@ pub struct MetadataState {
     broker_configs: BTreeMap<BrokerId, Configs>,
     next_producer_id: i64,
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
-    /// Kept apart from the partitions, because those are copied with every change of their topic.
+    /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
 }
 
 impl MetadataState {
-    /// The cluster's name for clients.
+    /// The cluster id.
     ///
     /// # Panics
     /// Before the first record, which [`crate::Metadata::open`] writes before it returns.
@@ -122,18 +122,18 @@ impl MetadataState {
         self.topic_by_id(id)?.partitions.get(partition as usize)
     }
 
-    /// The broker of that number, if it ever registered and was not removed.
+    /// The broker with that id, if it is registered.
     #[must_use]
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<BrokerState>> {
         self.brokers.get(&id)
     }
 
-    /// Every registered broker, by number.
+    /// Every registered broker, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerState>> {
         self.brokers.values()
     }
 
-    /// The dynamic settings of all brokers.
+    /// The cluster-wide dynamic broker settings.
     #[must_use]
     pub fn cluster_configs(&self) -> &Configs {
         &self.cluster_configs
@@ -156,7 +156,7 @@ impl MetadataState {
         )
     }
 
-    /// The settings of `broker`, which was started with `statics`, level by level.
+    /// The settings layers of `broker`, whose static settings are `statics`.
     #[must_use]
     pub fn layers<'a>(&'a self, broker: BrokerId, statics: &'a StaticSettings) -> Layers<'a> {
         Layers {
@@ -166,7 +166,7 @@ impl MetadataState {
         }
     }
 
-    /// The record that gives a broker a block of producer ids. Source: kafka rule 71.
+    /// Returns the record that allocates the next block of producer ids (KIP-730; kafka rule 71).
     ///
     /// # Panics
     /// When 2^63 ids are used up: at a million a second that takes 290,000 years.
@@ -179,7 +179,7 @@ impl MetadataState {
         MetadataRecord::ProducerIdsAllocated { first, end }
     }
 
-    /// The first producer id that no broker was given.
+    /// The first producer id that has not been allocated.
     #[must_use]
     pub fn next_producer_id(&self) -> ProducerId {
         ProducerId(self.next_producer_id)

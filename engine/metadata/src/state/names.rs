@@ -1,11 +1,11 @@
-//! Which names a topic may have.
+//! Topic name validation.
 
 use super::error::NameError;
 
-/// Kafka's limit: a folder's name needs room for the partition number.
+/// Kafka's limit, which leaves room for the partition index in a directory name.
 const NAME_LEN_MAX: usize = 249;
 
-/// Checks the name of a new topic. Source: kafka rule 122.
+/// Validates the name of a new topic as Kafka's `Topic.validate` does (kafka rule 122).
 ///
 /// # Errors
 /// [`NameError`], whose text says what is wrong.

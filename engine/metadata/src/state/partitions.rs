@@ -8,12 +8,12 @@ use super::error::{AssignmentError, CreatePartitionsError, UnknownTopic};
 use super::record::MetadataRecord;
 
 impl MetadataState {
-    /// The record that brings the topic `name` to `count` partitions; `assignments`, if given, has
-    /// the brokers of each new one.
+    /// Returns the record that grows topic `name` to `count` partitions. `assignments`, if given,
+    /// lists the replicas of each new partition.
     ///
     /// # Errors
-    /// [`CreatePartitionsError`]; nothing changes. An empty list of assignments is
-    /// refused too (kafka item 44).
+    /// [`CreatePartitionsError`]; nothing changes. An empty list of assignments is also rejected
+    /// (kafka item 44).
     pub fn create_partitions(
         &self,
         name: &str,

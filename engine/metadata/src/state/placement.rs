@@ -1,4 +1,4 @@
-//! Which brokers get the replicas of a partition.
+//! Rack-aware replica placement.
 
 use highwater_types::{BrokerId, TopicId};
 
@@ -6,9 +6,9 @@ use super::MetadataState;
 use super::create::PlacementRules;
 
 impl MetadataState {
-    /// The brokers of a new partition: live ones, and others only if too few are alive. The brokers
-    /// form a ring, and neighbours lead neighbouring partitions. Each topic begins at another place
-    /// of the ring. Otherwise one broker would lead every topic that has one partition.
+    /// Chooses the replicas of a new partition, using brokers that are down only if too few are
+    /// alive. Leaders are assigned round-robin over the ring of brokers. Each topic starts at a
+    /// different position, or one broker would lead every single-partition topic.
     pub(super) fn placed(
         &self,
         topic: TopicId,
@@ -41,7 +41,7 @@ impl MetadataState {
             };
             let ring = brokers.iter().cycle().skip(first % brokers.len().max(1));
             let free = ring.take(brokers.len()).filter(|id| !replicas.contains(id));
-            // Of equal ones, this takes the first.
+            // On a tie, `min_by_key` returns the first.
             let Some(next) = free.min_by_key(crowd) else {
                 break;
             };
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_stand_in_as_many_racks_as_there_are_whatever_the_ring() {
+    fn replicas_span_as_many_racks_as_possible() {
         for racks in [
             &["a", "a", "b"][..],
             &["a", "a", "b", "b"],
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn without_racks_leaders_and_replicas_go_round() {
+    fn without_racks_placement_is_round_robin() {
         let (state, ids) = cluster(&["", "", ""]);
         let placed = |partition| state.placed(TopicId([0; 16]), partition, 2, &rules(&ids));
         let numbers = [placed(0), placed(1), placed(2), placed(3)].map(|one| [one[0].0, one[1].0]);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn more_replicas_than_brokers_are_as_many_as_there_are() {
+    fn spread_returns_at_most_one_replica_per_broker() {
         let (state, ids) = cluster(&["a", "b"]);
         assert_eq!(state.spread(vec![ids[1]], 5, 0, &ids), [ids[1], ids[0]]);
         assert_eq!(state.spread(Vec::new(), 1, 0, &[]), []);

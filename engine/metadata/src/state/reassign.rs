@@ -1,4 +1,4 @@
-//! Moves replicas between brokers: the new ones copy the log, then the old ones go.
+//! Partition reassignment: the added replicas catch up, then the old ones are removed.
 
 use highwater_types::{BrokerId, TopicId};
 use thiserror::Error;
@@ -8,7 +8,7 @@ use super::error::AssignmentError;
 use super::record::{MetadataRecord, PartitionState};
 use super::{MetadataState, create};
 
-/// Why replicas stay where they are.
+/// Why a reassignment was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ReassignError {
     /// There is no such partition.
@@ -17,14 +17,14 @@ pub enum ReassignError {
     /// The list of brokers is not valid.
     #[error(transparent)]
     Assignment(#[from] AssignmentError),
-    /// Nothing is under way that could be cancelled.
+    /// There is no reassignment to cancel.
     #[error("no reassignment of this partition is in progress")]
     NothingToCancel,
 }
 
 impl MetadataState {
-    /// The record that moves a partition to the brokers `target`, in this order. `None` as `target`
-    /// cancels the move that is under way. Source: KIP-455.
+    /// Returns the record that reassigns a partition to the replicas `target`, in that order. A
+    /// `target` of `None` cancels the reassignment in progress. Source: KIP-455.
     ///
     /// # Errors
     /// [`ReassignError`]; nothing changes.
@@ -56,9 +56,9 @@ impl MetadataState {
         next.replicas.extend(&next.removing);
         let replicas = next.replicas.clone();
         let stays = |broker: &BrokerId| replicas.contains(broker);
-        // A replica that the cancelled move was adding goes at once, if enough in-sync replicas
-        // stay (two, if there are so many) and one of them is alive. Otherwise it is removed later,
-        // because it may soon be the only complete one.
+        // A replica that the cancelled reassignment was adding is removed immediately if enough ISR
+        // members remain (at least two, if there are that many replicas) and one of them is alive.
+        // Otherwise it is removed later, because it may soon hold the only complete log.
         next.in_sync.retain(stays);
         next.eligible.retain(stays);
         let rules = (rulers.topic)(topic);
@@ -80,8 +80,8 @@ impl MetadataState {
         let mut next = next.settled(rulers.standing, rules, None).unwrap_or(next);
         next.partition_epoch = state.partition_epoch + 1;
         next.leader = next.leader.filter(|leader| next.in_sync.contains(leader));
-        // A replica that goes deletes its log. What it reported in this epoch must not count when
-        // it is added again, so the epoch ends.
+        // A removed replica deletes its log. Bump the leader epoch so that its old fetch position
+        // does not count if it is added again.
         let goes = |broker: &BrokerId| !next.replicas.contains(broker);
         let ends = next.leader != state.leader || state.replicas.iter().any(goes);
         if ends && next.leader_epoch == state.leader_epoch {

@@ -6,12 +6,12 @@ use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, TopicId};
 
 use crate::settings::Configs;
 
-/// One change. Its bytes are in `docs/format/metadata.md`.
+/// One metadata change. The encoding is specified in `docs/format/metadata.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataRecord {
     /// The cluster was created; always the first record.
     Cluster {
-        /// The cluster's name for clients: 22 characters.
+        /// The cluster id, 22 characters.
         id: Arc<str>,
     },
     /// A topic was created.
@@ -19,12 +19,12 @@ pub enum MetadataRecord {
         /// The new topic, whole.
         topic: Arc<Topic>,
     },
-    /// A topic is gone. Its name may be used again, its id never.
+    /// A topic was deleted. Its name may be reused, but never its id.
     TopicDeleted {
         /// The topic's id.
         id: TopicId,
     },
-    /// A topic has more partitions.
+    /// Partitions were added to a topic.
     PartitionsAdded {
         /// The topic's id.
         id: TopicId,
@@ -33,7 +33,7 @@ pub enum MetadataRecord {
         /// The new partitions.
         partitions: Vec<PartitionState>,
     },
-    /// A partition has another leader or other in-sync replicas.
+    /// A partition's leader, ISR or replicas changed.
     PartitionChanged {
         /// The topic's id.
         id: TopicId,
@@ -42,7 +42,7 @@ pub enum MetadataRecord {
         /// Its new state; both epochs are at least the old ones, the partition epoch is larger.
         state: PartitionState,
     },
-    /// A topic's own settings changed.
+    /// A topic's setting overrides changed.
     TopicConfigured {
         /// The topic's id.
         id: TopicId,
@@ -56,7 +56,7 @@ pub enum MetadataRecord {
         /// What changed.
         changes: Vec<ConfigChange>,
     },
-    /// Producer ids were given to a broker.
+    /// A block of producer ids was allocated to a broker.
     ProducerIdsAllocated {
         /// The first id of the block.
         first: i64,
@@ -68,7 +68,7 @@ pub enum MetadataRecord {
         /// The broker, whole.
         broker: Arc<BrokerState>,
     },
-    /// A broker was fenced or unfenced, or began or stopped leaving.
+    /// A broker was fenced or unfenced, or its `leaving` flag changed.
     BrokerChanged {
         /// The broker.
         broker: BrokerId,
@@ -77,19 +77,19 @@ pub enum MetadataRecord {
         /// Whether it is leaving from now on.
         leaving: bool,
     },
-    /// A broker is not part of the cluster any more. Its number may come back as a new broker.
+    /// A broker was unregistered. A new broker may reuse its id.
     BrokerRemoved {
         /// The broker.
         broker: BrokerId,
     },
-    /// A partition's leader has sealed segments, or deleted some. No append waits for this record.
-    /// Replicas are compared with it and repaired by it.
+    /// A partition's leader sealed or deleted segments. Scrub and repair compare replicas against
+    /// this record. Appends never wait for it.
     SegmentsSealed {
         /// The topic's id.
         id: TopicId,
         /// The partition's number.
         partition: u32,
-        /// The log start: segments that end there or before are forgotten.
+        /// The log start offset. Segments that end at or before it are dropped.
         start: Offset,
         /// New segments, in order; they replace known ones that share offsets with them.
         segments: Vec<SealedSegment>,
@@ -97,7 +97,7 @@ pub enum MetadataRecord {
 }
 
 impl MetadataRecord {
-    /// Whether a broker's partitions, settings or groups may have to follow the change.
+    /// Whether the record may affect a broker's partitions, settings or groups.
     #[must_use]
     pub fn acts(&self) -> bool {
         match self {
@@ -126,39 +126,41 @@ pub struct ConfigChange {
     pub value: Option<String>,
 }
 
-/// A topic: what every broker and client knows of it.
+/// A topic's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
     /// The name, unique in the cluster at one time.
     pub name: Arc<str>,
     /// The id, unique for ever.
     pub id: TopicId,
-    /// Whether the broker keeps its own records in it. Clients do not write to it.
+    /// Whether the topic is internal. Clients cannot write to internal topics.
     pub internal: bool,
-    /// The settings that the topic has of its own.
+    /// The topic's setting overrides.
     pub configs: Configs,
     /// The partitions, by number from 0.
     pub partitions: Vec<PartitionState>,
 }
 
-/// A broker as every other one knows it.
+/// A broker's registration. Kafka: `BrokerRegistration`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerState {
-    /// Its number.
+    /// The broker id.
     pub id: BrokerId,
-    /// The number of its current start; differs from that of each earlier one.
+    /// The current incarnation, which differs from every earlier one.
     pub incarnation: u64,
-    /// Where clients are told to connect.
+    /// The host advertised to clients.
     pub host: String,
-    /// The port there.
+    /// The port advertised to clients.
     pub port: u16,
-    /// Where it listens for other nodes, `host:port`; empty when it does not.
+    /// The peer listener, as `host:port`; empty if there is none.
     pub address: String,
-    /// Its rack, if it told one.
+    /// The broker's rack, if configured.
     pub rack: Option<String>,
-    /// It was silent for longer than its session, or has not caught up: it leads nothing.
+    /// Whether the broker's session expired or it has not caught up yet. A fenced broker leads no
+    /// partition.
     pub fenced: bool,
-    /// It is about to stop, or its disk hangs: it leads only what no other broker can.
+    /// Whether the broker is in controlled shutdown or its disk hangs. It then leads only
+    /// partitions that no other broker can lead.
     pub leaving: bool,
 }
 
@@ -179,33 +181,32 @@ impl BrokerState {
     }
 }
 
-/// A partition's replicas, and which of them leads.
+/// A partition's replicas, leader, ISR and ELR. Kafka: `PartitionRegistration`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionState {
     /// The leader; `None` while no replica may lead.
     pub leader: Option<BrokerId>,
-    /// The number of the current leadership.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with each change of this state. Source: kafka rule 47.
+    /// The partition epoch, incremented on every change to this state (kafka rule 47).
     pub partition_epoch: u32,
     /// The brokers that hold the partition; the first one is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// The replicas that hold everything committed and count for each acknowledgement.
+    /// The ISR: replicas that have all committed records and are required for each commit.
     pub in_sync: Vec<BrokerId>,
-    /// Replicas that left the in-sync set when it became too small to commit anything. So they
-    /// still hold everything committed, and may lead. Source: KIP-966.
+    /// The eligible leader replicas (ELR): replicas that left the ISR while it was below min ISR.
+    /// They still have all committed records and may be elected. Source: KIP-966.
     pub eligible: Vec<BrokerId>,
-    /// The replica that left the in-sync set last. It may lack committed records, but fewer than
-    /// any other that is neither in sync nor eligible. Source: KIP-966 (last known leader).
+    /// The replica that left the ISR last. It may lack committed records, but fewer than any other
+    /// replica outside the ISR and ELR. Source: KIP-966 (last known leader).
     pub last_known: Option<BrokerId>,
     /// Replicas that a reassignment adds; they are among `replicas`.
     pub adding: Vec<BrokerId>,
     /// Replicas that a reassignment removes once all added ones are in sync; they are among
     /// `replicas`.
     pub removing: Vec<BrokerId>,
-    /// The newest leader epoch that began without a replica that held everything committed; 0 if
-    /// there was none. Records that older epochs committed may be lost, from the end of that
-    /// leader's log on. Source: kafka rule 54.
+    /// The leader epoch of the latest unclean election; 0 if there was none. Records committed in
+    /// older epochs may be lost from that leader's log end offset on (kafka rule 54).
     pub unclean: LeaderEpoch,
 }
 

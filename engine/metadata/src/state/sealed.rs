@@ -1,5 +1,4 @@
-//! The sealed segments of every partition with several replicas. Scrub and repair
-//! compare replicas with them.
+//! Tracks the sealed segments of every replicated partition, as the reference for scrub and repair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,23 +9,22 @@ use super::MetadataState;
 use super::alter_isr::AlterRefused;
 use super::record::MetadataRecord;
 
-/// What a partition's leader reports about its sealed segments.
+/// A leader's report of its partition's sealed segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedReport {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: u32,
-    /// The epoch in which the sender leads.
+    /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Its log start.
+    /// The leader's log start offset.
     pub start: Offset,
     /// New sealed segments, in order.
     pub segments: Vec<SealedSegment>,
 }
 
-/// Segments by partition, each list in order. A copy costs nothing until one of both changes,
-/// because the state is copied often.
+/// The sorted sealed segments of each partition. Copy-on-write, because the state is cloned often.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sealed(Arc<BTreeMap<(TopicId, u32), Arc<[SealedSegment]>>>);
 
@@ -86,7 +84,7 @@ impl MetadataState {
         self.sealed.of((topic, partition))
     }
 
-    /// The record for `report` of `sender`; `None` when all of it is known.
+    /// Returns the record for the `report` from `sender`; `None` if it contains nothing new.
     ///
     /// # Errors
     /// [`AlterRefused`]; nothing changes.
@@ -109,7 +107,7 @@ impl MetadataState {
         let is_sound = segments.iter().all(|one| one.start < one.end)
             && segments.is_sorted_by(|before, next| before.end <= next.start);
         if !is_sound {
-            // No log has such segments.
+            // The segments are empty, unsorted or overlapping.
             return Err(AlterRefused::Ineligible);
         }
         let known = self.sealed(report.topic, report.partition);
@@ -125,7 +123,7 @@ impl MetadataState {
     }
 }
 
-/// What is known after a report of `new` segments and the log start.
+/// Merges `new` into `known`, dropping overlapped segments and those below the log start offset.
 fn merged(known: &[SealedSegment], start: Offset, new: &[SealedSegment]) -> Vec<SealedSegment> {
     let replaced = |old: &SealedSegment| new.iter().any(|new| new.overlaps(old));
     let kept = known.iter().filter(|old| !replaced(old));

@@ -40,8 +40,8 @@ fn with_topic(name: &str) -> MetadataState {
 fn refusal(new: NewTopic) -> String {
     let mut state = with_topic("a.b");
     let before = state.clone();
-    let error = create(&mut state, &new).expect_err("refused");
-    assert_eq!(state, before, "a refused command changes nothing");
+    let error = create(&mut state, &new).expect_err("rejected");
+    assert_eq!(state, before, "a rejected command changes nothing");
     error.to_string()
 }
 
@@ -107,7 +107,7 @@ fn a_new_topic_keeps_the_durability_that_was_the_default() {
 }
 
 #[test]
-fn new_partitions_go_to_brokers_that_live_where_enough_do() {
+fn new_partitions_are_placed_on_live_brokers_if_there_are_enough() {
     let live = [BrokerId(1), BrokerId(3)];
     let rules = PlacementRules {
         live: &live,
@@ -131,7 +131,7 @@ fn new_partitions_go_to_brokers_that_live_where_enough_do() {
 }
 
 #[test]
-fn bad_topics_are_refused_with_their_reason() {
+fn invalid_topics_are_rejected_with_a_reason() {
     let named = NewTopic::named;
     let assigned = |assignments: &[(i32, &[i32])]| NewTopic {
         assignments: assignments
@@ -230,7 +230,7 @@ fn bad_topics_are_refused_with_their_reason() {
         ),
     ] {
         let text = refusal(new);
-        assert!(text.contains(part), "{text:?} does not say {part:?}");
+        assert!(text.contains(part), "{text:?} lacks {part:?}");
     }
 }
 
@@ -272,7 +272,7 @@ fn a_name_is_free_again_after_deletion_and_its_id_is_new() {
 }
 
 #[test]
-fn partitions_are_added_and_never_taken() {
+fn partitions_can_be_added_but_not_removed() {
     let mut state = with_topic("t");
     let asked = |state: &MetadataState, count, assignments: Option<&[Vec<i32>]>| {
         state
@@ -288,8 +288,8 @@ fn partitions_are_added_and_never_taken() {
         (3, Some(&[vec![1, 2]][..]), "not consistent"),
         (3, Some(&[vec![7]][..]), "broker 7"),
     ] {
-        let text = asked(&state, count, assignments).expect_err("refused");
-        assert!(text.contains(part), "{text:?} does not say {part:?}");
+        let text = asked(&state, count, assignments).expect_err("rejected");
+        assert!(text.contains(part), "{text:?} lacks {part:?}");
     }
     let record = asked(&state, 3, Some(&[vec![3]])).expect("right");
     state.apply(&record).expect("it fits");
@@ -365,8 +365,8 @@ fn settings_change_one_by_one_and_as_a_whole() {
         ),
         (vec![ConfigOp::set("retention.ms", None)], "Null value"),
     ] {
-        let text = change(&mut state, &ops).expect_err("refused");
-        assert!(text.contains(part), "{text:?} does not say {part:?}");
+        let text = change(&mut state, &ops).expect_err("rejected");
+        assert!(text.contains(part), "{text:?} lacks {part:?}");
     }
     let whole = [("retention.bytes".to_owned(), Some("7".to_owned()))];
     let record = state
@@ -399,7 +399,7 @@ fn no_change_of_settings_makes_committed_offsets_expire() {
     for kind in [ConfigOpKind::Set, ConfigOpKind::Append] {
         let ops = [op("cleanup.policy", kind, "delete")];
         let error = state.alter_topic_configs(OFFSETS_TOPIC, &ops, limits);
-        let text = error.expect_err("refused").to_string();
+        let text = error.expect_err("rejected").to_string();
         assert!(text.contains("may expire"), "{text}");
     }
 }
@@ -430,7 +430,7 @@ fn broker_settings_change_for_all_and_for_one() {
         let ops = [set(key, value)];
         state
             .alter_broker_configs(None, &ops, &statics)
-            .expect_err("refused")
+            .expect_err("rejected")
             .to_string()
     };
     assert!(refused("listeners", "a:1").contains("Cannot update these configs dynamically"));
@@ -451,7 +451,7 @@ fn the_topic_of_committed_offsets_is_internal_and_keeps_everything() {
 }
 
 #[test]
-fn producer_ids_are_never_given_twice() {
+fn producer_ids_are_never_allocated_twice() {
     let mut state = MetadataState::default();
     let first = state.allocate_producer_ids();
     state.apply(&first).expect("it fits");
@@ -495,7 +495,7 @@ fn after_the_loss_of_the_only_one_in_sync(loss: Loss, adding: &[BrokerId]) -> Pa
 }
 
 #[test]
-fn nobody_is_in_sync_again_by_what_was_on_a_lost_disk() {
+fn a_broker_that_lost_its_disk_cannot_rejoin_the_isr_with_its_old_incarnation() {
     let mut state = MetadataState::default();
     for id in BROKERS {
         let mut broker = BrokerState::started(*id, 7);
@@ -512,7 +512,7 @@ fn nobody_is_in_sync_again_by_what_was_on_a_lost_disk() {
     };
     create(&mut state, &new).expect("a good topic");
     let topic = Arc::clone(state.topic("t").expect("it is there"));
-    let leader = topic.partitions[0].leader.expect("everybody lives");
+    let leader = topic.partitions[0].leader.expect("all brokers are live");
     let lost = BROKERS.iter().find(|id| **id != leader).expect("others");
     let mut records: Vec<MetadataRecord> = state.forget_starts(*lost, "b:1").into_iter().collect();
     records.extend(state.forgot(*lost, Loss::Disk, &|_, _| true));
@@ -543,7 +543,7 @@ fn nobody_is_in_sync_again_by_what_was_on_a_lost_disk() {
 }
 
 #[test]
-fn what_a_cancelled_newcomer_told_counts_no_more() {
+fn cancelling_a_reassignment_bumps_the_leader_epoch() {
     let mut state = MetadataState::default();
     for id in BROKERS {
         let broker = Arc::new(BrokerState::started(*id, 7));
@@ -575,12 +575,12 @@ fn what_a_cancelled_newcomer_told_counts_no_more() {
     assert_eq!(
         epochs,
         [0, 1, 1],
-        "the log of broker 3 went with the cancelled move"
+        "the cancellation deleted the log of broker 3"
     );
 }
 
 #[test]
-fn a_cancelled_newcomer_stays_while_it_has_one_of_the_last_copies() {
+fn a_cancelled_reassignment_keeps_an_added_replica_with_one_of_the_last_copies() {
     let mut state = with_topic("t");
     let id = state.topic("t").expect("it is there").id;
     let [one, two, three] = [1, 2, 3].map(BrokerId);
@@ -626,7 +626,7 @@ fn an_empty_disk_never_leads_while_others_have_anything() {
 }
 
 #[test]
-fn the_replica_that_was_in_sync_last_follows_one_that_lost_its_disk() {
+fn the_last_known_replica_succeeds_a_leader_that_lost_its_disk() {
     let mut state = with_topic("t");
     let id = state.topic("t").expect("it is there").id;
     let [one, two, three] = [1, 2, 3].map(BrokerId);
@@ -650,7 +650,7 @@ fn the_replica_that_was_in_sync_last_follows_one_that_lost_its_disk() {
         state: last,
     };
     state.apply(&changed).expect("it fits");
-    // It lost power, too, and lacks what was only in its memory.
+    // Broker 2 also lost power, and with it its unsynced records.
     for (broker, loss) in [(two, Loss::Memory), (three, Loss::Disk)] {
         for record in state.forgot(broker, loss, &|_, _| true) {
             state.apply(&record).expect("it fits");
@@ -665,10 +665,10 @@ fn the_replica_that_was_in_sync_last_follows_one_that_lost_its_disk() {
     assert!(after.unclean > LeaderEpoch(0));
 }
 
-/// Without the mark, the empty log would refuse its old producers for ever, because they
-/// continue their old sequence.
+/// Without the unclean epoch, the empty log would reject existing producers forever, because they
+/// continue their old sequence numbers.
 #[test]
-fn the_only_replica_leads_on_with_an_empty_disk_and_says_that_records_are_lost() {
+fn a_sole_replica_with_an_empty_disk_stays_leader_and_is_marked_unclean() {
     let mut state = with_topic("t");
     let leader = state.topic("t").expect("it is there").partitions[0].replicas[0];
     for record in state.forgot(leader, Loss::Disk, &|_, _| true) {
@@ -683,7 +683,7 @@ fn the_only_replica_leads_on_with_an_empty_disk_and_says_that_records_are_lost()
 }
 
 #[test]
-fn the_only_one_in_sync_leads_on_after_it_lost_its_memory() {
+fn the_last_isr_member_stays_leader_after_losing_unsynced_records() {
     let after = after_the_loss_of_the_only_one_in_sync(Loss::Memory, &[]);
     assert_eq!(
         (after.leader, after.leader_epoch),

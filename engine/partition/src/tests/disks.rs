@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_replica_that_lost_the_front_of_its_log_copies_all_of_it_before_it_leads() {
+fn a_replica_that_lost_the_head_of_its_log_refetches_it_before_it_leads() {
     let (rt, other, leader, follower) = copied();
     let both = [ONE, TWO];
     let follower = damaged(&other, follower, |file| {
@@ -22,7 +22,7 @@ fn a_replica_that_lost_the_front_of_its_log_copies_all_of_it_before_it_leads() {
 }
 
 #[test]
-fn a_replica_that_lost_the_front_of_its_log_counts_once_it_has_that_again() {
+fn a_replica_that_lost_the_head_of_its_log_joins_the_isr_once_it_is_refetched() {
     let (rt, other, leader, follower) = copied();
     let follower = damaged(&other, follower, |file| {
         other.disk().remove(file).expect("it is there");
@@ -40,7 +40,7 @@ fn a_replica_that_lost_the_front_of_its_log_counts_once_it_has_that_again() {
 }
 
 #[test]
-fn a_replica_that_lost_records_keeps_those_behind_them() {
+fn a_replica_that_lost_records_keeps_the_later_ones() {
     let (rt, other, leader, follower) = copied();
     let both = [ONE, TWO];
     let len = follower.with_log(|log| log.size());
@@ -50,17 +50,17 @@ fn a_replica_that_lost_records_keeps_those_behind_them() {
         let file = other.disk().open(file).expect("it is there");
         file.truncate(len).expect("a sound disk");
     });
-    // Metadata still has it in sync. If it cut its log, the shorter log could count next.
+    // The replica is still in the ISR. If it truncated, its shorter log could be elected next.
     follower.assume(&led_by(ONE, 2, &both));
     assert_eq!(follower.offsets().end, Offset(2));
-    assert_eq!(follower.take_suspects().len(), 1, "it is copied anew");
+    assert_eq!(follower.take_suspects().len(), 1, "it is queued for repair");
     follower.assume(&led_by(TWO, 3, &[TWO]));
-    assert!(follower.is_leader(), "nobody else is there");
+    assert!(follower.is_leader(), "it is the only replica");
     follower.assume(&led_by(ONE, 4, &both));
     assert_eq!(follower.offsets().end, Offset(2));
 }
 
-/// A leader whose disk hangs, and the in-sync set that it asks for after each of these pauses.
+/// Returns a leader whose disk hangs, and the ISR that it proposes after each of these pauses.
 fn hanging(looks: &[Duration]) -> (TestPartition, Vec<Option<InSync>>) {
     let rt = TestRuntime::with_sync_time(1, SYNC * 100_000);
     let partition = create(&rt, ONE);
@@ -75,10 +75,10 @@ fn hanging(looks: &[Duration]) -> (TestPartition, Vec<Option<InSync>>) {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_lets_another_one_lead() {
+fn a_leader_whose_disk_hangs_resigns() {
     let lag_max = config().lag_max;
     let (partition, wishes) = hanging(&[lag_max * 3 / 4, lag_max / 4 - SYNC]);
-    assert_eq!(wishes, [None, None], "nobody else is asked out");
+    assert_eq!(wishes, [None, None], "the ISR does not shrink");
     assert!(partition.is_leader());
     let (partition, wishes) = hanging(&[lag_max * 3 / 4, lag_max / 4]);
     assert_eq!(wishes, [None, Some(Vec::new())], "it hands over");
@@ -86,7 +86,7 @@ fn a_leader_whose_disk_hangs_lets_another_one_lead() {
 }
 
 #[test]
-fn a_process_that_stood_still_does_not_take_its_disk_for_hanging() {
+fn a_process_pause_is_not_mistaken_for_a_hung_disk() {
     let (partition, wishes) = hanging(&[config().lag_max * 2, SYNC]);
     assert_eq!(wishes, [None, None]);
     assert!(partition.is_leader());

@@ -1,7 +1,7 @@
-//! Kafka's wire protocol, and the one between nodes (`peer`).
+//! The Kafka wire protocol, and the inter-broker protocol (`peer`).
 //!
-//! Nothing here waits. Memory stays within a small multiple of what was sent or, for compressed
-//! batches, of `inflated.batch.bytes.max`.
+//! This crate never blocks or awaits. Memory use stays within a small multiple of the input size
+//! or, for compressed batches, of `inflated.batch.bytes.max`.
 
 pub mod batch;
 pub mod message;

@@ -1,8 +1,9 @@
-//! Damaged batches: no input makes a decoder panic or allocate more than its bound.
+//! Fuzzes the batch decoders: no input may cause a panic or an allocation beyond the bound.
 //!
-//! A fixed number of mutations from fixed seeds over the batches in `corpus/`, so that a failure
-//! repeats: each names its target and round. Most mutations get a right CRC again, so that they
-//! reach the code after the CRC check. The allocator counts, so this file has one test only.
+//! Runs a fixed number of seeded mutations of the batches in `corpus/`, so failures are
+//! reproducible: each names its input and round. Most mutations get a valid CRC again, so that they
+//! reach the code after the CRC check. The counting allocator is global, so this file has only one
+//! test.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,7 +30,7 @@ const LIMITS: Limits = Limits {
     zstd: true,
 };
 
-/// What the LZ4 library allocates for a frame that claims linked blocks of 4 MiB, and some.
+/// The LZ4 library's allocation for a frame that declares linked blocks of 4 MiB, plus a margin.
 const CONSTANT_BYTES: usize = 14 << 20;
 
 struct Counting;
@@ -56,7 +57,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Most bytes that `run` had allocated at once, beyond what was there before.
+/// Returns the peak number of additional bytes allocated during `run`.
 fn peak_of(run: impl FnOnce()) -> usize {
     let before = NOW.load(Ordering::Relaxed);
     PEAK.store(before, Ordering::Relaxed);
@@ -92,7 +93,7 @@ fn mutate(bytes: &mut BytesMut, random: &mut ChaCha8Rng) {
         if bytes.is_empty() {
             return;
         }
-        // Half of the changes go to the front, where most numbers are.
+        // Half of the mutations target the first 100 bytes, where most numeric fields are.
         let range = if random.next_u32() % 2 == 0 {
             bytes.len().min(100)
         } else {
@@ -123,7 +124,7 @@ fn mutate(bytes: &mut BytesMut, random: &mut ChaCha8Rng) {
     }
 }
 
-/// Makes length and CRC right again.
+/// Recomputes the batch's length and CRC.
 fn reseal(bytes: &mut BytesMut) {
     if bytes.len() < HEADER_BYTES {
         return;
@@ -134,7 +135,7 @@ fn reseal(bytes: &mut BytesMut) {
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Decodes; what is accepted must come back from the log with the same records.
+/// Decodes `wire` and, if it is accepted, checks that the same records are served from the log.
 fn decode(wire: &[u8], scratch: &mut Scratch, context: &str) -> bool {
     let Ok(decoded) = batch::decode(wire, &LIMITS, scratch) else {
         return false;
@@ -156,7 +157,7 @@ fn decode(wire: &[u8], scratch: &mut Scratch, context: &str) -> bool {
 }
 
 #[test]
-fn damaged_batches_are_refused_within_bounds() {
+fn corrupt_batches_are_rejected_within_memory_bounds() {
     let mut scratch = Scratch::new();
     let mut accepted = 0;
     let mut worst = (0, String::new());
@@ -169,7 +170,7 @@ fn damaged_batches_are_refused_within_bounds() {
             if random.next_u32() % 8 != 0 {
                 reseal(&mut bytes);
             }
-            // Bytes that the decoder holds when it has decided: the bound that protects a broker.
+            // The decoder's peak allocation: this is the bound that protects a broker.
             let peak = peak_of(|| drop(batch::decode(&bytes, &LIMITS, &mut scratch)));
             let is_plain = bytes.get(22).is_none_or(|attributes| attributes & 7 == 0);
             let bound = match is_plain {

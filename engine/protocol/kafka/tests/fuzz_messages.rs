@@ -1,15 +1,15 @@
-//! Requests of real clients, whole and damaged: whole ones decode, damaged ones do no harm.
+//! Fuzzes request decoding: real clients' requests decode, and corrupted ones cause no panic.
 //!
-//! The corpus holds requests that eight clients sent, one after the other, each behind its length
-//! (`corpus/messages/requests.bin`). `HIGHWATER_FUZZ_ROUNDS` sets how many damaged requests are
-//! tried and `HIGHWATER_FUZZ_SEED` where the numbers start; a failure prints the seed of its round.
+//! The corpus holds length-prefixed requests from eight clients (`corpus/messages/requests.bin`).
+//! `HIGHWATER_FUZZ_ROUNDS` sets the number of corrupted requests and `HIGHWATER_FUZZ_SEED` the
+//! first seed. A failure prints the seed of its round.
 
 use bytes::Bytes;
 use highwater_protocol_kafka::message::decode_request;
 
 const CORPUS: &[u8] = include_bytes!("corpus/messages/requests.bin");
 
-/// Rounds of a test run; whoever searches for longer sets more.
+/// The default number of rounds. Set `HIGHWATER_FUZZ_ROUNDS` for a longer run.
 const ROUNDS: u64 = 20_000;
 
 /// A SplitMix64 sequence.
@@ -31,7 +31,7 @@ impl Draw {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a test that a person replays with a seed"
+    reason = "the environment selects the seed to replay"
 )]
 fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name)
@@ -51,13 +51,13 @@ fn requests() -> Vec<Bytes> {
     requests
 }
 
-/// Damages `frame` in a few places.
+/// Corrupts `frame` in a few places.
 fn damage(frame: &mut Vec<u8>, draw: &mut Draw) {
     for _ in 0..=draw.below(5) {
         if frame.len() < 5 {
             return;
         }
-        // The API key and version mostly stay: other ones are refused at once.
+        // Usually keep the API key and version: other values are rejected immediately.
         let first = if draw.below(20) == 0 { 0 } else { 4 };
         let at = first + draw.below(frame.len() - first);
         match draw.below(7) {
@@ -96,7 +96,7 @@ fn every_request_of_a_real_client_decodes() {
 }
 
 #[test]
-fn damaged_requests_do_no_harm() {
+fn corrupt_requests_do_not_panic() {
     let requests = requests();
     let seed = number("HIGHWATER_FUZZ_SEED", 0);
     for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {

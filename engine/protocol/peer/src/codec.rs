@@ -1,4 +1,4 @@
-//! The fields of every message, in the order in which they lie in a frame.
+//! The wire order of the fields of every peer message.
 //!
 //! Specified in `docs/format/peer.md`; a change here changes that page, the golden bytes and
 //! [`PEER_VERSION`](super::PEER_VERSION). If a message has a field that is missing here, the code
@@ -13,7 +13,7 @@ use super::{
     SegmentFetch, SegmentPlace,
 };
 
-/// A struct: its fields in order.
+/// Implements `Field` for a struct: its fields in order.
 macro_rules! fields {
     ($name:ident { $($field:ident: $kind:ty,)* }) => {
         impl Field for $name {
@@ -32,7 +32,7 @@ macro_rules! fields {
     };
 }
 
-/// An enum: the variant's tag, then its fields.
+/// Implements `Tagged` for an enum: the variant's tag, then its fields.
 macro_rules! tagged {
     ($name:ident {
         $($tag:literal $variant:ident $({ $($field:ident),* })? $(($inner:ident))?,)*
@@ -113,7 +113,7 @@ tagged!(PeerRefusal {
     4 Impossible(why),
 });
 
-// 0 stands for a change that was made.
+// Tag 0 means that the change was accepted.
 tagged!(AlterRefusal {
     1 Unknown,
     2 Fenced,

@@ -1,14 +1,14 @@
-//! How fields lie in a frame: numbers, texts, lists, and bytes that are shared instead of copied.
+//! Field encodings of the peer protocol: integers, strings, lists, and zero-copy byte strings.
 
 use bytes::{Buf, BufMut, Bytes};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
 
 use super::BadReason;
 
-/// Shorter bytes are copied: a part of their own would cost more.
+/// Shorter byte strings are copied: a separate part would cost more.
 const SHARED_BYTES_MIN: usize = 1 << 10;
 
-/// Room that most frames need.
+/// Initial buffer capacity, enough for most frames.
 const OWN_BYTES: usize = 128;
 
 /// A frame that is being written.
@@ -28,17 +28,18 @@ impl Output {
         }
     }
 
-    /// Bytes written so far.
+    /// The number of bytes written so far.
     pub(super) fn len(&self) -> usize {
         self.own.len() + self.shared_len
     }
 
-    /// Writes `value` over the first bytes, which must be there and not shared.
+    /// Overwrites the first four bytes with `value`. They must already be written and not be
+    /// shared.
     pub(super) fn patch(&mut self, value: u32) {
         self.own[..4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// What was written, in order.
+    /// Returns the written bytes as parts, in order.
     pub(super) fn into_parts(self) -> Vec<Bytes> {
         let own = Bytes::from(self.own);
         if self.shared.is_empty() {
@@ -74,12 +75,12 @@ impl Input {
         }
     }
 
-    /// How many bytes were taken.
+    /// The number of bytes consumed.
     pub(super) fn at(&self) -> usize {
         self.len - self.rest.len()
     }
 
-    /// How many bytes were not taken.
+    /// The number of bytes remaining.
     pub(super) fn left(&self) -> usize {
         self.rest.len()
     }
@@ -108,8 +109,8 @@ impl Input {
 
 /// A value that can be part of a frame.
 pub(super) trait Field: Sized {
-    /// The fewest bytes that it takes, never 0. So a list that cannot fit into the frame is refused
-    /// before memory is taken for it.
+    /// The minimum encoded size, never 0. Used to reject a list that cannot fit into the frame
+    /// before allocating for it.
     const LEN_MIN: usize;
 
     fn put(&self, out: &mut Output);
@@ -117,11 +118,11 @@ pub(super) trait Field: Sized {
     fn take(input: &mut Input) -> Result<Self, BadReason>;
 }
 
-/// An enum: a byte says which variant follows.
+/// An enum that is encoded as a tag byte followed by the variant's fields.
 pub(super) trait Tagged: Sized {
     fn tag(&self) -> u8;
 
-    /// The bytes after the tag.
+    /// Writes the fields that follow the tag.
     fn put_fields(&self, out: &mut Output);
 
     fn take_fields(tag: u8, input: &mut Input) -> Result<Self, BadReason>;
@@ -159,7 +160,7 @@ macro_rules! numbers {
 
 numbers!(u8 u16 u32 u64 i64);
 
-/// Numbers with a type of their own, and the range of their values.
+/// Implements `Field` for integer newtypes, with a range check.
 macro_rules! wrapped {
     ($($name:ident($number:ident) in $range:expr;)*) => { $(
         impl Field for $name {
@@ -216,7 +217,8 @@ impl Field for bool {
     }
 }
 
-/// A length that does not fit into the field does not fit into a frame either: encoding refuses it.
+/// Writes a length. One that overflows `u32` exceeds the frame limit too, so encoding rejects the
+/// frame.
 fn put_len(len: usize, out: &mut Output) {
     u32::try_from(len).unwrap_or(u32::MAX).put(out);
 }

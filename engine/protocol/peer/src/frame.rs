@@ -1,19 +1,19 @@
-//! Frames: what travels between two nodes after they have proved who they are.
+//! Peer protocol frames, which two nodes exchange after the handshake.
 //!
 //! ```text
 //! len u32 | kind u8 | id u64 | fields
 //! ```
-//! `len` counts everything behind itself. Specified in `docs/format/peer.md`.
+//! `len` counts all bytes after it. Specified in `docs/format/peer.md`.
 
 use bytes::Bytes;
 
 use super::fields::{Field, Input, Output, Tagged};
 use super::{Call, Notice, Reply};
 
-/// Bytes of the length in front of a frame.
+/// Size of a frame's length prefix in bytes.
 pub const PEER_LEN_BYTES: usize = 4;
 
-/// Most bytes that may follow the length.
+/// Maximum size of a frame in bytes, excluding the length prefix.
 pub const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of the kind and the id.
@@ -25,70 +25,70 @@ const PING: u8 = 0;
 /// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The sender is alive and has nothing else to say.
+    /// A keepalive.
     Ping,
-    /// A question.
+    /// A request.
     Call {
-        /// Repeated in the reply; unique among the open calls of a connection.
+        /// Echoed in the reply; unique among the in-flight calls of a connection.
         id: u64,
-        /// What is asked.
+        /// The request body.
         call: Call,
     },
-    /// An answer.
+    /// A response.
     Reply {
         /// The id of the call.
         id: u64,
-        /// What is answered.
+        /// The response body.
         reply: Reply,
     },
-    /// Needs no answer.
+    /// A one-way message.
     Notice(Notice),
 }
 
-/// A message that no frame can hold; nothing of it was sent. Ask for less, or in smaller parts.
+/// A message exceeds the frame limit and was not sent. Split the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a message of {len} bytes is larger than a frame, {PEER_FRAME_BYTES_MAX} bytes")]
+#[error("a message of {len} bytes exceeds the frame limit of {PEER_FRAME_BYTES_MAX} bytes")]
 pub struct FrameTooLarge {
-    /// Its bytes.
+    /// The size of the message in bytes.
     pub len: usize,
 }
 
 /// Bytes that no version of this codec wrote: close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a frame is damaged at byte {at}: {reason}")]
+#[error("malformed frame at byte {at}: {reason}")]
 pub struct BadFrame {
-    /// How many bytes of the frame, without its length, had been read.
+    /// The number of bytes decoded before the error, excluding the length prefix.
     pub at: usize,
-    /// What was wrong there.
+    /// The decoding error.
     pub reason: BadReason,
 }
 
-/// What is wrong with a frame.
+/// Why a frame is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadReason {
-    /// The length in front of the frame is one that no frame has.
-    #[error("no frame has {0} bytes")]
+    /// The length prefix is out of range.
+    #[error("invalid frame length {0}")]
     Len(u32),
-    /// It ends inside a field, or before the end of a list.
-    #[error("it ends too early")]
+    /// The frame ends inside a field or a list.
+    #[error("unexpected end of frame")]
     Short,
-    /// Bytes are left behind the last field.
-    #[error("{0} bytes are left over")]
+    /// Bytes remain after the last field.
+    #[error("{0} trailing bytes")]
     Left(usize),
     /// A kind or a tag that this version does not know.
-    #[error("nothing is numbered {0}")]
+    #[error("unknown tag {0}")]
     Tag(u8),
-    /// A text that is not UTF-8.
-    #[error("a text is not UTF-8")]
+    /// A string that is not UTF-8.
+    #[error("a string is not valid UTF-8")]
     Text,
     /// A number outside the range of its field.
-    #[error("{0} is no such number")]
+    #[error("value {0} is out of range")]
     Range(u64),
 }
 
-/// How many bytes follow `prefix`.
+/// Decodes a length prefix into the number of bytes that follow it.
 ///
-/// Do not allocate this much at once: the length is only a claim. Read as bytes arrive.
+/// The length is untrusted: grow the buffer as bytes arrive instead of allocating it at once.
 ///
 /// # Errors
 /// [`BadReason::Len`]: close the connection.
@@ -104,11 +104,11 @@ pub fn peer_frame_len(prefix: [u8; PEER_LEN_BYTES]) -> Result<usize, BadFrame> {
 }
 
 impl Frame {
-    /// The frame's bytes with their length in front, in parts. Long bytes of records, requests
-    /// and answers are parts of their own and not copied.
+    /// Encodes the frame, with its length prefix, as a list of parts. Large payloads (records,
+    /// forwarded requests and responses) become separate parts and are not copied.
     ///
     /// # Errors
-    /// [`FrameTooLarge`]: it cannot be sent.
+    /// [`FrameTooLarge`]: the frame cannot be sent.
     pub fn encode(&self) -> Result<Vec<Bytes>, FrameTooLarge> {
         let (kind, id) = match self {
             Self::Ping => (PING, 0),
@@ -134,12 +134,13 @@ impl Frame {
         Ok(out.into_parts())
     }
 
-    /// Reads `frame`, which is without its length. Bytes of records, requests and answers are
-    /// slices of it and keep all of it in memory: copy what is kept for long.
+    /// Decodes `frame`, which excludes the length prefix. Payloads (records, forwarded requests and
+    /// responses) are slices of `frame` and pin all of it in memory: copy any that are retained for
+    /// long.
     ///
     /// # Errors
-    /// [`BadFrame`]: close the connection. Finding that out takes at most a small multiple of the
-    /// frame's memory.
+    /// [`BadFrame`]: close the connection. Decoding allocates at most a small multiple of the
+    /// frame's size.
     pub fn decode(frame: Bytes) -> Result<Self, BadFrame> {
         let mut input = Input::new(frame);
         Self::take(&mut input).map_err(|reason| BadFrame {

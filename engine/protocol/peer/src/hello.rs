@@ -1,4 +1,5 @@
-//! The first bytes of a connection, the same in every version: who speaks, and how.
+//! The hello that opens a peer connection: node identity and supported versions. Its layout is the
+//! same in every version.
 //!
 //! ```text
 //! magic [8] | version u16 | oldest u16 | node u32 | incarnation u64 | secret u8 | random [24] | cluster u64
@@ -7,31 +8,31 @@
 
 use highwater_types::BrokerId;
 
-/// The newest version of the frames that this code speaks.
+/// The newest supported peer protocol version.
 pub const PEER_VERSION: u16 = 8;
 
-/// The oldest version that this code still speaks.
+/// The oldest supported peer protocol version.
 pub const PEER_VERSION_OLDEST: u16 = 7;
 
-/// Bytes of a [`Hello`].
+/// Size of an encoded [`Hello`] in bytes.
 pub const HELLO_BYTES: usize = 57;
 
 const MAGIC: &[u8; 8] = b"HWPEERS\n";
 
-/// What both ends of a connection send first.
+/// The first message that each end of a connection sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The newest version that the sender speaks.
+    /// The newest version that the sender supports.
     pub version: u16,
-    /// The oldest version that the sender speaks.
+    /// The oldest version that the sender supports.
     pub oldest: u16,
-    /// The sender's number.
+    /// The sender's node id.
     pub node: BrokerId,
-    /// Which of its starts this is.
+    /// The sender's incarnation id.
     pub incarnation: u64,
-    /// Whether it knows a secret.
+    /// Whether the sender has a secret.
     pub has_secret: bool,
-    /// Random bytes that were never sent before, so that a proof is valid on one connection only.
+    /// A fresh nonce, which makes a proof valid on one connection only.
     pub random: [u8; 24],
     /// A hash of the cluster's id, 0 while the sender has no cluster. From a sender of version 1
     /// these are random bytes.
@@ -39,7 +40,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Its bytes.
+    /// Encodes the hello.
     pub fn encode(&self) -> [u8; HELLO_BYTES] {
         let mut bytes = [0; HELLO_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
@@ -53,7 +54,7 @@ impl Hello {
         bytes
     }
 
-    /// Reads a hello; `None` when no node sent it.
+    /// Decodes a hello; returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8; HELLO_BYTES]) -> Option<Self> {
         let (magic, rest) = bytes.split_first_chunk::<8>()?;
         let (version, rest) = rest.split_first_chunk()?;
@@ -76,23 +77,25 @@ impl Hello {
         is_valid.then_some(hello)
     }
 
-    /// Whether a hello can start with `start`. If not, there is no need to wait for more.
+    /// Whether `start` can be the prefix of a hello. If not, there is no need to wait for more
+    /// bytes.
     pub fn may_start_with(start: &[u8]) -> bool {
         start.iter().zip(MAGIC).all(|(got, magic)| got == magic)
     }
 
-    /// The newest version that both sides speak; `None` if there is none.
+    /// The newest version that both sides support, if any.
     pub fn common_version(&self, other: &Self) -> Option<u16> {
         let version = self.version.min(other.version);
         (version >= self.oldest.max(other.oldest)).then_some(version)
     }
 
-    /// Whether the sender certainly belongs to another cluster than that of the hash `cluster`.
+    /// Whether the sender is known to belong to a cluster other than the one with the hash
+    /// `cluster`.
     pub fn is_of_other_cluster(&self, cluster: u64) -> bool {
         self.has_cluster() && cluster != 0 && self.cluster != cluster
     }
 
-    /// Whether the sender says that it belongs to a cluster.
+    /// Whether the sender reports that it belongs to a cluster.
     pub fn has_cluster(&self) -> bool {
         self.version >= 2 && self.cluster != 0
     }

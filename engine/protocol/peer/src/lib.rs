@@ -1,5 +1,5 @@
-//! The versioned protocol between the nodes of a cluster. It is our own, and frames have a limited
-//! size.
+//! The peer protocol: Highwater's own versioned protocol between the nodes of a cluster, with
+//! frames of bounded size.
 
 mod codec;
 mod fields;

@@ -1,215 +1,222 @@
-//! What nodes of a cluster say to each other. Its bytes are in `docs/format/peer.md`.
+//! The messages of the peer protocol. Their encoding is specified in `docs/format/peer.md`.
 
 use bytes::Bytes;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentPlace};
 
-/// A question; each gets one [`Reply`], in any order.
+/// A request. Each gets one [`Reply`]; replies may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// Asks a node for its cluster and for the leader of its quorum. Nodes without a cluster
-    /// answer, too.
+    /// Requests the receiver's cluster id and quorum leader. Nodes without a cluster respond too.
     Look,
-    /// Asks the quorum's leader to add the sender to the quorum, or to give it a vote.
+    /// Asks the quorum leader to add the sender as a learner, or to promote it to voter.
     Join {
-        /// Who asks.
+        /// The sender's node id.
         node: BrokerId,
-        /// Where it listens for other nodes: `host:port`.
+        /// The sender's peer address: `host:port`.
         address: String,
-        /// True: the node is a learner and wants a vote. False: its data folder is empty or an
-        /// older copy, and it wants to become a learner.
+        /// If true, the sender is a learner and requests promotion. If false, its data directory is
+        /// empty or an old copy, and it asks to become a learner.
         voter: bool,
     },
-    /// Registers a start of the sender. Repeated if the controller does not know that start.
+    /// Registers the sender's incarnation. Repeated if the controller does not know that
+    /// incarnation. Kafka: BrokerRegistration.
     Register(Registration),
-    /// Tells the controller that the sender is alive.
+    /// Reports to the controller that the sender is alive. Kafka: BrokerHeartbeat.
     Heartbeat(Heartbeat),
-    /// Asks for other in-sync sets. Each change is decided on its own.
+    /// Requests ISR changes, each of which is decided separately. Kafka: AlterPartition.
     Alter(Vec<InSyncChange>),
-    /// Asks for producer ids that nobody ever had.
+    /// Requests a block of unused producer ids. Kafka: AllocateProducerIds.
     ProducerIds,
-    /// A client's request that only the receiver can answer, as the controller or a partition's
+    /// A client request that only the receiver can handle, as the controller or as a partition
     /// leader.
     Forward {
         /// The client's address.
         client: String,
-        /// The request without its length.
+        /// The request without its length prefix.
         frame: Bytes,
     },
-    /// Asks a leader for what the sender's replicas lack. The answer waits until there is
-    /// something.
+    /// A follower fetch. The leader delays the response until it has something to return or the
+    /// wait time expires.
     Fetch(ReplicaFetch),
-    /// Reports segments that the sender, as their leader, sealed or deleted. Each report counts on
-    /// its own.
+    /// Reports segments that the sender sealed or deleted as leader. Each report is decided
+    /// separately.
     Sealed(Vec<SealedReport>),
-    /// Asks for bytes of a sealed segment that is damaged at the sender.
+    /// Requests raw bytes of a sealed segment that is corrupt on the sender.
     Segment(SegmentFetch),
-    /// Asks for records that the sender lost, whichever segments have them at the receiver.
+    /// Requests records that the sender lost, regardless of the receiver's segment boundaries.
     Records {
         /// The topic.
         topic: TopicId,
         /// The partition.
         partition: u32,
-        /// The first offset of the first wanted batch.
+        /// The base offset of the first requested batch.
         from: Offset,
     },
-    /// The sender's disk lost synced records of these partitions, or may have: its replicas do not
-    /// count as complete.
+    /// Reports that the sender lost, or may have lost, fsynced records of these partitions: its
+    /// replicas no longer count as having all committed records.
     Lost(Vec<(TopicId, u32)>),
-    /// The sender's disk cannot read these partitions: other replicas should lead them.
+    /// Reports that the sender cannot read these partitions: other replicas should lead them.
     Unread(Vec<(TopicId, u32)>),
-    /// Asks where the receiver's logs of these partitions end.
+    /// Requests the receiver's log end offsets for these partitions.
     Ends(Vec<(TopicId, u32)>),
-    /// The sender's logs of these partitions end before those of another complete replica: while
-    /// that one is complete, they do not count as complete.
+    /// Reports that the sender's logs of these partitions are shorter than those of another
+    /// replica. The sender leaves the ISR and ELR if that replica is still in either.
     Behind {
-        /// The other replica.
+        /// The replica with the longer logs.
         ahead: BrokerId,
         /// The partitions.
         partitions: Vec<(TopicId, u32)>,
     },
 }
 
-/// The answer to a [`Call`].
+/// The response to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Call::Look`].
+    /// Response to [`Call::Look`].
     Seen {
-        /// Who answers.
+        /// The responder's node id.
         node: BrokerId,
-        /// The cluster's id; `None`: its folder is empty and it waits to be taken in.
+        /// The cluster id; `None` if the responder's data directory is empty and it is waiting to
+        /// join.
         cluster: Option<String>,
-        /// Who leads the metadata quorum, and where it listens, if that is known.
+        /// The leader of the metadata quorum and its peer address, if known.
         leader: Option<(BrokerId, String)>,
     },
-    /// To [`Call::Join`]: the quorum sends everything from now on.
+    /// Response to [`Call::Join`]: the quorum replicates to the sender from now on.
     Joined,
-    /// To [`Call::Register`], [`Call::Lost`], [`Call::Unread`] and [`Call::Behind`]: it was
-    /// committed. After a registration, serve once this commit is applied.
+    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unread`] and [`Call::Behind`]: the
+    /// change was committed. After a registration, the broker must apply this commit before it
+    /// serves clients.
     Registered {
-        /// The commit's number.
+        /// The commit index.
         index: u64,
     },
-    /// To [`Call::Heartbeat`].
+    /// Response to [`Call::Heartbeat`].
     Heard {
-        /// The broker's lease is not renewed, because it is fenced or its disk takes no metadata.
+        /// The broker's lease is not renewed, because it is fenced or its disk is stalled on
+        /// metadata writes.
         fenced: bool,
-        /// The broker is leaving, and leads nothing that another replica could lead.
+        /// The broker is shutting down and no longer leads any partition that another replica could
+        /// lead.
         may_leave: bool,
     },
-    /// To [`Call::Alter`] and [`Call::Sealed`], in their order.
+    /// Response to [`Call::Alter`] and [`Call::Sealed`]: one result per entry, in request order.
     Altered(Vec<Result<(), AlterRefusal>>),
-    /// To [`Call::ProducerIds`]: `[first, end)`.
+    /// Response to [`Call::ProducerIds`]: the range `[first, end)`.
     ProducerIds {
         /// The first id.
         first: i64,
         /// The id after the last one.
         end: i64,
     },
-    /// To [`Call::Forward`]: the whole answer with its length. Empty: there is none, because the
-    /// client wants none (acks=0) or its connection must be closed.
+    /// Response to [`Call::Forward`]: the client response with its length prefix. Empty if the
+    /// client expects none (acks=0) or its connection must be closed.
     Answer(Bytes),
-    /// To [`Call::Fetch`]; partitions without news are left out.
+    /// Response to [`Call::Fetch`]. Partitions with nothing to return are omitted.
     News(Vec<ReplicaNews>),
-    /// To [`Call::Segment`]: at most 1 MiB of the segment's file; empty at its end. To
-    /// [`Call::Records`]: whole stored batches, at least one, of about 1 MiB; empty at the log end.
+    /// Response to [`Call::Segment`]: at most 1 MiB of the segment file, empty at its end. Response
+    /// to [`Call::Records`]: about 1 MiB of whole stored batches, at least one; empty at the log
+    /// end.
     Piece(Bytes),
-    /// To [`Call::Ends`], in its order. `None`: the log is not there, offline, or lacks records.
+    /// Response to [`Call::Ends`], in request order. `None` if the log is absent, offline, or
+    /// missing records.
     Ends(Vec<Option<Offset>>),
-    /// To any call: not here, or not now.
+    /// Response to any call: the request was rejected.
     Refused(PeerRefusal),
 }
 
-/// Something that needs no answer and may get lost.
+/// A one-way message, which may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A message of the metadata quorum.
+    /// A Raft message of the metadata quorum.
     Quorum(Bytes),
-    /// Positions that changed while a fetch is open, for example because records were synced.
+    /// Follower positions that changed while a fetch is in flight, for example after an fsync.
     Progress(Vec<ReplicaPosition>),
 }
 
-/// Why a node does not do what another asks.
+/// Why a node rejected a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRefusal {
-    /// Ask the node that leads the metadata quorum, if it is known.
+    /// The receiver is not the controller: retry at the given quorum leader, if known.
     NotController(Option<BrokerId>),
-    /// The caller is not the registered start of its broker: register again.
+    /// The caller is not the registered incarnation of its broker: register again.
     StaleIncarnation,
-    /// It cannot be done now, and why: try again.
+    /// A transient failure, with its reason: retry.
     Unavailable(String),
-    /// It cannot be done, and why: an operator must act.
+    /// A permanent failure, with its reason: an operator must act.
     Impossible(String),
 }
 
-/// Who a broker is and where it is reached.
+/// A broker's identity and addresses, as registered with the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// Its number.
+    /// The node id.
     pub node: BrokerId,
-    /// Which of its starts this is.
+    /// The incarnation id.
     pub incarnation: u64,
-    /// Where clients are told to connect.
+    /// The advertised host for clients.
     pub host: String,
-    /// The port there.
+    /// The advertised port for clients.
     pub port: u16,
-    /// Where it listens for other nodes: `host:port`; empty for a node that never has peers.
+    /// The peer address, `host:port`; empty for a single-node broker.
     pub address: String,
-    /// The rack that it stands in, if that is known.
+    /// The broker's rack, if configured.
     pub rack: Option<String>,
-    /// The broker has lost nothing since its last run: that stopped cleanly, or only the process
-    /// died.
+    /// The broker has lost no data since its previous run: it shut down cleanly, or only the
+    /// process crashed.
     pub clean: bool,
-    /// The earlier starts that its data folder names; one of them was registered last. If the
-    /// controller knows another one, the folder is an old copy. Empty: nothing is known.
+    /// The earlier incarnations recorded in the data directory. If the last registered incarnation
+    /// is not among them, the directory is an old copy. Empty if unknown.
     pub after: Vec<u64>,
 }
 
-/// A broker is alive, and how far it has applied metadata.
+/// A broker's heartbeat, with its metadata progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The broker.
     pub node: BrokerId,
-    /// Which of its starts.
+    /// The broker's incarnation id.
     pub incarnation: u64,
-    /// The last metadata commit that has taken effect there.
+    /// The last metadata commit that has taken effect on the broker.
     pub acted: u64,
-    /// It wants to stop: move its leaderships away.
+    /// The broker requests a controlled shutdown: move its leaderships away.
     pub leaving: bool,
 }
 
-/// The leader of a partition wants another in-sync set, or resigns. Source: KIP-497, KIP-903.
+/// A leader's request to change a partition's ISR, or to resign. Source: KIP-497, KIP-903.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InSyncChange {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: u32,
-    /// The leadership that asks.
+    /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the change is based on.
     pub partition_epoch: u32,
-    /// The new in-sync replicas, each with the start in which it caught up. A leader that is not
-    /// among them resigns; if there are none, it may lack records that others have.
+    /// The new ISR, each member with the incarnation in which it caught up. A leader that omits
+    /// itself resigns; an empty list also means that it may lack records that other replicas have.
     pub in_sync: Vec<(BrokerId, u64)>,
 }
 
-/// What the leader of a partition says of its sealed segments.
+/// A leader's report of a partition's sealed segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedReport {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: u32,
-    /// The leadership that reports.
+    /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Its log start: segments before are deleted.
+    /// The log start offset: earlier segments have been deleted.
     pub start: Offset,
     /// New sealed segments, in order.
     pub segments: Vec<SealedSegment>,
 }
 
-/// The bytes that a replica lost. Only a segment with the same number, start and end has them.
+/// A request for raw bytes of a segment. Only a segment with the same number and offset range
+/// matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentFetch {
     /// The topic.
@@ -218,89 +225,94 @@ pub struct SegmentFetch {
     pub partition: u32,
     /// The segment's number.
     pub no: SegmentNo,
-    /// The offset that it starts at.
+    /// The segment's start offset.
     pub start: Offset,
-    /// The offset that the next one starts at.
+    /// The start offset of the next segment.
     pub end: Offset,
-    /// The first wanted byte of its file.
+    /// The file position of the first requested byte.
     pub at: u64,
 }
 
-/// Why the controller left the in-sync replicas as they are (kafka rule 45).
+/// Why the controller rejected an ISR change; modelled on the error codes of Kafka's AlterPartition
+/// (kafka rule 45).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterRefusal {
     /// No such partition: it was deleted.
     Unknown,
     /// The sender does not lead the partition in this epoch.
     Fenced,
-    /// The partition has changed since: newer metadata is on its way to the sender.
+    /// The partition epoch is stale: newer metadata is on its way to the sender.
     Outdated,
-    /// A member may not be in sync: fenced, leaving, or started anew since it caught up.
+    /// A proposed member is ineligible: it is fenced, shutting down, or has restarted since it
+    /// caught up.
     Ineligible,
 }
 
-/// A follower's request to a leader for many partitions.
+/// A follower's fetch request for many partitions.
 ///
-/// The leader remembers the positions that came over a connection: a request names only those that
-/// are new or have changed.
+/// The leader remembers the positions sent over each connection, so a request lists only new and
+/// changed ones, like an incremental fetch in Kafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaFetch {
-    /// About how many bytes of records the answer may have; one batch may pass it.
+    /// Approximate limit on the record bytes in the response; a single batch may exceed it.
     pub bytes_max: u32,
-    /// How long to wait for news, in ms.
+    /// How long the leader may wait for new data, in milliseconds.
     pub wait_ms: u32,
-    /// Positions that are new or moved.
+    /// New and changed positions.
     pub positions: Vec<ReplicaPosition>,
-    /// Partitions that are not followed any more.
+    /// Partitions that the sender no longer follows.
     pub forgotten: Vec<(TopicId, u32)>,
 }
 
-/// News of one partition.
+/// One partition's part of the response to a follower fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaNews {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: u32,
-    /// The leader epoch of the position that is answered. A replica ignores news of another epoch.
+    /// The leader epoch of the position that this responds to. A follower ignores a response for
+    /// another epoch.
     pub leader_epoch: LeaderEpoch,
-    /// What is new.
+    /// The result of the fetch.
     pub news: News,
 }
 
-/// What a leader tells a replica.
+/// The result of a follower fetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
-    /// Records from the replica's end on, or changed watermarks, or a roll.
+    /// Records from the follower's log end offset on, changed watermarks, or a segment roll.
     Records {
-        /// The log end that the replica had named.
+        /// The log end offset that the follower reported.
         from: Offset,
-        /// The segment that the bytes lie in, or that the leader's log goes on with at `from`.
+        /// The segment that contains the bytes, or in which the leader's log continues at `from`.
         segment: SegmentPlace,
         /// The leader's high watermark.
         high_watermark: Offset,
-        /// The leader's log start.
+        /// The leader's log start offset.
         log_start: Offset,
-        /// Whole stored batches as the leader's file has them; may be empty.
+        /// Whole stored batches, byte for byte as in the leader's file; may be empty.
         bytes: Bytes,
     },
-    /// The logs differ before the replica's end: the largest epoch that the leader has at or below
-    /// the replica's newest one, and where it ends there (kafka rule 34). Nothing else is told.
+    /// The logs diverge before the follower's log end offset. Returns only the leader's largest
+    /// epoch at or below the follower's last epoch, and its end offset (KIP-101, KIP-279; kafka
+    /// rule 34).
     Diverged {
         /// The epoch.
         epoch: LeaderEpoch,
-        /// Its end in the leader's log.
+        /// The epoch's end offset in the leader's log.
         end: Offset,
     },
-    /// The leader's log does not reach the replica's end, or starts behind it (kafka rule 39).
+    /// The follower's log end offset is beyond the leader's log end or below its log start. Kafka:
+    /// OFFSET_OUT_OF_RANGE (kafka rule 39).
     OutOfRange {
-        /// The leader's log start.
+        /// The leader's log start offset.
         start: Offset,
-        /// The leader's log end.
+        /// The leader's log end offset.
         end: Offset,
     },
-    /// The asked broker does not lead the partition in this epoch: wait for metadata.
+    /// The receiver does not lead the partition in this epoch: wait for new metadata.
     NotLeader,
-    /// The leader cannot read now: ask again later.
+    /// The leader cannot read the log now: retry later.
     Unavailable,
 }

@@ -1,7 +1,7 @@
-//! Frames: their bytes, whole and damaged.
+//! Tests of the frame codec with valid and corrupted input.
 //!
-//! `HIGHWATER_FUZZ_ROUNDS` sets how many damaged frames are tried and `HIGHWATER_FUZZ_SEED` where
-//! the numbers start; a failure prints the seed of its round.
+//! `HIGHWATER_FUZZ_ROUNDS` sets the number of corrupted frames and `HIGHWATER_FUZZ_SEED` the first
+//! seed; a failure prints the seed of its round.
 
 mod messages;
 
@@ -20,7 +20,7 @@ const GOLDEN: &str = include_str!("tests/golden.txt");
 /// Rounds of an ordinary test run.
 const ROUNDS: u64 = 50_000;
 
-/// The frame without its length, which must be right.
+/// Encodes `frame`, checks its length prefix, and returns the bytes after it.
 fn encoded(frame: &Frame) -> Bytes {
     let mut bytes = BytesMut::new();
     for part in frame.encode().expect("a small frame") {
@@ -47,9 +47,9 @@ fn number(name: &str, otherwise: u64) -> u64 {
 fn every_message_has_the_bytes_of_its_version() {
     let mut got = String::new();
     for (name, frame) in samples() {
-        write!(got, "{name} ").expect("a string takes all");
+        write!(got, "{name} ").expect("writing to a String succeeds");
         for byte in encoded(&frame) {
-            write!(got, "{byte:02x}").expect("a string takes all");
+            write!(got, "{byte:02x}").expect("writing to a String succeeds");
         }
         got.push('\n');
     }
@@ -57,14 +57,14 @@ fn every_message_has_the_bytes_of_its_version() {
 }
 
 #[test]
-fn every_message_comes_back_as_it_was_and_no_part_of_one_does() {
+fn every_message_round_trips_and_every_strict_prefix_is_rejected() {
     for (name, frame) in samples() {
         let bytes = encoded(&frame);
         assert_eq!(Frame::decode(bytes.clone()), Ok(frame), "{name}");
         for cut in 0..bytes.len() {
             let got = Frame::decode(bytes.slice(..cut));
             let got = got.expect_err("a part of a frame").reason;
-            assert_eq!(got, BadReason::Short, "{name}, cut at byte {cut}");
+            assert_eq!(got, BadReason::Short, "{name}, truncated at byte {cut}");
         }
         let longer = [&bytes[..], &[0]].concat();
         let got = Frame::decode(longer.into()).map_err(|bad| bad.reason);
@@ -73,14 +73,14 @@ fn every_message_comes_back_as_it_was_and_no_part_of_one_does() {
 }
 
 #[test]
-fn random_messages_come_back_as_they_were() {
+fn random_messages_round_trip() {
     for seed in 0..5_000 {
         let frame = any_frame(&mut Draw::new(seed));
         assert_eq!(Frame::decode(encoded(&frame)), Ok(frame), "seed {seed}");
     }
 }
 
-/// Damages `frame` in a few places.
+/// Corrupts `frame` in a few places.
 fn damage(frame: &mut Vec<u8>, draw: &mut Draw) {
     for _ in 0..=draw.below(4) {
         let at = draw.below(frame.len().max(1) as u64) as usize;
@@ -106,7 +106,7 @@ fn damage(frame: &mut Vec<u8>, draw: &mut Draw) {
 }
 
 #[test]
-fn damaged_frames_do_no_harm_and_take_little_memory() {
+fn decoding_corrupt_frames_does_not_panic_and_allocates_little() {
     let seed = number("HIGHWATER_FUZZ_SEED", 0);
     for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {
         let mut draw = Draw::new(round);
@@ -126,7 +126,7 @@ fn damaged_frames_do_no_harm_and_take_little_memory() {
 }
 
 #[test]
-fn a_claimed_length_alone_takes_no_memory() {
+fn a_declared_length_alone_allocates_nothing() {
     let news = Frame::Reply {
         id: 1,
         reply: Reply::News(Vec::new()),
@@ -136,11 +136,11 @@ fn a_claimed_length_alone_takes_no_memory() {
     bytes[count_at..].fill(0xff);
     let (got, peak) = peak_bytes(|| Frame::decode(bytes.into()));
     assert_eq!(got.map_err(|bad| bad.reason), Err(BadReason::Short));
-    assert!(peak < 256, "{peak} bytes were taken");
+    assert!(peak < 256, "{peak} bytes were allocated");
 }
 
 #[test]
-fn the_smallest_things_of_a_list_take_a_small_multiple_of_their_bytes() {
+fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
     let one = ReplicaNews {
         topic: TopicId([1; 16]),
         partition: 0,
@@ -159,7 +159,7 @@ fn the_smallest_things_of_a_list_take_a_small_multiple_of_their_bytes() {
 }
 
 #[test]
-fn records_are_copied_neither_on_the_way_out_nor_in() {
+fn records_are_not_copied_by_encode_or_decode() {
     let records = Bytes::from(vec![7; 100_000]);
     let news = ReplicaNews {
         topic: TopicId([1; 16]),
@@ -194,18 +194,18 @@ fn records_are_copied_neither_on_the_way_out_nor_in() {
         ..
     }) = Frame::decode(bytes.clone())
     else {
-        panic!("the frame was news");
+        panic!("expected a fetch response");
     };
     for one in news {
         let News::Records { bytes, .. } = one.news else {
-            panic!("the news were records");
+            panic!("expected records");
         };
         assert!(bytes == records && place.contains(&bytes.as_ptr()));
     }
 }
 
 #[test]
-fn a_message_larger_than_a_frame_is_refused_before_it_is_sent() {
+fn a_message_larger_than_a_frame_is_rejected_before_it_is_sent() {
     let notice = |len| Frame::Notice(Notice::Quorum(Bytes::from(vec![0; len])));
     let largest = PEER_FRAME_BYTES_MAX - 13;
     assert!(notice(largest).encode().is_ok());
@@ -245,7 +245,7 @@ fn a_hello_has_the_same_bytes_in_every_version() {
     expected.extend([0xcd; 8]);
     assert_eq!(hello().encode()[..], expected);
     assert_eq!(Hello::decode(&hello().encode()), Some(hello()));
-    // The magic, a version below the oldest, no node, neither with nor without a secret.
+    // A wrong magic, a version below the oldest, an invalid secret flag, and node id 0.
     for (at, byte) in [(0, b'G'), (9, 1), (24, 2)] {
         let mut bytes = hello().encode();
         bytes[at] = byte;
@@ -261,7 +261,7 @@ fn a_hello_has_the_same_bytes_in_every_version() {
 }
 
 #[test]
-fn two_nodes_speak_the_newest_version_that_both_know() {
+fn two_nodes_use_the_newest_common_version() {
     let speaks = |oldest, version| Hello {
         oldest,
         version,
@@ -277,7 +277,7 @@ fn two_nodes_speak_the_newest_version_that_both_know() {
 }
 
 #[test]
-fn only_a_node_that_says_so_is_of_another_cluster() {
+fn only_a_node_that_reports_a_cluster_can_be_of_another_cluster() {
     let is_other = |version, cluster, mine| {
         let hello = Hello {
             version,

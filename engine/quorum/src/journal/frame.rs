@@ -1,18 +1,19 @@
-//! Headers and frames, the bytes of a journal; every integer is big-endian.
+//! The journal's file format: a header followed by frames. All integers are big-endian.
 //!
 //! ```text
 //! file    = header frame frame*
 //! header  = magic [8] | version u16 | reserved u16 | number u64 | crc u32             (24 bytes)
 //! frame   = magic [4] | payload_len u32 | crc u32 | synced u64 | payload
 //! payload = hard state | base | entries                                   of the first frame
-//!         | hard state | first u64 | entries                              of every other one
+//!         | hard state | first u64 | entries                              of later frames
 //! hard state = term u64 | vote u32 | commit u64
 //! ```
 //!
-//! The header's CRC-32C covers the 20 bytes before it; a frame's covers its length and everything
-//! after the CRC. `synced` is how many bytes of the file were known to be on the platter when the
-//! frame was written: damage below that is not a torn end. The first frame is on the platter before
-//! the file gets its name. Specified in `docs/format/quorum.md`.
+//! The header's CRC-32C covers the preceding 20 bytes; a frame's covers its length and everything
+//! after the CRC. `synced` is the number of bytes of the file that were known to be durable when
+//! the frame was written: an invalid frame below that position is corruption, not a torn tail. The
+//! first frame is durable before the file is renamed into place. Specified in
+//! `docs/format/quorum.md`.
 
 use bytes::{Buf, BufMut, Bytes};
 use highwater_types::BrokerId;
@@ -20,9 +21,9 @@ use highwater_types::BrokerId;
 use crate::codec;
 use crate::entry::{Base, Entry, HardState, Place};
 
-/// The version that this code writes, and the newest that it reads.
+/// The format version that this build writes, and the newest that it reads.
 pub(crate) const VERSION: u16 = 1;
-/// The length of a header.
+/// The length of the file header.
 pub(crate) const HEADER_LEN: usize = 24;
 /// The length of a frame without its payload.
 pub(crate) const FRAME_FIXED: usize = 20;
@@ -30,25 +31,26 @@ pub(crate) const FRAME_FIXED: usize = 20;
 const HEADER_MAGIC: [u8; 8] = *b"HWQUORM\n";
 const FRAME_MAGIC: [u8; 4] = *b"HWqf";
 
-/// Why the start of a file is not a valid header.
+/// Why a file does not start with a valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
-    /// Too short, foreign or damaged.
+    /// The header is too short, corrupt, or not that of a journal.
     Damaged,
     /// Written by a newer version of this program.
     Newer { version: u16 },
 }
 
-/// What the first frame says: everything that the node knew when the journal was made.
+/// The content of a journal's first frame: the node's full Raft state when the journal was created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Whole {
     pub hard: HardState,
     pub base: Base,
-    /// The entries after the base.
+    /// The entries after the snapshot.
     pub entries: Vec<Entry>,
 }
 
-/// What a later frame says: entries from `first` on are replaced by these.
+/// The content of a later frame: a new hard state, and entries that replace the log from index
+/// `first` onwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub hard: HardState,
@@ -56,7 +58,7 @@ pub(crate) struct Step {
     pub entries: Vec<Entry>,
 }
 
-/// The start of journal `number`: its header and first frame.
+/// Encodes the header and the first frame of journal `number`.
 pub(crate) fn begin(number: u64, whole: &Whole) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + whole.base.state.len());
     out.put_slice(&HEADER_MAGIC);
@@ -73,7 +75,7 @@ pub(crate) fn begin(number: u64, whole: &Whole) -> Vec<u8> {
     out
 }
 
-/// A later frame, for a file of which `synced` bytes are on the platter.
+/// Encodes a later frame, for a file whose first `synced` bytes are durable.
 pub(crate) fn step(synced: u64, step: &Step) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     put_frame(synced, &mut out, |out| {
@@ -98,7 +100,7 @@ fn put_frame(synced: u64, out: &mut Vec<u8>, put_payload: impl FnOnce(&mut Vec<u
     frame[8..12].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// The checksum that `frame`, which is whole, should have.
+/// Computes the checksum of `frame`, which must be complete.
 pub(crate) fn frame_crc(frame: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&frame[4..8]), &frame[12..])
 }
@@ -124,8 +126,8 @@ pub(crate) fn read_header(file: &[u8]) -> Result<u64, BadHeader> {
     Ok(u64::from_be_bytes(number))
 }
 
-/// The length of the frame at the front of `input`, and its `synced`; `None` when that frame is not
-/// whole, or damaged.
+/// Returns the length and the `synced` field of the frame at the start of `input`, or `None` if
+/// that frame is incomplete or corrupt.
 pub(crate) fn measure(input: &[u8]) -> Option<(usize, u64)> {
     let head: &[u8; FRAME_FIXED] = input.first_chunk()?;
     if head[..4] != FRAME_MAGIC {
@@ -139,8 +141,8 @@ pub(crate) fn measure(input: &[u8]) -> Option<(usize, u64)> {
     is_whole.then_some((len, synced))
 }
 
-/// Whether a whole frame anywhere in `input` says that more than `position` bytes of the file were
-/// on the platter.
+/// Whether any valid frame in `input` proves that more than `position` bytes of the file were
+/// durable.
 pub(crate) fn proves_synced(input: &[u8], position: u64) -> bool {
     let starts = input.windows(FRAME_MAGIC.len()).enumerate();
     starts
@@ -149,7 +151,7 @@ pub(crate) fn proves_synced(input: &[u8], position: u64) -> bool {
         .any(|(_, synced)| synced > position)
 }
 
-/// Reads the payload of a journal's first frame; `None` when no node writes such contents.
+/// Decodes the payload of a journal's first frame; returns `None` if the contents are invalid.
 pub(crate) fn whole(mut payload: Bytes) -> Option<Whole> {
     let hard = hard_state(&mut payload)?;
     let base = codec::base(&mut payload)?;
@@ -166,7 +168,7 @@ pub(crate) fn whole(mut payload: Bytes) -> Option<Whole> {
     })
 }
 
-/// Reads the payload of a later frame; `None` when no node writes such contents.
+/// Decodes the payload of a later frame; returns `None` if the contents are invalid.
 pub(crate) fn read_step(mut payload: Bytes) -> Option<Step> {
     let hard = hard_state(&mut payload)?;
     let first = codec::number(&mut payload).filter(|first| *first > 0)?;

@@ -1,13 +1,13 @@
-//! The log on disk: one file that holds everything, and grows until the next one takes its place.
+//! The on-disk Raft log: a single, self-contained journal file that grows until it is replaced.
 //!
 //! ```text
-//! quorum/{number}.journal    the state at some entry, everything after it, then what came later
+//! quorum/{number}.journal    a snapshot, the entries after it, then appended frames
 //! ```
-//! A journal is published whole, under the next number. Then it grows by appends, each with one
-//! sync. The newest journal counts: a crash at any moment leaves it, and perhaps older ones, which
-//! are not needed. After a failed write or sync the file is never touched again: what the platter
-//! holds of it is unknown, and a later sync proves nothing. Everything is published anew instead.
-//! So it is at each start, because the process before may have died after a failed sync.
+//! A journal is created atomically under the next number, and then grows by appends with one fsync
+//! each. Only the newest journal is read; a crash may leave older ones, which are not needed. After
+//! a failed write or fsync the file is never touched again, because its on-disk content is unknown
+//! and a later fsync proves nothing. The full state is written to a new journal instead. The same
+//! happens at every startup, because the previous process may have died after a failed fsync.
 
 pub(crate) mod frame;
 mod recover;
@@ -20,7 +20,7 @@ pub(crate) use recover::{Found, recover};
 
 use self::frame::{Step, Whole};
 
-/// The folder of the log, in the data folder.
+/// The subdirectory of the data directory that holds the journal.
 pub const FOLDER: &str = "quorum";
 
 const SUFFIX: &str = ".journal";
@@ -29,38 +29,38 @@ pub(crate) fn journal_path(number: u64) -> String {
     format!("{FOLDER}/{number:020}{SUFFIX}")
 }
 
-/// The number of the journal called `name`; `None` for other files.
+/// Parses the journal number from a file name; returns `None` for other files.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
     let is_ours = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_ours.then(|| digits.parse().ok())?
 }
 
-/// The one writer of the log.
+/// The single writer of the journal.
 pub(crate) struct Journal<D: Disk> {
     disk: D,
-    /// The newest journal that is whole; 0 when there is none.
+    /// The number of the newest complete journal; 0 if there is none.
     number: u64,
-    /// The file to append to; `None` when the next write must publish everything.
+    /// The file to append to; `None` if the next write must create a new journal.
     open: Option<Open<D::File>>,
-    /// The content that the start found, until this process has published a journal.
+    /// The content recovered at startup, kept until this process has created a journal.
     found: Option<Bytes>,
-    /// Whether the folder's own name is on the platter.
+    /// Whether the journal directory's own directory entry is durable.
     is_rooted: bool,
-    /// How many bytes a journal may grow before it is replaced.
+    /// The number of bytes that a journal may grow by before it is replaced.
     growth_max: u64,
 }
 
 struct Open<F> {
     file: F,
-    /// Bytes that are on the platter.
+    /// The number of durable bytes.
     synced: u64,
-    /// The length at which a new journal is made.
+    /// The file length at which a new journal is created.
     full_at: u64,
 }
 
 impl<D: Disk> Journal<D> {
-    /// The writer after a start that found `found`, or no journal.
+    /// Creates the writer; `found` is the journal recovered at startup, if any.
     pub fn new(disk: D, found: Option<Found>, growth_max: u64) -> Self {
         Self {
             disk,
@@ -77,19 +77,22 @@ impl<D: Disk> Journal<D> {
         self.open.is_some()
     }
 
-    /// Whether it is time for [`Journal::renew`].
+    /// Whether the journal has reached its size limit, so that [`Journal::renew`] is due.
     pub fn is_full(&self) -> bool {
         let open = self.open.as_ref();
         open.is_some_and(|open| open.synced >= open.full_at)
     }
 
-    /// Appends a step, which is on the platter when this returns.
+    /// Appends a frame and fsyncs it.
     ///
     /// # Errors
-    /// The disk refuses. If there was no space to append, nothing changed and the journal still
-    /// takes steps. After any other error the next write must be [`Journal::renew`].
+    /// [`DiskError`]. If the append failed for lack of space, nothing changed and further appends
+    /// are allowed. After any other error the next write must be [`Journal::renew`].
     pub async fn append(&mut self, step: &Step) -> Result<(), DiskError> {
-        let mut open = self.open.take().expect("the caller asked");
+        let mut open = self
+            .open
+            .take()
+            .expect("the caller checked that appends are allowed");
         let frame = frame::step(open.synced, step);
         let at = match open.file.append(&[&frame]) {
             Ok(at) => at,
@@ -104,10 +107,10 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Publishes everything as the next journal, which is on the platter when this returns.
+    /// Durably writes the full state as the next journal.
     ///
     /// # Errors
-    /// The disk refuses. [`Journal::takes_steps`] says whether the old journal is still usable.
+    /// [`DiskError`]. [`Journal::takes_steps`] returns whether the old journal is still usable.
     pub async fn renew(&mut self, whole: &Whole) -> Result<(), DiskError> {
         let number = self.number + 1;
         let path = journal_path(number);
@@ -145,7 +148,7 @@ impl<D: Disk> Journal<D> {
         self.disk.open(path)
     }
 
-    /// Continues with the old journal, if that is safe, after publishing journal `next` failed.
+    /// Falls back to the old journal, if that is safe, after creating journal `next` failed.
     async fn keep_old(&mut self, next: u64, error: &DiskError) {
         let names = self.disk.list(FOLDER);
         let is_free = names.is_ok_and(|names| {
@@ -153,7 +156,7 @@ impl<D: Disk> Journal<D> {
             numbers.all(|number| number != Some(next))
         });
         if !is_free {
-            // Journal `next` has its name, so the next start reads it and ignores the old one.
+            // Journal `next` exists, so the next startup reads it and ignores the old one.
             (self.open, self.found) = (None, None);
             return;
         }
@@ -170,9 +173,9 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Makes the found journal durable in place, because there is no space for a new one.
-    /// A sync may have failed in the process before, and only bytes that are written
-    /// again reach the next sync.
+    /// Makes the recovered journal durable in place, when there is no space for a new one. An fsync
+    /// may have failed in the previous process, and the next fsync only flushes pages that were
+    /// written again.
     async fn write_again(&self, found: &Bytes) -> Result<Open<D::File>, DiskError> {
         let file = self.disk.open(&journal_path(self.number))?;
         let len = found.len() as u64;
@@ -186,7 +189,7 @@ impl<D: Disk> Journal<D> {
         Ok(self.opened(file, len))
     }
 
-    /// Removes older journals and unfinished files. A later call removes what cannot go now.
+    /// Removes older journals and temporary files. Failures are ignored; a later call retries.
     fn sweep(&self) {
         let newest = journal_path(self.number);
         for entry in self.disk.list(FOLDER).unwrap_or_default() {

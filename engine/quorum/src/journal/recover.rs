@@ -1,4 +1,4 @@
-//! Reading the newest journal at a start.
+//! Recovery of the newest journal at startup.
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskErrorKind};
@@ -8,29 +8,29 @@ use super::{FOLDER, journal_path, number_of};
 use crate::entry::Entry;
 use crate::error::{Damage, OpenError};
 
-/// A torn end that recovery cut: its entries were never acknowledged.
+/// A torn tail that recovery truncated. Its entries were never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// The file.
+    /// The file's path.
     pub path: String,
-    /// Where it was cut.
+    /// The byte position at which the file was truncated.
     pub at: u64,
-    /// How many bytes went.
+    /// The number of bytes discarded.
     pub bytes: u64,
 }
 
-/// The newest journal, as it was found.
+/// The newest journal, as read at startup.
 pub(crate) struct Found {
     pub number: u64,
-    /// What all whole frames together say.
+    /// The state after replaying all valid frames.
     pub log: Whole,
-    /// The whole frames, with the header.
+    /// The bytes of the header and all valid frames.
     pub content: Bytes,
     pub cut: Option<Cut>,
 }
 
-/// Reads the newest journal; `None` when there is none. Each journal holds everything, so older ones
-/// are leftovers. Changes nothing.
+/// Reads the newest journal, or returns `None` if there is none. Journals are self-contained, so
+/// older ones are ignored. Does not modify the disk.
 ///
 /// # Errors
 /// [`OpenError`], which names the file.
@@ -65,7 +65,8 @@ fn read(number: u64, path: &str, content: Bytes) -> Result<Found, OpenError> {
             });
         }
     }
-    // The first frame was whole when the file got its name, so a torn one is damage.
+    // The first frame was durable before the file was renamed into place, so a torn one is
+    // corruption.
     let (len, _) =
         frame::measure(&content[HEADER_LEN..]).ok_or_else(|| damaged(HEADER_LEN, Damage::Frame))?;
     let mut log = frame::whole(payload(&content, HEADER_LEN, len))
@@ -101,7 +102,7 @@ fn payload(content: &Bytes, at: usize, len: usize) -> Bytes {
     content.slice(at + frame::FRAME_FIXED..at + len)
 }
 
-/// Applies a later frame, whose entries replace those from its first one on.
+/// Applies a later frame, whose entries replace the log from their first index onwards.
 fn take_step(log: &mut Whole, step: Step) -> Result<(), Damage> {
     let base = log.base.place;
     let next = base.index + log.entries.len() as u64 + 1;

@@ -1,5 +1,5 @@
-//! Converts our entries and messages to those of the `raft` crate and back. The crate's own
-//! encoding reaches neither disk nor network.
+//! Converts entries and messages to and from the types of raft-rs. raft-rs's own encoding is never
+//! used on disk or on the network.
 
 use ::raft::eraftpb::{self, ConfChange, ConfChangeType, ConfState, EntryType, MessageType};
 use ::raft::{CAMPAIGN_TRANSFER, INVALID_ID};
@@ -17,7 +17,7 @@ pub(super) fn raft_id(id: BrokerId) -> u64 {
 }
 
 pub(super) fn broker(id: u64) -> Option<BrokerId> {
-    let id = u32::try_from(id).expect("every number came from a broker");
+    let id = u32::try_from(id).expect("every raft id is a broker id");
     (id != 0).then_some(BrokerId(id))
 }
 
@@ -65,7 +65,7 @@ pub(super) fn raft_command(command: Command) -> eraftpb::Entry {
     }
 }
 
-/// A change of members carries our own encoding in `context`. The crate's encoding, in `data`, is
+/// A membership change carries our own encoding in `context`. raft-rs's encoding, in `data`, is
 /// read only by the leader that proposes the change.
 pub(super) fn raft_entry(entry: &Entry) -> eraftpb::Entry {
     let mut raft = match &entry.body {
@@ -92,7 +92,7 @@ pub(super) fn entry_of(raft: &eraftpb::Entry) -> Entry {
             payload: raft.data.clone(),
         },
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-            Body::Change(codec::change_from(&raft.context).expect("ours are of this form"))
+            Body::Change(codec::change_from(&raft.context).expect("a valid membership change"))
         }
     };
     let (index, term) = (raft.index, raft.term);
@@ -187,7 +187,7 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
             MessageType::MsgSnapshot
         }
         Content::Heartbeat { commit, sent_us } => {
-            // The crate puts the context of a heartbeat into the answer.
+            // raft-rs echoes a heartbeat's context in the response.
             raft.context = Bytes::copy_from_slice(&sent_us.to_be_bytes());
             raft.commit = commit;
             MessageType::MsgHeartbeat
@@ -229,7 +229,7 @@ pub(super) fn letter_of(raft: eraftpb::Message) -> Letter {
             last,
             commit,
             asks: Asks::WouldYou,
-            // Whoever sends a vote asks the machine for it.
+            // `Task::send` fills this in from the state machine.
             incarnation: 0,
         },
         MessageType::MsgRequestVote => Content::Vote {
@@ -251,14 +251,14 @@ pub(super) fn letter_of(raft: eraftpb::Message) -> Letter {
         MessageType::MsgSnapshot => Content::Snapshot(base_of(raft.get_snapshot())),
         MessageType::MsgHeartbeat => Content::Heartbeat {
             commit: raft.commit,
-            // Whoever sends it knows the time.
+            // `Task::send` fills in the time.
             sent_us: 0,
         },
         MessageType::MsgHeartbeatResponse => Content::Alive {
             sent_us: raft.context[..].try_into().map_or(0, u64::from_be_bytes),
         },
         MessageType::MsgTimeoutNow => Content::TakeOver,
-        other => unreachable!("only a leader is asked to do what sends {other:?}"),
+        other => unreachable!("{other:?} is never sent: only a leader is given such requests"),
     };
     Letter {
         to: broker(raft.to).expect("every receiver is a broker"),

@@ -1,4 +1,4 @@
-//! The log in memory, as the `raft` crate reads it.
+//! The in-memory Raft log, which implements raft-rs's `Storage`.
 
 use std::collections::VecDeque;
 
@@ -10,14 +10,14 @@ use super::convert::{conf_state, raft_snapshot};
 use crate::entry::{Base, Place};
 use crate::members::Members;
 
-/// The entries after `base`. Some may not be on disk yet.
+/// The entries after `base`, including some that may not be durable yet.
 pub(super) struct Memory {
     pub hard: eraftpb::HardState,
-    /// The members after `applied`.
+    /// The membership as of `applied`.
     pub members: Members,
     pub base: Place,
     pub entries: VecDeque<eraftpb::Entry>,
-    /// The last entry that was passed on to be applied.
+    /// The last entry that was handed out to be applied.
     pub applied: Place,
 }
 
@@ -26,7 +26,7 @@ impl Memory {
         self.base.index + self.entries.len() as u64
     }
 
-    /// Restarts the log after a snapshot from the leader.
+    /// Resets the log to start after a snapshot from the leader.
     pub fn begin_after(&mut self, base: &Base) {
         self.entries.clear();
         self.base = base.place;
@@ -34,17 +34,17 @@ impl Memory {
         self.members.clone_from(&base.members);
     }
 
-    /// Appends `entries`, which replace all entries from the first one's index on.
+    /// Appends `entries`, replacing the log from their first index onwards.
     pub fn append(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(first) = entries.first() else { return };
-        assert!(first.index > self.base.index, "an append to the base");
+        assert!(first.index > self.base.index, "append into the snapshot");
         assert!(first.index <= self.last() + 1, "a gap in the log");
         let kept = first.index - self.base.index - 1;
         self.entries.truncate(kept as usize);
         self.entries.extend(entries);
     }
 
-    /// Whether a change of members after entry `known` is committed.
+    /// Whether any committed entry after index `known` is a membership change.
     pub fn changes_members(&self, known: u64) -> bool {
         if self.hard.commit <= known {
             return false;
@@ -55,7 +55,7 @@ impl Memory {
         news.any(|entry| entry.entry_type != eraftpb::EntryType::EntryNormal)
     }
 
-    /// Drops entries up to `index`, except the newest ones that fit into `bytes_max`.
+    /// Drops the entries up to `index`, except for the newest `bytes_max` bytes of them.
     pub fn forget(&mut self, index: u64, bytes_max: u64) {
         let covered = index.saturating_sub(self.base.index) as usize;
         let mut bytes = 0;
@@ -93,7 +93,7 @@ impl Storage for Memory {
         let (from, count) = ((low - self.base.index - 1) as usize, (high - low) as usize);
         let wanted = self.entries.iter().skip(from).take(count);
         let mut bytes = 0;
-        // The first entry is returned whatever its size.
+        // The first entry is always returned, regardless of its size.
         let fits = wanted.take_while(|entry| {
             let is_first = bytes == 0;
             bytes += 1 + entry.data.len() as u64;
@@ -123,7 +123,8 @@ impl Storage for Memory {
         Ok(self.last())
     }
 
-    /// Returns place and members only. The sender adds the machine's state, which may be newer.
+    /// Returns only the log id and the membership. `Task::send` fills in the state machine's state,
+    /// which may be newer.
     fn snapshot(&self, _request_index: u64, _to: u64) -> ::raft::Result<eraftpb::Snapshot> {
         Ok(raft_snapshot(Base {
             place: self.applied,

@@ -1,4 +1,4 @@
-//! A node that cannot go on, or must not vote: the others do without it.
+//! Handles a node that must abstain from voting, or stop participating in the quorum.
 
 use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
 use highwater_types::BrokerId;
@@ -9,14 +9,14 @@ use crate::journal::FOLDER;
 use crate::machine::Machine;
 use crate::message::{Content, Message};
 
-/// What to do when the machine cannot read a state or a change: a newer version wrote it.
-pub(super) const OTHER_VERSION: &str = "start the version of the others";
+/// The advice logged when the state machine cannot decode a snapshot or entry of a newer version.
+pub(super) const OTHER_VERSION: &str = "run the same version as the other nodes";
 
 impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
-    /// Whether `message` shows that this node's log is an old copy: in it this node is the only
-    /// voter, but a leader of another quorum counts on entries that it does not have.
+    /// Whether `message` shows that this node's log is a stale copy: the log lists this node as the
+    /// only voter, but another leader refers to entries that it does not contain.
     ///
-    /// Such a node elects itself again and again, and thereby deposes that leader.
+    /// Such a node would repeatedly elect itself and so depose that leader.
     pub(super) fn is_outgrown(&self, message: &Message) -> bool {
         let index = match &message.content {
             Content::Append { after, .. } => after.index,
@@ -25,16 +25,17 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             _ => return false,
         };
         let standing = self.consensus.standing();
-        // While this node shrank the quorum to itself, it led: older terms have late messages only.
+        // This node was the leader when it shrank the quorum to itself, so messages from older
+        // terms are merely delayed.
         let is_news = message.term >= standing.term && index > standing.last;
         is_news && self.consensus.members().is_sole_voter(self.me)
     }
 
-    /// Whether `message` asks for a vote, and shows that this node's disk is an old copy: the
-    /// candidate knows of a later start of this node.
+    /// Whether `message` is a vote request showing that this node's data directory is a stale copy:
+    /// the candidate knows of a later incarnation of this node.
     ///
-    /// In that start this node may have made a majority for entries that the candidate lacks. Its
-    /// vote would let the candidate commit others in their place.
+    /// That incarnation may have been part of a majority for entries that the candidate lacks.
+    /// Granting the vote would let the candidate overwrite them.
     pub(super) fn abstains(&self, message: &Message) -> bool {
         let Content::Vote {
             commit,
@@ -44,28 +45,29 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         else {
             return false;
         };
-        // A candidate that is behind may know an earlier start than any that the disk names.
+        // A lagging candidate may know an incarnation that is older than any recorded on disk.
         commit.index > self.consensus.standing().last
             && self.follow.machine().has_forgotten(incarnation)
     }
 
-    /// Tells the operator, once, why `candidate` gets no vote.
+    /// Logs, once, why this node does not vote for `candidate`.
     pub(super) fn say_abstained(&mut self, candidate: BrokerId) {
         self.runtime.mark("quorum.abstained");
         if !std::mem::replace(&mut self.said_abstained, true) {
             self.runtime.log(format_args!(
-                "this node does not vote: its data folder is an old copy, node {candidate} knows of a later start. \
-                 Start the other nodes. If they are gone for good, or are old copies too, see \"Old copies\" in \
-                 docs/service.md"
+                "this node does not vote: its data directory is an old copy (node {candidate} \
+                 knows of a later incarnation). Start the other nodes. If they are permanently \
+                 lost, or are old copies too, see \"Old copies\" in docs/service.md"
             ));
         }
     }
 
-    /// Ends this node's part in the quorum: `why`, and what the operator must do. Nothing more is
-    /// written, so the log keeps for a newer version what this one cannot read.
+    /// Stops this node's participation in the quorum, and logs `why` and the operator's `remedy`.
+    /// Nothing more is written, so entries that this version cannot decode are preserved for a
+    /// newer one.
     pub(super) fn give_up(&mut self, why: String, remedy: &str) {
         let log = format_args!(
-            "the quorum goes on without this node, which does not know its state: {why}; {remedy}"
+            "this node cannot use its metadata and stops serving the quorum: {why}; {remedy}"
         );
         self.runtime.log(log);
         (self.gave_up, self.is_ending) = (true, true);
@@ -76,7 +78,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }));
     }
 
-    /// This node's role. One that gave up leads nothing, whatever the algorithm says.
+    /// Returns this node's role. A halted node is never the leader, regardless of its Raft state.
     pub(super) fn standing(&self) -> Standing {
         let standing = self.consensus.standing();
         match self.gave_up {

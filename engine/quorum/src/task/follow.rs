@@ -1,4 +1,4 @@
-//! The machine's place in the log: what it has applied, its role, and what waits for an entry.
+//! Applies committed entries to the state machine, and tracks its role and outstanding proposals.
 
 use std::sync::Arc;
 
@@ -10,33 +10,33 @@ use crate::entry::{Base, Body, Entry, Place};
 use crate::error::ChangeError;
 use crate::machine::{Committed, Machine, Role};
 
-/// The machine, at one place of the log.
+/// The state machine together with its applied position in the log.
 pub(super) struct Follow<M> {
     machine: Arc<M>,
-    /// The last entry that the machine applied.
+    /// The last entry applied to the state machine.
     applied: Place,
-    /// The role that the machine was told last.
+    /// The role last reported to the state machine.
     told: Option<Role>,
-    /// This node's proposals that are in the log and not applied yet.
+    /// This node's proposals that are in the log but not yet applied.
     open: Option<Open>,
     change: Option<OpenChange>,
 }
 
-/// Proposals of one term, from ticket `next` up to ticket `last`.
+/// The outstanding proposals of one term: tickets `next` to `last`, inclusive.
 struct Open {
     term: u64,
     next: u64,
     last: u64,
 }
 
-/// A change of members that a caller waits for.
+/// A membership change that a caller is waiting for.
 struct OpenChange {
     at: Place,
     answer: oneshot::Sender<Result<(), ChangeError>>,
 }
 
 impl<M: Machine> Follow<M> {
-    /// A machine that has applied everything up to `applied`.
+    /// Wraps a state machine that has applied all entries up to `applied`.
     pub fn new(machine: Arc<M>, applied: Place) -> Self {
         Self {
             machine,
@@ -55,7 +55,7 @@ impl<M: Machine> Follow<M> {
         self.applied
     }
 
-    /// Tells the machine this node's role, if that changed.
+    /// Reports this node's role to the state machine if it has changed.
     pub fn tell_role(&mut self, standing: &Standing) {
         let term = standing.term;
         let role = match standing.leads {
@@ -73,14 +73,14 @@ impl<M: Machine> Follow<M> {
         }
     }
 
-    /// Replaces the machine's state with a snapshot from the leader.
+    /// Restores the state machine from a snapshot sent by the leader.
     ///
     /// # Errors
-    /// The machine's reason to refuse the state.
+    /// The state machine's message if it rejects the snapshot.
     pub fn restore(&mut self, base: &Base) -> Result<(), String> {
         self.machine.restore(base.place.index, &base.state)?;
         self.applied = base.place;
-        // The snapshot may or may not hold the open proposals; [`Machine::restore`] says so.
+        // The snapshot may or may not include the outstanding proposals; see [`Machine::restore`].
         self.open = None;
         let passed = self
             .change
@@ -91,7 +91,8 @@ impl<M: Machine> Follow<M> {
         Ok(())
     }
 
-    /// Proposals of `term` from ticket `first` up to ticket `last` are in the log.
+    /// Records that the proposals of `term` with tickets `first` to `last` were appended to the
+    /// log.
     pub fn proposed(&mut self, term: u64, first: u64, last: u64) {
         match &mut self.open {
             Some(open) if open.term == term => open.last = last,
@@ -105,26 +106,26 @@ impl<M: Machine> Follow<M> {
         }
     }
 
-    /// The change at `at` is in the log; `answer` waits for it.
+    /// Records that a membership change was appended at `at`, and the channel for its result.
     pub fn changes(&mut self, at: Place, answer: oneshot::Sender<Result<(), ChangeError>>) {
-        // A change that still waits here belongs to an earlier leadership.
+        // A change that is still pending was proposed in an earlier term.
         if let Some(old) = self.change.replace(OpenChange { at, answer }) {
             let _ = old.answer.send(Err(ChangeError::Undecided));
         }
     }
 
-    /// Applies a committed entry. Returns what may be sent once the entry is on the platter.
+    /// Applies a committed entry. Returns the response, if any, to send once the entry is durable.
     ///
     /// # Errors
-    /// The machine's reason to refuse the entry, of which it applied nothing.
+    /// The state machine's message if it rejects the entry, in which case it applied none of it.
     pub fn apply(&mut self, entry: Entry) -> Result<Option<Promise>, String> {
         let place = entry.place();
         assert!(
             place.index > self.applied.index,
-            "entry {} was applied",
+            "entry {} was already applied",
             place.index
         );
-        // A later term began, so this node's older proposals that are not applied were replaced.
+        // A later term has started, so this node's unapplied older proposals were overwritten.
         if let Some(open) = self.open.take_if(|open| open.term < place.term) {
             self.machine.dropped(open.term, open.next);
         }

@@ -1,4 +1,4 @@
-//! The task's disk writes: what is written, and what follows once it is on the platter.
+//! Starts the quorum task's journal writes and handles their completion.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::journal::frame::{Step, Whole};
 use crate::machine::Machine;
 
 impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
-    /// The machine's state, with its place.
+    /// Takes a snapshot of the state machine at the last applied entry.
     pub(super) fn base(&self) -> Base {
         let place = self.follow.applied();
         if place.index == 0 {
@@ -26,8 +26,8 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
     }
 
-    /// Begins the next write, if the journal lacks anything. Returns whether more is now known to
-    /// be on the platter, from which new work may follow.
+    /// Starts the next journal write if there is unwritten state. Returns whether more work is now
+    /// known to be durable, which may produce new work.
     pub(super) fn write(&mut self) -> bool {
         let hard = self.consensus.hard_state();
         match self.writes.next(self.runtime.mono()) {
@@ -93,7 +93,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             Ended::Refused { error, is_first } => {
                 if is_first {
                     let log =
-                        format_args!("metadata takes no changes until the disk does: {error}");
+                        format_args!("metadata changes wait until the disk is writable: {error}");
                     self.runtime.log(log);
                     self.follow.machine().disk(Some(error.clone()));
                 }
@@ -103,7 +103,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
     }
 
-    /// Everything up to work `number` is on the platter.
+    /// Reports that all work up to `number` is durable, and releases the output held for it.
     fn keep(&mut self, number: u64, promises: Vec<Promise>) {
         self.is_new = false;
         self.consensus.written(number);
@@ -117,7 +117,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
 
     pub(super) fn say_started(&mut self, outcome: Result<(), DiskError>) {
         if let Some(started) = self.started.take() {
-            // The caller of `open` may have gone away.
+            // The caller of `open` may have dropped its receiver.
             let _ = started.send(outcome);
         }
     }

@@ -1,11 +1,11 @@
-//! Which work is being written, and what waits for that. Pure: the task carries out its decisions.
+//! Schedules journal writes and tracks the output that waits for them. Pure: the task does the I/O.
 //!
 //! ```text
-//! note (work) --> lacking --next--> under way --ended--> kept: its promises leave
+//! note (work) --> unwritten --next--> in flight --ended--> durable: held output is released
 //!                    ^                              |
-//!                    +------------ refused ---------+
+//!                    +------------ failed ----------+
 //! ```
-//! There is one write at a time; all work that is noted meanwhile shares the next one.
+//! At most one write is in flight; all work recorded meanwhile is batched into the next one.
 
 use std::time::Duration;
 
@@ -16,32 +16,33 @@ use crate::error::ChangeError;
 use crate::journal::Journal;
 use crate::message::Letter;
 
-/// The pause after the first refusal; it doubles up to [`PAUSE_MAX`].
+/// The backoff after the first failed write; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
-/// The longest pause between two tries.
+/// The maximum backoff between retries.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// What may be sent once everything before it is on the platter.
+/// A Raft message or reply, held back until all earlier journal writes are fsynced.
 pub(super) enum Promise {
     Letter(Letter),
     Changed(Changed),
 }
 
-/// Entry `index` changed the members, and a caller waits for it.
+/// A committed membership change at `index`, whose caller is waiting for the result.
 pub(super) struct Changed {
     pub index: u64,
     pub answer: oneshot::Sender<Result<(), ChangeError>>,
 }
 
-/// What the journal lacks.
+/// The state that has not been written to the journal yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lacking {
-    /// Whether it lacks anything.
+    /// Whether anything must be written.
     pub any: bool,
-    /// The first entry that it lacks.
+    /// The index of the first unwritten entry.
     pub from: Option<u64>,
-    /// Whether the log restarted after a snapshot: a step cannot say that.
+    /// Whether a snapshot was installed. An appended frame cannot express that, so a new journal is
+    /// needed.
     pub whole: bool,
 }
 
@@ -58,16 +59,16 @@ impl Lacking {
     }
 }
 
-/// The journal, or what it is busy with.
+/// The journal and the state of its writes.
 pub(super) struct Writes<D: Disk> {
-    /// `None` while a write is under way.
+    /// `None` while a write is in flight.
     journal: Option<Journal<D>>,
     under_way: Option<UnderWay>,
     lacking: Lacking,
-    /// The last work that was noted, and the last one that is known to be on the platter.
+    /// The numbers of the last recorded work and of the last work known to be durable.
     noted: u64,
     written: u64,
-    /// `riding` promises wait for the write under way, `waiting` ones for the next write.
+    /// `Writes::riding` waits for the write in flight, `Writes::waiting` for the next write.
     riding: Vec<Promise>,
     waiting: Vec<Promise>,
     refusal: Option<Refusal>,
@@ -86,38 +87,39 @@ struct Refusal {
     until: Duration,
 }
 
-/// What to do now.
+/// The next action for the task.
 pub(super) enum Next<D: Disk> {
-    /// Nothing: all is written, a write is under way, or the pause after a refusal lasts.
+    /// Do nothing: everything is written, a write is in flight, or the backoff has not elapsed.
     Wait,
-    /// Nothing is lacking: everything up to work `number` is on the platter.
+    /// No write is needed: all work up to `number` is durable.
     Kept { number: u64, promises: Vec<Promise> },
-    /// Append what is lacking.
+    /// Append the unwritten state to the journal.
     Append {
         journal: Journal<D>,
         from: Option<u64>,
     },
-    /// Publish everything as a new journal.
+    /// Write the full state to a new journal.
     Renew { journal: Journal<D> },
 }
 
-/// How a write ended.
+/// The outcome of a write.
 pub(super) enum Ended {
-    /// Everything up to work `number` is on the platter.
+    /// All work up to `number` is durable.
     Kept {
         number: u64,
         promises: Vec<Promise>,
-        /// Whether the disk refused before.
+        /// Whether writes had been failing before this one.
         is_relief: bool,
     },
-    /// The write failed. The other way, a new journal or an append, is to be tried at once.
+    /// The write failed. Retry immediately with the other method: a new journal instead of an
+    /// append, or vice versa.
     OtherWay,
-    /// The disk refuses; it is tried again after a pause.
+    /// The write failed and is retried after a backoff.
     Refused { error: DiskError, is_first: bool },
 }
 
 impl<D: Disk> Writes<D> {
-    /// Writes to `journal`, which lacks everything.
+    /// Creates the scheduler for `journal`; initially the whole state counts as unwritten.
     pub fn new(journal: Journal<D>) -> Self {
         Self {
             journal: Some(journal),
@@ -134,7 +136,7 @@ impl<D: Disk> Writes<D> {
         }
     }
 
-    /// Whether everything that was noted is on the platter.
+    /// Whether all recorded work is durable.
     pub fn is_settled(&self) -> bool {
         self.under_way.is_none() && !self.lacking.any && self.written == self.noted
     }
@@ -143,23 +145,24 @@ impl<D: Disk> Writes<D> {
         self.under_way.is_some()
     }
 
-    /// Whether the disk refuses what must be written.
+    /// Whether journal writes are currently failing.
     pub fn is_refused(&self) -> bool {
         self.refusal.is_some()
     }
 
-    /// When to try again, while the disk refuses.
+    /// Returns the time of the next retry while writes are failing.
     pub fn wakes_at(&self) -> Option<Duration> {
         let refusal = self.refusal.filter(|_| self.under_way.is_none())?;
         Some(refusal.until)
     }
 
-    /// Notes work `number`: what the journal lacks because of it, and which promises wait.
+    /// Records work `number`: the state that it requires to be written, and the output that it
+    /// holds back.
     pub fn note(&mut self, number: u64, lacking: Lacking, mut promises: Vec<Promise>) {
         assert!(number > self.noted, "work {number} after {}", self.noted);
         self.noted = number;
         self.lacking = self.lacking.and(lacking);
-        // A promise waits for all work up to its own, and for no later work.
+        // Held output waits for all work up to its own, but not for later work.
         let rides = self.under_way.is_some() && !self.lacking.any;
         let queue = if rides {
             &mut self.riding
@@ -169,7 +172,8 @@ impl<D: Disk> Writes<D> {
         queue.append(&mut promises);
     }
 
-    /// What to do at `now`. The caller gives the journal back with [`Writes::ended`].
+    /// Returns the action to take at `now`. The caller hands the journal back with
+    /// [`Writes::ended`].
     pub fn next(&mut self, now: Duration) -> Next<D> {
         if self.under_way.is_some() {
             return Next::Wait;
@@ -187,7 +191,7 @@ impl<D: Disk> Writes<D> {
         if self.refusal.is_some_and(|refusal| now < refusal.until) {
             return Next::Wait;
         }
-        let journal = self.journal.take().expect("no write is under way");
+        let journal = self.journal.take().expect("no write is in flight");
         let lacking = std::mem::take(&mut self.lacking);
         let renews = lacking.whole || !journal.takes_steps() || journal.is_full();
         self.riding = std::mem::take(&mut self.waiting);
@@ -205,7 +209,7 @@ impl<D: Disk> Writes<D> {
         }
     }
 
-    /// The write under way ended at `now`.
+    /// Records that the write in flight completed at `now`.
     pub fn ended(
         &mut self,
         journal: Journal<D>,
@@ -216,7 +220,7 @@ impl<D: Disk> Writes<D> {
             number,
             lacking,
             renews,
-        } = self.under_way.take().expect("only what began ends");
+        } = self.under_way.take().expect("a write is in flight");
         let takes_steps = journal.takes_steps();
         self.journal = Some(journal);
         let mut promises = std::mem::take(&mut self.riding);

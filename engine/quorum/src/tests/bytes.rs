@@ -1,4 +1,4 @@
-//! The bytes of messages and journals: what is written can be read, and nothing else is accepted.
+//! Tests of the message and journal formats: valid bytes round-trip, all others are rejected.
 
 use bytes::Bytes;
 use highwater_types::BrokerId;
@@ -106,7 +106,7 @@ fn step() -> Step {
 }
 
 #[test]
-fn messages_keep_their_bytes() {
+fn messages_have_their_golden_bytes() {
     let bytes: Vec<String> = messages().iter().map(|one| hex(&one.encode())).collect();
     let append = concat!(
         "0301",
@@ -139,7 +139,7 @@ fn messages_keep_their_bytes() {
 }
 
 #[test]
-fn every_message_comes_back_and_no_cut_or_longer_one_does() {
+fn messages_round_trip_and_truncated_or_extended_ones_are_rejected() {
     for message in messages() {
         let bytes = message.encode();
         assert_eq!(Message::decode(bytes.clone()), Some(message.clone()));
@@ -152,7 +152,7 @@ fn every_message_comes_back_and_no_cut_or_longer_one_does() {
 }
 
 #[test]
-fn no_message_with_a_flipped_bit_is_taken() {
+fn a_message_with_a_flipped_bit_is_rejected() {
     for message in messages() {
         let bytes = message.encode();
         for bit in 0..bytes.len() * 8 {
@@ -168,7 +168,7 @@ fn no_message_with_a_flipped_bit_is_taken() {
 }
 
 #[test]
-fn a_journal_keeps_its_bytes() {
+fn a_journal_has_its_golden_bytes() {
     let begun = frame::begin(7, &whole());
     let entries = concat!(
         "00000003",
@@ -220,7 +220,7 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut ChaCha8Rng) {
 }
 
 #[test]
-fn changed_messages_and_frames_never_panic_and_what_is_taken_is_canonical() {
+fn mutated_messages_and_frames_never_panic_and_accepted_ones_are_canonical() {
     let (messages, mut taken) = (messages(), 0);
     let payload = |bytes: Vec<u8>, from: usize| bytes[from + frame::FRAME_FIXED..].to_vec();
     for round in 0..ROUNDS {
@@ -228,7 +228,7 @@ fn changed_messages_and_frames_never_panic_and_what_is_taken_is_canonical() {
         let mut bytes = messages[random.next_u32() as usize % messages.len()]
             .encode()
             .to_vec();
-        // A faulty peer computes a valid checksum of what it sends.
+        // A faulty peer still computes a valid checksum.
         bytes.truncate(bytes.len() - CRC_BYTES);
         mutate(&mut bytes, &mut random);
         let bytes = seal(bytes);
@@ -248,5 +248,5 @@ fn changed_messages_and_frames_never_panic_and_what_is_taken_is_canonical() {
             assert_eq!(payload(frame::step(0, &step), 0), bytes, "round {round}");
         }
     }
-    assert!(taken > 1000, "{taken} taken");
+    assert!(taken > 1000, "{taken} accepted");
 }

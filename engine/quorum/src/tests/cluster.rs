@@ -1,4 +1,4 @@
-//! Clusters under crashes, power losses, cut links, failing disks and a bad network.
+//! Cluster tests with crashes, power losses, network partitions, failing disks and a lossy network.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use highwater_types::BrokerId;
 use super::world::Cluster;
 use crate::Begin;
 
-/// How often each thing happened, over all seeds.
+/// Event counts, summed over all seeds.
 #[derive(Debug, Default)]
 struct Tally {
     committed: usize,
@@ -19,7 +19,7 @@ struct Tally {
     sent: u64,
 }
 
-/// Starts dead nodes, restores cut links, and lets all disks work again.
+/// Restarts dead nodes, heals network partitions and clears all disk faults.
 fn heal(cluster: &mut Cluster) {
     cluster.join_up();
     cluster.set_bad(false);
@@ -34,7 +34,7 @@ fn heal(cluster: &mut Cluster) {
     }
 }
 
-/// Does one bad or good thing.
+/// Injects or clears one random fault.
 fn disturb(cluster: &mut Cluster) {
     let draw = |below: u64| cluster.world.draw("disturb") % below;
     let id = BrokerId(1 + draw(cluster.nodes.len() as u64) as u32);
@@ -90,7 +90,7 @@ fn run(seed: u64, count: u32, tally: &mut Tally) {
 }
 
 #[test]
-fn three_nodes_keep_one_log_through_everything() {
+fn three_nodes_agree_on_the_log_under_random_faults() {
     let mut tally = Tally::default();
     for seed in 0..200 {
         run(seed, 3, &mut tally);
@@ -99,7 +99,7 @@ fn three_nodes_keep_one_log_through_everything() {
 }
 
 #[test]
-fn five_nodes_keep_one_log_through_everything() {
+fn five_nodes_agree_on_the_log_under_random_faults() {
     let mut tally = Tally::default();
     for seed in 0..100 {
         run(seed, 5, &mut tally);
@@ -107,7 +107,7 @@ fn five_nodes_keep_one_log_through_everything() {
     assert!(tally.acked > 500 && tally.dropped > 10, "{tally:?}");
 }
 
-/// A test that cannot be repeated proves little.
+/// Failures must be reproducible from their seed.
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let trace = |seed| {
@@ -121,7 +121,7 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn a_leader_that_cannot_write_gives_way() {
+fn a_leader_that_cannot_write_is_replaced() {
     let mut cluster = Cluster::new(1, 3, 4 << 20);
     let old = cluster.leaders()[0];
     cluster.node(old).machine.disk().set_free(0);
@@ -135,7 +135,7 @@ fn a_leader_that_cannot_write_gives_way() {
 }
 
 #[test]
-fn a_slow_sync_costs_no_leadership() {
+fn a_slow_fsync_does_not_cause_an_election() {
     let slow = Some((1, Duration::from_millis(1500)));
     let cluster = Cluster::with_slow(1, 3, 4 << 20, slow);
     let term = || cluster.quorum(BrokerId(1)).expect("it runs").status().term;
@@ -181,7 +181,7 @@ fn proposals_that_a_new_leader_replaced_are_dropped() {
     cluster.world.advance(Duration::from_secs(3));
     assert!(
         cluster.lock_witness().dropped.is_empty(),
-        "nobody knows yet"
+        "the old leader does not know yet"
     );
     cluster.join_up();
     assert!(cluster.converges());
@@ -205,12 +205,12 @@ fn a_transfer_moves_the_leadership_and_drops_no_proposal() {
 }
 
 #[test]
-fn a_cluster_without_news_sends_heartbeats_only() {
+fn an_idle_cluster_sends_only_heartbeats() {
     let cluster = Cluster::new(1, 3, 4 << 20);
     assert!(cluster.converges());
     cluster.world.advance(Duration::from_secs(1));
     let before = cluster.sent();
     cluster.world.advance(Duration::from_secs(10));
-    // Two followers, a heartbeat and an answer each, every 100 ms.
+    // Two followers, each with a heartbeat and a response every 100 ms.
     assert_eq!(cluster.sent() - before, 400);
 }

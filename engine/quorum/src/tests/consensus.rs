@@ -1,5 +1,5 @@
-//! The algorithm by itself: which messages may leave when, and how it takes messages that no
-//! correct node sends. It may believe those, but must not panic.
+//! Tests of the consensus algorithm in isolation: when messages may be sent, and how it handles
+//! messages that no correct node sends. It may act on those, but must not panic.
 
 use bytes::Bytes;
 use highwater_types::BrokerId;
@@ -16,7 +16,7 @@ const ME: BrokerId = BrokerId(1);
 
 const ROUNDS: u64 = 4_000;
 
-/// Draws indexes and terms near the node's own, where contradictions are.
+/// Generates indexes and terms close to the node's own, where contradictions are most likely.
 struct Luck {
     random: ChaCha8Rng,
     last: u64,
@@ -126,7 +126,7 @@ fn command(ticket: u64) -> Body {
     }
 }
 
-/// A node with a short log, or none.
+/// Returns the initial state of a node with a short or empty log.
 fn start(luck: &mut Luck) -> Start {
     let base = Place { index: 3, term: 1 };
     if luck.below(5) == 0 {
@@ -163,7 +163,7 @@ fn start(luck: &mut Luck) -> Start {
     }
 }
 
-/// A node whose log is `entries` after the founding state.
+/// Creates a node whose log is the bootstrap snapshot followed by `entries`.
 fn node(members: Members, entries: Vec<Entry>) -> Raft {
     let applied = Place { index: 1, term: 1 };
     let start = Start {
@@ -180,9 +180,10 @@ fn node(members: Members, entries: Vec<Entry>) -> Raft {
     Raft::new(ME, start, Box::new(|| 0))
 }
 
-/// A sole voter leads before its vote is written: after a crash it would lead in that term again.
+/// A sole voter becomes leader before its vote is durable, so after a crash it could lead the same
+/// term again.
 #[test]
-fn a_sole_voter_tells_its_learners_nothing_before_its_vote_is_written() {
+fn a_sole_voter_sends_nothing_to_learners_before_its_vote_is_durable() {
     let mut members = Members::alone(ME);
     members.apply(Change::AddLearner(BrokerId(2)));
     let mut raft = node(members, Vec::new());
@@ -197,9 +198,10 @@ fn a_sole_voter_tells_its_learners_nothing_before_its_vote_is_written() {
     assert!(!raft.work().expect("a heartbeat").letters.is_empty());
 }
 
-/// The removed node refuses its vote, in an old term. Only it can say that its vote is not needed.
+/// The removed node rejects the vote request in an old term. Only that response shows that its vote
+/// is no longer needed.
 #[test]
-fn a_refused_vote_of_an_old_term_says_what_is_committed() {
+fn a_vote_rejection_from_an_old_term_advances_the_commit_index() {
     let (other, commit) = (BrokerId(2), Place { index: 2, term: 5 });
     let mut members = Members::alone(ME);
     members.apply(Change::AddVoter(other));
@@ -219,9 +221,10 @@ fn a_refused_vote_of_an_old_term_says_what_is_committed() {
     assert!(raft.members().is_sole_voter(ME));
 }
 
-/// A new leader does not know yet which entries the node has, so its first heartbeats name none.
+/// A new leader does not know the node's match index yet, so its first heartbeats carry commit
+/// index 0.
 #[test]
-fn a_node_that_lost_entries_votes_for_nobody_under_a_new_leader_either() {
+fn a_node_that_lost_entries_still_abstains_under_a_new_leader() {
     let mut members = Members::alone(ME);
     members.apply(Change::AddVoter(BrokerId(2)));
     let mut raft = node(members, Vec::new());
@@ -233,7 +236,7 @@ fn a_node_that_lost_entries_votes_for_nobody_under_a_new_leader_either() {
 }
 
 #[test]
-fn no_message_ends_the_process() {
+fn no_message_causes_a_panic() {
     let (mut taken, mut led) = (0_u64, 0_u64);
     for round in 0..ROUNDS {
         let random = ChaCha8Rng::seed_from_u64(round);

@@ -1,4 +1,4 @@
-//! Power losses at every moment, and damage at every byte.
+//! Tests with a power loss at every step and corruption at every byte.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,10 +14,11 @@ use super::world::Silence;
 use crate::journal::{frame, journal_path};
 use crate::{Begin, FOLDER, OpenError, Options, Quorum};
 
-/// Every disk step takes this long, so a power loss at each multiple hits between all of them.
+/// The duration of every disk operation, so that power losses at its multiples fall between all of
+/// them.
 const STEP: Duration = Duration::from_millis(2);
 
-/// Lets a node start, commit and change its journal, and cuts the power after `steps` steps.
+/// Lets a node start, commit and rotate its journal, and injects a power loss after `steps` steps.
 fn lose_power_after(steps: u32, tear: Tear) {
     let at = format!("{steps} steps, {tear:?}");
     let world = TestRuntime::with_sync_time(u64::from(steps), STEP);
@@ -43,7 +44,7 @@ fn lose_power_after(steps: u32, tear: Tear) {
 }
 
 #[test]
-fn no_power_loss_takes_what_was_acknowledged() {
+fn acknowledged_entries_survive_any_power_loss() {
     for unit in [1, 7, 64, 512] {
         for keep_percent in [0, 50, 90] {
             for steps in 0..40 {
@@ -54,7 +55,7 @@ fn no_power_loss_takes_what_was_acknowledged() {
 }
 
 #[test]
-fn a_power_loss_while_a_quorum_is_founded_leaves_nothing_or_all_of_it() {
+fn bootstrap_is_atomic_under_power_loss() {
     for seed in 0..200 {
         let world = TestRuntime::with_sync_time(seed, STEP);
         let (witness, opening) = (Arc::default(), world.clone());
@@ -73,7 +74,7 @@ fn a_power_loss_while_a_quorum_is_founded_leaves_nothing_or_all_of_it() {
     }
 }
 
-/// A journal with a state and three commits, and the witness that knows them.
+/// Returns a journal with a snapshot and three commits, and the witness that recorded them.
 fn journal() -> (Vec<u8>, Arc<Mutex<Witness>>) {
     let (world, witness) = (TestRuntime::new(1), Arc::default());
     let node = Node::start(&world, &witness);
@@ -95,7 +96,7 @@ fn open(content: &[u8], witness: &Arc<Mutex<Witness>>) -> Result<Node, OpenError
     Node::open(&world, witness, 1 << 20)
 }
 
-/// Where the frames of a journal start, and where the last one ends.
+/// Returns the start position of each frame in a journal, and the end of the last one.
 fn frames(content: &[u8]) -> Vec<usize> {
     let mut at = vec![frame::HEADER_LEN];
     while let Some((len, _)) = frame::measure(&content[at[at.len() - 1]..]) {
@@ -105,29 +106,33 @@ fn frames(content: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn a_cut_at_every_byte_gives_the_commits_before_it_and_is_reported() {
+fn truncation_at_any_byte_keeps_earlier_commits_and_is_reported() {
     let (whole, witness) = journal();
     let frames = frames(&whole);
     assert_eq!((frames.len(), frames[4]), (5, whole.len()));
     for cut in 0..whole.len() {
         let opened = open(&whole[..cut], &witness);
         if cut < frames[1] {
-            // A journal gets its name when its start is whole.
+            // A journal is renamed into place only once its first frame is complete.
             let error = opened.err();
             assert!(matches!(error, Some(OpenError::Damaged { .. })), "{cut}");
             continue;
         }
-        let node = opened.unwrap_or_else(|error| panic!("cut at byte {cut}: {error}"));
+        let node = opened.unwrap_or_else(|error| panic!("truncated at byte {cut}: {error}"));
         let commits = frames.iter().filter(|end| **end <= cut).count() - 2;
-        assert_eq!(node.ledger.state().numbers.len(), commits, "cut at {cut}");
+        assert_eq!(
+            node.ledger.state().numbers.len(),
+            commits,
+            "truncated at {cut}"
+        );
         let reported = node.recovery.cut.map(|cut| cut.at);
         let torn = (!frames.contains(&cut)).then(|| frames[commits + 1] as u64);
-        assert_eq!(reported, torn, "cut at byte {cut}");
+        assert_eq!(reported, torn, "truncated at byte {cut}");
     }
 }
 
 #[test]
-fn a_flip_of_every_bit_is_damage_or_a_reported_cut_of_the_last_commit() {
+fn any_bit_flip_is_corruption_or_a_reported_truncation_of_the_last_commit() {
     let (whole, witness) = journal();
     let last = frames(&whole)[3];
     for bit in 0..whole.len() * 8 {
@@ -137,7 +142,7 @@ fn a_flip_of_every_bit_is_damage_or_a_reported_cut_of_the_last_commit() {
             Err(OpenError::Damaged { path, .. }) => assert_eq!(path, journal_path(1)),
             Err(error) => panic!("bit {bit}: {error}"),
             Ok(node) => {
-                assert!(bit / 8 >= last, "bit {bit} is in what others stand on");
+                assert!(bit / 8 >= last, "bit {bit} is not in the last frame");
                 assert_eq!(node.ledger.state().numbers, [0, 1], "bit {bit}");
                 assert_eq!(node.recovery.cut.expect("reported").at, last as u64);
             }
@@ -146,12 +151,12 @@ fn a_flip_of_every_bit_is_damage_or_a_reported_cut_of_the_last_commit() {
 }
 
 #[test]
-fn a_newer_version_is_refused_by_name() {
+fn a_newer_format_version_is_rejected_and_reported() {
     let (mut newer, witness) = journal();
     newer[9] = 2;
     let crc = crc32c::crc32c(&newer[..20]);
     newer[20..24].copy_from_slice(&crc.to_be_bytes());
-    let error = open(&newer, &witness).err().expect("refused");
+    let error = open(&newer, &witness).err().expect("rejected");
     assert_eq!(
         error.to_string(),
         "\"quorum/00000000000000000001.journal\" has format version 2; this version reads up to 1"

@@ -1,4 +1,4 @@
-//! A machine that keeps a list of numbers, and a witness that sees all of them.
+//! A test state machine that holds a list of numbers, and a witness that checks all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -10,17 +10,17 @@ use highwater_types::BrokerId;
 
 use crate::{Committed, Machine, Quorum, Role};
 
-/// What must always be the same on every node. Panics when it is not.
+/// Records what all nodes commit, and panics if they diverge.
 #[derive(Default)]
 pub struct Witness {
-    /// By index: the term, the number, and how many came before it.
+    /// By log index: the term, the number, and the count of numbers before it.
     committed: BTreeMap<u64, (u64, u64, usize)>,
     leaders: BTreeMap<u64, BrokerId>,
     /// By term and ticket.
     proposed: BTreeMap<(u64, u64), u64>,
     /// Numbers that their proposer saw applied.
     pub acked: BTreeSet<u64>,
-    /// Numbers that their proposer was told are lost.
+    /// Numbers that were reported to their proposer as dropped.
     pub dropped: BTreeSet<u64>,
     next: u64,
 }
@@ -34,7 +34,7 @@ impl Witness {
             .collect()
     }
 
-    /// How many numbers were proposed; the next one is the same.
+    /// Returns how many numbers were proposed, which is also the next number.
     pub fn proposed_count(&self) -> u64 {
         self.next
     }
@@ -49,7 +49,7 @@ impl Witness {
             assert_eq!(
                 before,
                 self.committed.len(),
-                "entry {index} came without its forerunners"
+                "entry {index} was applied before its predecessors"
             );
             self.committed.insert(index, (term, number, before));
         }
@@ -62,7 +62,7 @@ impl Witness {
     }
 }
 
-/// One node's machine.
+/// One node's state machine.
 pub struct Ledger {
     me: BrokerId,
     state: Mutex<State>,
@@ -109,7 +109,8 @@ impl Ledger {
         self.witness.lock().expect("no test goes on after a panic")
     }
 
-    /// Proposes the next number, if this node may; under the machine's own lock, as users do.
+    /// Proposes the next number if this node is the leader; holds the state machine's lock, as real
+    /// users do.
     pub fn propose(&self, quorum: &Quorum<TestRuntime, Self>) -> Option<u64> {
         let mut state = self.state();
         let term = state.leads()?;
@@ -171,7 +172,7 @@ impl Machine for Ledger {
         let covered = witness.committed.range(..=index).map(|(_, seen)| seen.1);
         assert!(
             numbers.iter().copied().eq(covered),
-            "a state of another log at {index}"
+            "the snapshot at {index} does not match the log"
         );
         drop(witness);
         self.state().numbers = numbers;
@@ -180,7 +181,7 @@ impl Machine for Ledger {
 
     fn role(&self, role: Role) {
         let mut state = self.state();
-        assert_ne!(state.roles.last(), Some(&role), "told twice");
+        assert_ne!(state.roles.last(), Some(&role), "reported twice");
         if let Role::Leads { term } = role {
             let leader = *self.witness().leaders.entry(term).or_insert(self.me);
             assert_eq!(leader, self.me, "two leaders in term {term}");
@@ -202,7 +203,7 @@ impl Machine for Ledger {
 
     fn disk(&self, failure: Option<DiskError>) {
         let mut state = self.state();
-        assert_ne!(state.disk.is_some(), failure.is_some(), "told twice");
+        assert_ne!(state.disk.is_some(), failure.is_some(), "reported twice");
         state.disk = failure;
     }
 }

@@ -1,4 +1,4 @@
-//! Quorums that grow, shrink, and lose a disk.
+//! Tests of membership changes and disk loss.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn a_quorum_grows_from_one_to_three_and_back() {
         }
         cluster.propose();
         cluster.world.advance(Duration::from_secs(2));
-        // Alone again after a restart, although the others are gone for good.
+        // After a restart the node leads alone, although the others never return.
         cluster.kill(ONE, None);
         cluster.start(ONE, Begin::Existing);
         assert_eq!(cluster.leaders(), [ONE], "seed {seed}");
@@ -42,11 +42,11 @@ fn a_quorum_grows_from_one_to_three_and_back() {
 }
 
 #[test]
-fn a_state_that_gets_lost_on_its_way_is_sent_again() {
+fn a_lost_snapshot_is_sent_again() {
     let mut cluster = Cluster::new(1, 1, 4 << 20);
     assert!(cluster.converges());
     assert_eq!(cluster.add(Begin::Join), TWO);
-    // The new node still waits to be added after a power loss.
+    // After a power loss, the new node is still waiting to be added.
     cluster.kill(TWO, Some(Tear::default()));
     cluster.start(TWO, Begin::Existing);
     cluster.lose_snapshots(3);
@@ -70,7 +70,7 @@ fn a_node_that_was_removed_comes_back_with_its_old_log() {
 
 /// Even after a power loss, the remaining node must not need the removed node's vote.
 #[test]
-fn a_node_that_was_removed_may_be_gone_for_good() {
+fn a_removed_node_is_never_needed_again() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 2, 4 << 20);
         cluster.change(Change::Remove(TWO));
@@ -85,9 +85,9 @@ fn a_node_that_was_removed_may_be_gone_for_good() {
     }
 }
 
-/// A node that leads by then may itself commit the entry that removes it.
+/// A node may become leader and then commit the entry that removes it.
 #[test]
-fn a_leader_that_finds_its_own_removal_gives_way() {
+fn a_leader_that_commits_its_own_removal_steps_down() {
     for seed in 0..40 {
         let mut cluster = Cluster::new(seed, 4, 4 << 20);
         assert!(cluster.converges());
@@ -111,9 +111,9 @@ fn a_leader_that_finds_its_own_removal_gives_way() {
     }
 }
 
-/// Once a change is done, a minority of the remaining voters may fail, too.
+/// Once a change has completed, a minority of the remaining voters may fail too.
 #[test]
-fn a_change_is_done_when_most_voters_know_of_it() {
+fn a_change_completes_when_a_majority_of_voters_knows_it_is_committed() {
     for seed in 0..40 {
         let mut cluster = Cluster::new(seed, 4, 4 << 20);
         cluster.set_bad(true);
@@ -134,10 +134,10 @@ fn a_change_is_done_when_most_voters_know_of_it() {
     }
 }
 
-/// The node may have lost votes and entries that others rely on, so nobody may count on it before
-/// it is added anew.
+/// The node may have lost votes and entries that others rely on, so it must not count towards a
+/// majority until it is added again.
 #[test]
-fn a_voter_that_lost_its_disk_gets_nothing_until_it_is_removed_and_taken_in_anew() {
+fn a_voter_that_lost_its_disk_receives_nothing_until_it_is_removed_and_added_again() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 3, 400);
         assert!(cluster.converges());
@@ -164,9 +164,9 @@ fn a_voter_that_lost_its_disk_gets_nothing_until_it_is_removed_and_taken_in_anew
     }
 }
 
-/// The node elects itself, and would depose every leader of the others again and again.
+/// The node elects itself, and would repeatedly depose the leader of the other nodes.
 #[test]
-fn an_old_copy_from_a_time_alone_does_not_disturb_the_quorum_that_grew() {
+fn a_stale_single_node_copy_does_not_disrupt_the_grown_quorum() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 1, if seed % 2 == 0 { 400 } else { 4 << 20 });
         assert!(cluster.converges());
@@ -199,9 +199,9 @@ fn an_old_copy_from_a_time_alone_does_not_disturb_the_quorum_that_grew() {
     }
 }
 
-/// Every leader is asked for random changes, while nodes die and come back.
+/// Every leader receives random membership changes while nodes crash and restart.
 #[test]
-fn members_change_under_crashes_and_one_log_stays() {
+fn logs_agree_under_membership_changes_and_crashes() {
     for seed in 0..150 {
         let mut cluster = Cluster::new(seed, 4, 400);
         cluster.set_bad(true);
@@ -242,7 +242,7 @@ fn members_change_under_crashes_and_one_log_stays() {
 }
 
 #[test]
-fn changes_that_would_harm_are_refused() {
+fn unsafe_membership_changes_are_rejected() {
     let mut cluster = Cluster::new(1, 1, 4 << 20);
     let one = cluster.quorum(ONE).expect("it runs");
     let change = |change| cluster.world.block_on(one.change(change));
@@ -251,8 +251,8 @@ fn changes_that_would_harm_are_refused() {
         change(Change::AddVoter(TWO)),
         Err(ChangeError::Behind { matched: 0, .. })
     ));
-    assert_eq!(change(Change::Remove(TWO)), Ok(()), "it is no member");
-    assert_eq!(change(Change::AddVoter(ONE)), Ok(()), "it is one");
+    assert_eq!(change(Change::Remove(TWO)), Ok(()), "not a member");
+    assert_eq!(change(Change::AddVoter(ONE)), Ok(()), "already a voter");
     assert_eq!(cluster.add(Begin::Join), TWO);
     cluster.take_in(TWO);
     let leader = Some(cluster.leaders()[0]);

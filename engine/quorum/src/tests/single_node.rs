@@ -1,4 +1,4 @@
-//! A single node: a quorum of one.
+//! Tests of a single-node quorum.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts what is there, or a new quorum.
+    /// Starts the node from its existing log, or bootstraps a new quorum.
     pub fn open(
         world: &TestRuntime,
         witness: &Arc<Mutex<Witness>>,
@@ -77,7 +77,7 @@ impl Node {
     }
 }
 
-/// Counts the syncs of files and folders from now on.
+/// Counts file and directory fsyncs from now on.
 fn count_syncs(world: &TestRuntime) -> Arc<Mutex<u32>> {
     let count = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&count);
@@ -103,13 +103,13 @@ fn a_new_quorum_leads_at_once_and_costs_three_syncs() {
 }
 
 #[test]
-fn one_commit_is_one_sync_and_what_comes_meanwhile_shares_the_next() {
+fn a_commit_costs_one_fsync_and_concurrent_proposals_share_the_next() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     let node = Node::start(&world, &Arc::default());
     let syncs = count_syncs(&world);
     node.propose();
     world.advance(SYNC / 2);
-    assert_eq!(node.ledger.state().numbers.len(), 0, "not on the platter");
+    assert_eq!(node.ledger.state().numbers.len(), 0, "not durable yet");
     for _ in 0..50 {
         node.propose();
     }
@@ -135,7 +135,7 @@ fn an_idle_node_does_not_tick() {
 }
 
 #[test]
-fn everything_committed_is_there_after_a_power_loss_that_keeps_nothing() {
+fn commits_survive_a_power_loss_that_drops_all_unsynced_data() {
     let world = TestRuntime::new(1);
     let witness = Arc::default();
     let node = Node::start(&world, &witness);
@@ -148,7 +148,7 @@ fn everything_committed_is_there_after_a_power_loss_that_keeps_nothing() {
 }
 
 #[test]
-fn a_failed_sync_moves_the_log_to_a_new_journal_unnoticed() {
+fn a_failed_fsync_transparently_rotates_the_journal() {
     let world = TestRuntime::new(1);
     let witness = Arc::default();
     let node = Node::start(&world, &witness);
@@ -161,7 +161,7 @@ fn a_failed_sync_moves_the_log_to_a_new_journal_unnoticed() {
 }
 
 #[test]
-fn a_disk_that_fails_on_is_reported_and_what_was_proposed_is_committed_later() {
+fn repeated_disk_failures_are_reported_and_the_proposal_commits_later() {
     for failures in 2..9 {
         let world = TestRuntime::new(failures);
         let witness = Arc::default();
@@ -179,7 +179,7 @@ fn a_disk_that_fails_on_is_reported_and_what_was_proposed_is_committed_later() {
 }
 
 #[test]
-fn a_full_disk_is_reported_and_takes_the_proposal_when_there_is_space_for_it() {
+fn a_full_disk_is_reported_and_the_proposal_commits_once_there_is_space() {
     let world = TestRuntime::new(1);
     let node = Node::start(&world, &Arc::default());
     (0..100).for_each(|_| node.commit());
@@ -196,7 +196,7 @@ fn a_full_disk_is_reported_and_takes_the_proposal_when_there_is_space_for_it() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_shows_everything_and_leads_when_there_is_space() {
+fn startup_on_a_full_disk_applies_everything_and_leads_once_there_is_space() {
     for free in [0, 3, 60] {
         let world = TestRuntime::new(1);
         let witness = Arc::default();
@@ -208,7 +208,7 @@ fn a_start_on_a_full_disk_shows_everything_and_leads_when_there_is_space() {
         assert_eq!(node.ledger.state().numbers.len(), 20, "{free} free");
         assert_eq!(node.ledger.state().leads(), None, "{free} free");
         assert!(node.ledger.state().disk.is_some(), "{free} free");
-        // A second start finds the same: the first one did no harm.
+        // A second startup recovers the same state, so the first one lost nothing.
         let world = world.power_loss(NOTHING_KEPT);
         let node = Node::start(&world, &witness);
         assert_eq!(node.ledger.state().numbers.len(), 20, "{free} free");
@@ -220,9 +220,9 @@ fn a_start_on_a_full_disk_shows_everything_and_leads_when_there_is_space() {
     }
 }
 
-/// A sync that failed in the previous process leaves bytes that only the page cache has.
+/// An fsync that failed in the previous process leaves bytes that exist only in the page cache.
 #[test]
-fn what_a_start_shows_on_a_full_disk_survives_a_power_loss() {
+fn state_recovered_on_a_full_disk_survives_a_power_loss() {
     for seed in 0..50 {
         let world = TestRuntime::new(seed);
         let witness = Arc::default();
@@ -242,7 +242,7 @@ fn what_a_start_shows_on_a_full_disk_survives_a_power_loss() {
 }
 
 #[test]
-fn long_journals_are_replaced_and_old_ones_go() {
+fn long_journals_are_rotated_and_old_ones_removed() {
     let world = TestRuntime::new(1);
     let witness = Arc::default();
     let node = Node::open(&world, &witness, 300).expect("an empty disk");
@@ -255,7 +255,7 @@ fn long_journals_are_replaced_and_old_ones_go() {
 }
 
 #[test]
-fn a_new_quorum_is_refused_on_a_full_disk_and_founded_later() {
+fn bootstrap_fails_on_a_full_disk_and_succeeds_later() {
     let world = TestRuntime::new(1);
     world.disk().set_free(10);
     let refused = Node::open(&world, &Arc::default(), 300).err();
@@ -265,7 +265,7 @@ fn a_new_quorum_is_refused_on_a_full_disk_and_founded_later() {
 }
 
 #[test]
-fn begins_that_do_not_fit_the_folder_are_refused() {
+fn start_modes_that_do_not_match_the_data_directory_are_rejected() {
     let open = |world: &TestRuntime, begin| {
         let ledger = Ledger::new(ME, &Arc::default());
         let (post, options) = (Arc::new(Silence), Options::default());
@@ -282,7 +282,7 @@ fn begins_that_do_not_fit_the_folder_are_refused() {
 }
 
 #[test]
-fn a_stop_finishes_what_is_being_written_and_nothing_more() {
+fn stop_completes_only_the_write_in_flight() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     let witness = Arc::default();
     let node = Node::start(&world, &witness);

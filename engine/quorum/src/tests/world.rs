@@ -1,4 +1,4 @@
-//! Several nodes on one clock, with a network that loses, delays, doubles and reorders messages.
+//! A test cluster on one clock, whose network loses, delays, duplicates and reorders messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use rand_chacha::rand_core::RngCore;
 use super::ledger::{Ledger, Witness};
 use crate::{Begin, Change, Options, Post, Quorum};
 
-/// The network of a lone node, which must send nothing.
+/// The transport of a single-node quorum; panics if anything is sent.
 pub struct Silence;
 
 impl Post for Silence {
@@ -30,9 +30,9 @@ const SNAPSHOT: u8 = 6;
 struct Wires {
     rng: ChaCha8Rng,
     is_bad: bool,
-    /// How many snapshots get lost.
+    /// The number of snapshots still to be dropped.
     lost_snapshots: u32,
-    /// Nodes that are cut off from all others.
+    /// Nodes that are isolated from all others.
     cut: BTreeSet<BrokerId>,
     ends: BTreeMap<BrokerId, Quorum<TestRuntime, Ledger>>,
     sent: u64,
@@ -97,17 +97,17 @@ pub struct Cluster {
     pub witness: Arc<Mutex<Witness>>,
     wires: Arc<Mutex<Wires>>,
     journal_bytes_max: u64,
-    /// How long a sync of the next machine takes; else it is drawn.
+    /// The fsync latency of the next machine; random if `None`.
     sync: Option<Duration>,
 }
 
 impl Cluster {
-    /// `count` nodes, all of them voters, on disks of different speed.
+    /// Creates `count` voters, on disks with different latencies.
     pub fn new(seed: u64, count: u32, journal_bytes_max: u64) -> Self {
         Self::with_slow(seed, count, journal_bytes_max, None)
     }
 
-    /// The same; every sync of the node that `slow` names takes as long as it says.
+    /// Like [`Cluster::new`]; `slow` gives one node's id and its fsync latency.
     pub fn with_slow(
         seed: u64,
         count: u32,
@@ -177,12 +177,13 @@ impl Cluster {
         };
         let machine = self.node(id).machine.clone();
         let opened = Quorum::open(machine, id, begin, post, Arc::clone(&ledger), options);
-        let (quorum, _) = self.world.block_on(opened).expect("the log is whole");
+        let (quorum, _) = self.world.block_on(opened).expect("the log is intact");
         lock(&self.wires).ends.insert(id, quorum);
         self.node(id).ledger = Some(ledger);
     }
 
-    /// The process dies. With `tear` the power fails, too, and the page cache is lost.
+    /// Kills the node's process. With `tear`, this is a power loss, which also drops the page
+    /// cache.
     pub fn kill(&mut self, id: BrokerId, tear: Option<Tear>) {
         lock(&self.wires).ends.remove(&id);
         let node = self.node(id);
@@ -193,7 +194,7 @@ impl Cluster {
         };
     }
 
-    /// The node comes back on an empty disk.
+    /// Restarts the node with an empty disk.
     pub fn replace(&mut self, id: BrokerId) {
         if self.node(id).ledger.is_some() {
             self.kill(id, None);
@@ -226,7 +227,7 @@ impl Cluster {
         lock(&self.wires).sent
     }
 
-    /// The nodes that think that they lead.
+    /// Returns the nodes that consider themselves leader.
     pub fn leaders(&self) -> Vec<BrokerId> {
         let leads = |node: &&Node| {
             let ledger = node.ledger.as_ref();
@@ -239,7 +240,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Every node that thinks that it leads proposes a number.
+    /// Proposes a number on every node that considers itself leader.
     pub fn propose(&self) {
         for node in &self.nodes {
             if let (Some(ledger), Some(quorum)) = (&node.ledger, self.quorum(node.id)) {
@@ -248,10 +249,10 @@ impl Cluster {
         }
     }
 
-    /// Asks for `change` wherever somebody leads, until it is done.
+    /// Retries `change` on every leader until it succeeds.
     ///
     /// # Panics
-    /// When that takes a minute.
+    /// If that takes more than a minute.
     pub fn change(&self, change: Change) {
         let mut last = None;
         for _ in 0..600 {
@@ -267,21 +268,21 @@ impl Cluster {
             }
             self.world.advance(Duration::from_millis(100));
         }
-        panic!("{change:?} is not done: {last:?}");
+        panic!("{change:?} did not complete: {last:?}");
     }
 
-    /// Makes `id` a voter, by way of a learner.
+    /// Adds `id` as a learner and then promotes it to voter.
     pub fn take_in(&self, id: BrokerId) {
         self.change(Change::AddLearner(id));
         self.change(Change::AddVoter(id));
     }
 
-    /// Whether a proposal made now reaches every node within half a minute.
+    /// Whether a new proposal reaches every node within 30 seconds.
     pub fn converges(&self) -> bool {
         self.converges_without(&[])
     }
 
-    /// The same without the nodes `absent`, which are not members.
+    /// Like [`Cluster::converges`], ignoring the `absent` nodes, which are not members.
     pub fn converges_without(&self, absent: &[BrokerId]) -> bool {
         for _ in 0..300 {
             self.propose();
@@ -303,7 +304,7 @@ impl Cluster {
         self.witness.lock().expect("no test goes on after a panic")
     }
 
-    /// What must hold in the end.
+    /// Checks the invariants at the end of a test.
     pub fn check(&self, seed: u64) {
         let witness = self.lock_witness();
         let numbers = witness.numbers();

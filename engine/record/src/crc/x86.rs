@@ -1,4 +1,4 @@
-//! The functions of [`super`] with the processor's CRC and carry-less multiplication instructions.
+//! x86-64 implementations of [`super`], using the CRC and carry-less multiplication instructions.
 
 use std::arch::x86_64::{
     _mm_clmulepi64_si128, _mm_crc32_u8, _mm_crc32_u16, _mm_crc32_u32, _mm_crc32_u64,
@@ -20,13 +20,14 @@ pub(super) fn of_words(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
     !update(head(words, half), rest)
 }
 
-/// [`super::of_words_and_word`]. Single numbers are passed in registers, an array is not.
+/// [`super::of_words_and_word`]. Takes scalars because they are passed in registers, unlike an
+/// array.
 #[target_feature(enable = "sse4.2")]
 pub(super) fn of_words_and_word(a: u64, b: u64, c: u64, half: u32, last: u64) -> u32 {
     !(_mm_crc32_u64(head([a, b, c], half).into(), last.swap_bytes()) as u32)
 }
 
-/// The CRC register after the head of a frame.
+/// Returns the CRC register after the fixed-size head of a frame.
 #[inline]
 #[target_feature(enable = "sse4.2")]
 fn head(words: [u64; 3], half: u32) -> u32 {
@@ -75,7 +76,7 @@ pub(super) fn append_around(
     after: &[u8],
 ) -> u32 {
     let crc = shift(append_short(crc, before), middle_len) ^ middle;
-    // Nearly always a single byte follows: the record has no headers.
+    // Fast path: a record without headers has exactly one byte after its value.
     if let [last] = *after {
         return !_mm_crc32_u8(!crc, last);
     }
@@ -106,6 +107,6 @@ fn multiply(a: u32, b: u32) -> u32 {
     let a = _mm_cvtsi64_si128(i64::from(a));
     let b = _mm_cvtsi64_si128(i64::from(b));
     let product = _mm_cvtsi128_si64(_mm_clmulepi64_si128::<0>(a, b)) as u64;
-    // With reversed bits the product of two 32-bit numbers stands one bit too low.
+    // With reversed bits, the product of two 32-bit numbers is one bit position too low.
     _mm_crc32_u64(0, product << 1) as u32
 }

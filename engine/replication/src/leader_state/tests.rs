@@ -1,4 +1,4 @@
-//! A leader of three replicas that gets reports and metadata step by step.
+//! Drives the leader of three replicas with follower fetches and metadata updates.
 
 use super::*;
 
@@ -46,10 +46,10 @@ fn only_what_every_in_sync_replica_has_synced_is_committed() {
     assert_eq!(
         committed(&leadership, own, 1, 2),
         None,
-        "nobody told anything"
+        "no follower has fetched"
     );
     leadership.told(TWO, 22, reached(9, 7), Offset(9), at(2));
-    assert_eq!(committed(&leadership, own, 1, 2), None, "three is silent");
+    assert_eq!(committed(&leadership, own, 1, 2), None, "3 has not fetched");
     leadership.told(THREE, 33, reached(5, 4), Offset(9), at(2));
     assert_eq!(committed(&leadership, own, 1, 2), Some(4));
     let in_memory = leadership.committed(own, false, 1, (LAG, at(2)));
@@ -57,14 +57,14 @@ fn only_what_every_in_sync_replica_has_synced_is_committed() {
 }
 
 #[test]
-fn nothing_is_committed_while_too_few_are_in_sync() {
+fn nothing_is_committed_under_min_isr() {
     let leadership = leading(&[ONE], 0);
     assert_eq!(committed(&leadership, reached(5, 5), 2, 100), None);
     assert_eq!(committed(&leadership, reached(5, 5), 1, 100), Some(5));
 }
 
 #[test]
-fn a_lone_replica_goes_on_while_others_copy_its_log() {
+fn a_sole_replica_keeps_committing_during_a_reassignment() {
     let own = reached(5, 5);
     let mut leadership = leading(&[ONE], 0);
     assert_eq!(committed(&leadership, own, 2, 2), None);
@@ -76,10 +76,10 @@ fn a_lone_replica_goes_on_while_others_copy_its_log() {
 }
 
 #[test]
-fn nothing_is_committed_while_the_controller_counts_on_others() {
+fn nothing_is_committed_while_the_elr_is_not_empty() {
     let mut leadership = leading(&[ONE, TWO, THREE], 0);
     let own = reached(5, 5);
-    // The controller knows a larger `min_in_sync` than this broker and counts on eligible replicas.
+    // The controller sees a larger `min_in_sync` than this broker and relies on the ELR.
     let counted_on = Shape {
         eligible: vec![TWO, THREE],
         ..shape(1, &[ONE])
@@ -91,7 +91,7 @@ fn nothing_is_committed_while_the_controller_counts_on_others() {
 }
 
 #[test]
-fn a_replica_that_lags_for_long_is_asked_out_and_counts_until_it_is() {
+fn a_lagging_follower_counts_until_the_isr_shrink_is_committed() {
     let mut leadership = leading(&[ONE, TWO, THREE], 0);
     let own = reached(9, 9);
     leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
@@ -109,16 +109,16 @@ fn a_replica_that_lags_for_long_is_asked_out_and_counts_until_it_is() {
 }
 
 #[test]
-fn a_replica_joins_with_everything_committed_and_counts_as_soon_as_asked() {
+fn a_caught_up_follower_counts_as_soon_as_the_isr_expansion_is_proposed() {
     let mut leadership = leading(&[ONE], 5);
     let own = reached(9, 9);
     leadership.told(TWO, 22, reached(4, 4), Offset(9), at(2));
-    // It has everything committed, but does not reach into this leadership yet (KAFKA-7128).
+    // The follower is at the high watermark, but not at the epoch start offset (KAFKA-7128).
     assert_eq!(
         leadership.wanted(own, Offset(4), true, (LAG, at(2)), |_| true),
         None
     );
-    // It has what the leader had at its previous report, but not what came since.
+    // The follower has reached the leader's log end as of its previous fetch.
     let own = reached(10, 10);
     leadership.told(TWO, 22, reached(9, 9), Offset(10), at(3));
     let wanted = leadership.wanted(own, Offset(9), true, (LAG, at(3)), |_| true);
@@ -131,7 +131,7 @@ fn a_replica_joins_with_everything_committed_and_counts_as_soon_as_asked() {
 }
 
 #[test]
-fn a_partition_moves_when_what_was_committed_before_is_on_the_new_platters() {
+fn an_added_replica_joins_the_isr_once_older_committed_records_are_fsynced() {
     let mut moving = shape(0, &[ONE]);
     moving.replica_count_before_move = 1;
     let mut leadership = Leadership::new((ONE, 11), moving, Offset(5), at(1));
@@ -143,19 +143,19 @@ fn a_partition_moves_when_what_was_committed_before_is_on_the_new_platters() {
     };
     assert!(
         !wants(9, reached(9, 4)),
-        "a power loss would take old records"
+        "a power loss would lose old records"
     );
     assert!(!wants(20, reached(20, 8)));
-    assert!(wants(30, reached(30, 9)), "what came since is no older");
+    assert!(wants(30, reached(30, 9)), "later records need no fsync");
     let mut leadership = leading(&[ONE], 5);
     leadership.told(TWO, 22, reached(9, 4), Offset(9), at(2));
     let own = reached(9, 9);
     let wanted = leadership.wanted(own, Offset(9), false, (LAG, at(2)), |_| true);
-    assert!(wanted.is_some(), "others keep what they have");
+    assert!(wanted.is_some(), "no replica is being removed");
 }
 
 #[test]
-fn a_replica_that_leaves_is_not_asked_for() {
+fn a_follower_that_is_shutting_down_is_not_proposed() {
     let mut leadership = leading(&[ONE], 0);
     let own = reached(9, 9);
     leadership.told(TWO, 22, own, Offset(9), at(2));
@@ -165,7 +165,7 @@ fn a_replica_that_leaves_is_not_asked_for() {
 }
 
 #[test]
-fn a_replica_joins_without_the_records_that_were_deleted() {
+fn a_follower_joins_only_after_reaching_the_leaders_log_start() {
     let mut leadership = leading(&[ONE], 0);
     let own = Reached {
         start: Offset(5),
@@ -182,7 +182,7 @@ fn a_replica_joins_without_the_records_that_were_deleted() {
 }
 
 #[test]
-fn an_unanswered_change_is_asked_again_and_counts_meanwhile() {
+fn an_isr_change_without_a_response_is_retried_and_counts_meanwhile() {
     let mut leadership = leading(&[ONE, TWO], 0);
     let own = reached(9, 9);
     leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
@@ -194,7 +194,7 @@ fn an_unanswered_change_is_asked_again_and_counts_meanwhile() {
         leadership.wanted(own, Offset(9), true, (LAG, at(2)), |_| true),
         None
     );
-    // Even if a member is leaving by now: the controller may have let it in.
+    // Even if a member is now shutting down: the controller may have added it.
     assert_eq!(
         leadership.wanted(own, Offset(9), true, (LAG, at(3)), |_| false),
         first
@@ -204,7 +204,7 @@ fn an_unanswered_change_is_asked_again_and_counts_meanwhile() {
 }
 
 #[test]
-fn a_question_asked_again_does_not_vouch_for_a_member_that_started_anew() {
+fn a_retried_isr_change_keeps_the_old_incarnation_of_a_restarted_member() {
     let mut leadership = leading(&[ONE, TWO], 0);
     let own = reached(9, 9);
     leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
@@ -226,7 +226,7 @@ fn a_question_asked_again_does_not_vouch_for_a_member_that_started_anew() {
 }
 
 #[test]
-fn a_broker_that_started_anew_proves_itself_again() {
+fn a_restarted_follower_must_report_its_offsets_again() {
     let mut leadership = leading(&[ONE, TWO], 0);
     leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
     leadership.forget(TWO);
@@ -244,7 +244,7 @@ fn an_older_state_changes_nothing() {
 }
 
 /// Broker 2 always lacks the last `lag` records of a log that grows by ten each tick. Both
-/// followers report each tick. Answers the first in-sync set that is asked for.
+/// followers fetch each tick. Returns the first ISR that is proposed.
 fn under_load(lag: u64) -> Option<Vec<(BrokerId, u64)>> {
     let mut leadership = leading(&[ONE, TWO, THREE], 0);
     (1..1_000u32).find_map(|tick| {
@@ -266,33 +266,32 @@ fn under_load(lag: u64) -> Option<Vec<(BrokerId, u64)>> {
 }
 
 #[test]
-fn a_replica_stays_that_has_all_but_the_newest_records_of_a_log_that_never_rests() {
+fn a_slightly_lagging_follower_stays_in_the_isr_under_constant_load() {
     assert_eq!(under_load(10), None);
     assert_eq!(under_load(40), None);
 }
 
 #[test]
-fn a_replica_that_stands_still_is_asked_out_once() {
+fn a_stalled_follower_is_removed_from_the_isr_and_does_not_flap() {
     let mut leadership = leading(&[ONE, TWO], 0);
     leadership.told(TWO, 22, reached(5, 5), Offset(5), at(2));
     let own = reached(9, 9);
     let wanted = |leadership: &mut Leadership, now| {
-        // Nothing is committed while too few are in sync: the follower still has everything
-        // committed.
+        // Nothing is committed under min ISR, so the follower is still at the high watermark.
         leadership.wanted(own, Offset(5), true, (LAG, at(now)), |_| true)
     };
     assert_eq!(wanted(&mut leadership, 20), Some(vec![(ONE, 11)]));
     leadership.reshaped(shape(1, &[ONE]));
     assert_eq!(wanted(&mut leadership, 21), None);
     leadership.told(TWO, 22, reached(7, 7), Offset(9), at(22));
-    assert_eq!(wanted(&mut leadership, 22), None, "it may go on so");
+    assert_eq!(wanted(&mut leadership, 22), None, "it still lags");
     leadership.told(TWO, 22, reached(9, 9), Offset(9), at(23));
     let both = Some(vec![(ONE, 11), (TWO, 22)]);
     assert_eq!(wanted(&mut leadership, 23), both);
 }
 
 #[test]
-fn the_first_record_after_a_rest_costs_nobody_its_place() {
+fn the_first_record_after_an_idle_period_does_not_shrink_the_isr() {
     let mut leadership = leading(&[ONE, TWO], 0);
     leadership.told(TWO, 22, reached(5, 5), Offset(5), at(2));
     let asked = |leadership: &mut Leadership, own, now| {
@@ -301,7 +300,7 @@ fn the_first_record_after_a_rest_costs_nobody_its_place() {
     for now in 3..40 {
         assert_eq!(asked(&mut leadership, reached(5, 5), now), None);
     }
-    // The follower has copied the record, but not synced it yet.
+    // The follower has fetched the record, but not synced it yet.
     leadership.told(TWO, 22, reached(6, 5), Offset(6), at(40));
     assert_eq!(asked(&mut leadership, reached(6, 6), 40), None);
 }

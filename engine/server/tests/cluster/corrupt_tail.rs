@@ -1,8 +1,8 @@
-//! All brokers crash, and the end of one log is damaged: that broker must not lead.
+//! All brokers crash, and the tail of one log is corrupt: that replica must not become the leader.
 
 use super::*;
 
-/// The last byte of a log's only segment that is no part of its reserved space.
+/// Returns the position of the last byte before the preallocated space of the segment at `path`.
 fn end_of(machine: &TestRuntime, path: &str) -> u64 {
     let end = machine.disk().peek(path, |bytes| {
         bytes.iter().rposition(|byte| *byte != 0).expect("records")
@@ -12,17 +12,19 @@ fn end_of(machine: &TestRuntime, path: &str) -> u64 {
 
 type Crash = fn(TestRuntime) -> TestRuntime;
 
-/// After a kill the damage shows, and the partition waits for the other replica however long.
+/// After a kill the corruption is detectable, and the partition waits indefinitely for the other
+/// replica.
 const KILL: (Crash, Duration) = (|machine| machine.kill(), Duration::from_secs(20));
 
-/// After a power loss it looks like a torn write: the other replica is given a session.
+/// After a power loss the corruption looks like a torn write, and the partition waits one session
+/// timeout for the other replica.
 const POWER_LOSS: (Crash, Duration) = (
     |machine| machine.power_loss(Tear::default()),
     Duration::from_secs(1),
 );
 
-/// All brokers crash when two replicas have two records each. `damage` strikes the first replica's
-/// log, and the broker of the second one starts `late`. No record may be lost.
+/// Crashes all brokers when two replicas hold two records each, and checks that no record is lost.
+/// `damage` corrupts the first replica's log, and the second replica's broker starts after `late`.
 fn survives(
     seed: u64,
     pause: Duration,
@@ -37,7 +39,7 @@ fn survives(
         for value in ["a", "b"] {
             assert_eq!(client.produce("u", &batch_of(&[value])).await.error_code, 0);
         }
-        until(&world, "both have all", || {
+        until(&world, "both replicas have all records", || {
             partition(&nodes[0], "u").in_sync.len() == 2 && log_end(&nodes[1], "u") == 2
         })
         .await;
@@ -49,21 +51,25 @@ fn survives(
         let machines: Vec<TestRuntime> = machines.collect();
         damage(&machines[0], "u-0/0.msg");
 
-        // The broker with the damage starts first.
+        // The broker with the corrupt log starts first.
         let [first, third] = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));
         let third = third.await.expect("it starts");
         world.sleep(late).await;
         let _late = begin(&machines[1], 2, 3).await.expect("it starts");
         let _first = first.await.expect("it starts");
-        until(&world, "somebody leads, and both are in sync", || {
-            let known = third.metadata().state();
-            let known = &known.topic("u").expect("it is known").partitions[0];
-            known.leader.is_some() && known.in_sync.len() == 2
-        })
+        until(
+            &world,
+            "a leader exists and both replicas are in the ISR",
+            || {
+                let known = third.metadata().state();
+                let known = &known.topic("u").expect("it is known").partitions[0];
+                known.leader.is_some() && known.in_sync.len() == 2
+            },
+        )
         .await;
         let known = third.metadata().state();
         let leader = known.topic("u").expect("it is known").partitions[0].leader;
-        let address = format!("10.0.0.{}:9092", leader.expect("somebody leads"));
+        let address = format!("10.0.0.{}:9092", leader.expect("a leader"));
         let mut client = Client::connect(&world, &address).await;
         let all = [(0, "a".to_owned()), (1, "b".to_owned())];
         assert_eq!(client.read("u", 0).await, all);
@@ -71,7 +77,7 @@ fn survives(
 }
 
 #[test]
-fn a_replica_with_a_flipped_bit_at_its_end_lets_another_one_lead() {
+fn a_replica_with_a_bit_flip_in_its_tail_yields_leadership() {
     for crash in [KILL, POWER_LOSS] {
         survives(43, Duration::ZERO, crash, |machine, path| {
             assert!(machine.disk().corrupt(path, end_of(machine, path), 0));
@@ -80,8 +86,8 @@ fn a_replica_with_a_flipped_bit_at_its_end_lets_another_one_lead() {
 }
 
 #[test]
-fn a_replica_that_lost_its_end_lets_another_one_lead() {
-    // By then the checkpoint says that the log was longer.
+fn a_replica_that_lost_its_tail_yields_leadership() {
+    // After the pause, the checkpoint shows that the log was longer.
     survives(44, Duration::from_secs(5), KILL, |machine, path| {
         let file = machine.disk().open(path).expect("it is there");
         file.truncate(end_of(machine, path) / 2)
@@ -90,7 +96,7 @@ fn a_replica_that_lost_its_end_lets_another_one_lead() {
 }
 
 #[test]
-fn a_replica_leads_although_the_one_to_compare_with_never_comes_back() {
+fn a_replica_becomes_leader_if_the_other_replica_never_returns() {
     let world = TestRuntime::new(45);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -115,7 +121,7 @@ fn a_replica_leads_although_the_one_to_compare_with_never_comes_back() {
 }
 
 #[test]
-fn no_replica_gives_way_to_one_that_is_not_complete() {
+fn no_replica_yields_to_one_outside_the_isr_and_elr() {
     let world = TestRuntime::new(46);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;

@@ -1,5 +1,5 @@
-//! A leader that is cut off from the others does not know that it was deposed, and clients still
-//! reach it. Its answers must take no client back to an earlier state.
+//! An isolated leader does not know that it was deposed, and clients can still reach it. Its
+//! responses must never take a client back to an earlier state.
 
 use highwater_protocol_kafka::message::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -24,8 +24,8 @@ const NOT_COORDINATOR: i16 = 16;
 const NOT_LEADER: i16 = 6;
 const OUT_OF_ORDER: i16 = 45;
 
-/// The machine of the tests' clients: a broker that is cut off from the others is not cut off from
-/// it.
+/// The machine that runs the test clients. A broker that is isolated from its peers remains
+/// reachable from it.
 const CLIENTS: u8 = 9;
 
 fn group() -> GroupId {
@@ -36,7 +36,7 @@ async fn client_of(world: &TestRuntime, node: BrokerId) -> Client {
     Client::connect(&world.machine(CLIENTS), &format!("10.0.0.{node}:9092")).await
 }
 
-/// The coordinator that `client` is told of.
+/// Returns the group's coordinator, or the error code, from FindCoordinator.
 async fn coordinator(client: &mut Client) -> Result<BrokerId, i16> {
     let request = FindCoordinatorRequest::default().with_key(group().0);
     client.send(ApiKey::FindCoordinator, 3, &request).await;
@@ -78,11 +78,14 @@ async fn committed(client: &mut Client) -> Result<i64, i16> {
     }
 }
 
-/// Commits `offset` wherever the group's coordinator is by now.
+/// Commits `offset` at the group's current coordinator, with retries, and returns that broker.
 async fn commit_somewhere(world: &TestRuntime, asked: BrokerId, offset: i64) -> BrokerId {
     let limit = world.mono() + LIMIT;
     loop {
-        assert!(world.mono() < limit, "nobody keeps offset {offset}");
+        assert!(
+            world.mono() < limit,
+            "no coordinator accepts offset {offset}"
+        );
         let found = coordinator(&mut client_of(world, asked).await).await;
         if let Ok(found) = found
             && commit(&mut client_of(world, found).await, offset).await == 0
@@ -93,9 +96,9 @@ async fn commit_somewhere(world: &TestRuntime, asked: BrokerId, offset: i64) -> 
     }
 }
 
-/// Makes `node` the controller if `gets_it`, else another node.
+/// Transfers the controller role to `node` if `gets_it`, and to another node otherwise.
 async fn pass_control(world: &TestRuntime, nodes: &[Node], node: BrokerId, gets_it: bool) {
-    until(world, "control is where it should be", || {
+    until(world, "the intended node is the controller", || {
         let controller = nodes
             .iter()
             .find(|node| node.broker.metadata().is_controller());
@@ -116,9 +119,9 @@ fn other(node: BrokerId) -> BrokerId {
     BrokerId(node.0 % 3 + 1)
 }
 
-/// Cuts `node` off from the other brokers, not from clients.
+/// Isolates `node` from the other brokers, but not from clients.
 fn isolate(world: &TestRuntime, node: BrokerId) {
-    let node = u8::try_from(node.0).expect("few");
+    let node = u8::try_from(node.0).expect("a small id");
     for other in (1..=3).filter(|other| *other != node) {
         world.net().cut(node, other);
         world.net().cut(other, node);
@@ -126,7 +129,7 @@ fn isolate(world: &TestRuntime, node: BrokerId) {
 }
 
 #[test]
-fn a_deposed_coordinator_tells_no_old_offsets() {
+fn a_deposed_coordinator_returns_no_stale_offsets() {
     for (seed, controls) in [(20, false), (21, true)] {
         let world = TestRuntime::new(seed);
         world.block_on(async {
@@ -139,16 +142,16 @@ fn a_deposed_coordinator_tells_no_old_offsets() {
             let new = commit_somewhere(&world, other(old), 7).await;
             assert_ne!(new, old);
             assert_eq!(committed(&mut client).await, Err(NOT_COORDINATOR));
-            // Clients may be connected to this broker only, and find the others by the one that it
-            // names.
+            // A client may be connected to this broker only, and discovers the others through the
+            // coordinator that this broker returns.
             let named = coordinator(&mut client).await;
             assert!(named.is_ok_and(|named| named != old), "{named:?}");
         });
     }
 }
 
-/// Fetches from `from` on, as a client that takes `current` for the leader epoch and has read up to
-/// epoch `last`; returns the error code.
+/// Fetches from offset `from` with `current` as the current leader epoch and `last` as the last
+/// fetched epoch. Returns the error code.
 async fn fetch(client: &mut Client, from: i64, current: LeaderEpoch, last: LeaderEpoch) -> i16 {
     let partition = FetchPartition::default()
         .with_current_leader_epoch(current.wire())
@@ -168,7 +171,7 @@ async fn fetch(client: &mut Client, from: i64, current: LeaderEpoch, last: Leade
     client.fetched().await.error_code
 }
 
-/// What the broker answers for the end of `epoch`: an error code, and the offset.
+/// Sends OffsetForLeaderEpoch for `epoch`. Returns the error code and the end offset.
 async fn epoch_end(client: &mut Client, current: LeaderEpoch, epoch: LeaderEpoch) -> (i16, i64) {
     let partition = OffsetForLeaderPartition::default()
         .with_current_leader_epoch(current.wire())
@@ -185,12 +188,12 @@ async fn epoch_end(client: &mut Client, current: LeaderEpoch, epoch: LeaderEpoch
 }
 
 #[test]
-fn a_deposed_leader_sends_no_consumer_back_to_the_beginning() {
+fn a_deposed_leader_causes_no_consumer_offset_reset() {
     let world = TestRuntime::new(22);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
         let before = partition(&nodes[0], "t");
-        let old = before.leader.expect("somebody leads");
+        let old = before.leader.expect("a leader");
         let mut client = client_of(&world, old).await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         isolate(&world, old);
@@ -200,7 +203,7 @@ fn a_deposed_leader_sends_no_consumer_back_to_the_beginning() {
         })
         .await;
         let now = partition(witness, "t");
-        let new = now.leader.expect("somebody leads");
+        let new = now.leader.expect("a leader");
         let mut reader = client_of(&world, new).await;
         assert_eq!(reader.produce("t", &batch_of(&["b"])).await.error_code, 0);
         assert_eq!(reader.read("t", 0).await.len(), 2);
@@ -216,13 +219,13 @@ fn a_deposed_leader_sends_no_consumer_back_to_the_beginning() {
 }
 
 #[test]
-fn an_epoch_of_an_earlier_topic_makes_its_reader_begin_anew() {
+fn a_leader_epoch_from_a_deleted_topic_causes_an_offset_reset() {
     const OFFSET_OUT_OF_RANGE: i16 = 1;
     let world = TestRuntime::new(23);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
         let state = partition(&nodes[0], "t");
-        let mut client = client_of(&world, state.leader.expect("somebody leads")).await;
+        let mut client = client_of(&world, state.leader.expect("a leader")).await;
         let later = LeaderEpoch(state.leader_epoch.0 + 3);
         let code = fetch(&mut client, 0, state.leader_epoch, later).await;
         assert_eq!(code, OFFSET_OUT_OF_RANGE);
@@ -232,7 +235,7 @@ fn an_epoch_of_an_earlier_topic_makes_its_reader_begin_anew() {
 }
 
 #[test]
-fn a_commit_that_nobody_follows_is_answered_in_time() {
+fn an_offset_commit_that_cannot_be_replicated_fails_in_time() {
     let world = TestRuntime::new(24);
     world.block_on(async {
         let _nodes = three_with_topic(&world).await;
@@ -246,13 +249,13 @@ fn a_commit_that_nobody_follows_is_answered_in_time() {
 }
 
 #[test]
-fn the_silence_of_a_controller_counts_for_what_it_led() {
+fn a_failed_controllers_session_timeout_runs_during_the_election() {
     for seed in 25..30 {
         let world = TestRuntime::new(seed);
         world.block_on(async {
             let nodes = three_with_topic(&world).await;
             let before = partition(&nodes[0], "t");
-            let old = before.leader.expect("somebody leads");
+            let old = before.leader.expect("a leader");
             pass_control(&world, &nodes, old, true).await;
             world.sleep(Duration::from_secs(1)).await;
             let cut_at = world.mono();
@@ -262,20 +265,20 @@ fn the_silence_of_a_controller_counts_for_what_it_led() {
                 partition(witness, "t").leader_epoch > before.leader_epoch
             })
             .await;
-            // An election takes up to a second, a session 1.5 s.
+            // An election takes up to 1 s, and the session timeout is 1.5 s.
             let took = world.mono() - cut_at;
             assert!(took < Duration::from_millis(1_950), "{took:?}");
         });
     }
 }
 
-/// The next leader may have forgotten the producer, and would take any batch for its first one.
+/// The next leader may have no state for the producer, and would accept any batch as its first.
 #[test]
-fn no_batch_is_passed_on_before_one_that_the_deposed_leader_took() {
+fn no_batch_is_forwarded_ahead_of_one_that_the_deposed_leader_appended() {
     let world = TestRuntime::new(24);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        let leader = partition(&nodes[0], "t").leader.expect("a leader");
         let mut client = client_of(&world, leader).await;
         let batch = |sequence| batch_of(&["a"]).with_producer(1 << 40, 0, sequence);
         isolate(&world, leader);
@@ -286,13 +289,13 @@ fn no_batch_is_passed_on_before_one_that_the_deposed_leader_took() {
             world.net().mend(other, old);
         }
         let old = &nodes[leader.0 as usize - 1];
-        until(&world, "it knows the next leader", || {
+        until(&world, "the old leader learns of its successor", || {
             partition(old, "t")
                 .leader
                 .is_some_and(|next| next != leader)
         })
         .await;
-        // The connection to the next leader may have to be made anew.
+        // The connection to the new leader may have to be reestablished.
         while client.produce("t", &batch_of(&["b"])).await.error_code != 0 {
             world.sleep(Duration::from_millis(100)).await;
         }
@@ -305,13 +308,13 @@ fn no_batch_is_passed_on_before_one_that_the_deposed_leader_took() {
 }
 
 #[test]
-fn a_deposed_leader_tells_no_producer_that_its_records_are_out_of_order() {
+fn a_deposed_leader_does_not_return_out_of_order_sequence_number() {
     let world = TestRuntime::new(23);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+        let leader = partition(&nodes[0], "t").leader.expect("a leader");
         let mut client = client_of_leader(&world, &nodes, "t").await;
-        // Its first batches went to another leader.
+        // The producer's first batches went to another leader.
         let batch = batch_of(&["a"]).with_producer(1 << 40, 0, 5);
         assert_eq!(client.produce("t", &batch).await.error_code, OUT_OF_ORDER);
         isolate(&world, leader);

@@ -1,4 +1,5 @@
-//! What clients are told when leaders and epochs change, and when too few replicas are there.
+//! Responses that clients get when leaders and leader epochs change, or when too few replicas are
+//! available.
 
 use highwater_protocol_kafka::message::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
@@ -20,24 +21,24 @@ fn kill(nodes: &mut Vec<Node>, at: usize) -> TestRuntime {
 }
 
 #[test]
-fn a_batch_whose_replicas_went_away_is_in_the_log_and_the_producer_is_told_why_it_waited() {
+fn an_isr_shrink_after_the_append_returns_not_enough_replicas_after_append() {
     let world = TestRuntime::new(21);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         make_on(&world, &[1, 2], Some("2"), "u").await;
         let mut client = Client::connect(&world, "10.0.0.1:9092").await;
         let _machine = kill(&mut nodes, 1);
-        // The other replica is still in the in-sync set.
+        // The other replica is still in the ISR.
         let answer = client.produce("u", &batch_of(&["a"])).await;
         assert_eq!(answer.error_code, NOT_ENOUGH_REPLICAS_AFTER_APPEND);
-        let why = answer.error_message.expect("it says why");
+        let why = answer.error_message.expect("an error message");
         assert!(why.contains("min.insync.replicas is 2"), "{why}");
         assert_eq!(log_end(&nodes[0], "u"), 1);
     });
 }
 
-/// Fetches partition 0 of `topic` from `from` on, as a consumer that takes `current` for the leader
-/// epoch and has read up to epoch `last`.
+/// Fetches partition 0 of `topic` from offset `from`, with `current` as the current leader epoch
+/// and `last` as the last fetched epoch.
 async fn fetch_knowing(
     client: &mut Client,
     (node, topic): (&Node, &str),
@@ -70,14 +71,14 @@ fn only(answer: &FetchResponse) -> &PartitionData {
 }
 
 #[test]
-fn a_consumer_with_another_epoch_is_fenced_and_one_on_another_branch_is_told_where_it_began() {
+fn a_stale_leader_epoch_is_fenced_and_a_diverged_consumer_gets_the_diverging_epoch() {
     let world = TestRuntime::new(22);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         let mut client = client_of_leader(&world, &nodes, "t").await;
         client.produce("t", &batch_of(&["a", "b"])).await;
         let before = partition(&nodes[0], "t");
-        let leader = before.leader.expect("somebody leads");
+        let leader = before.leader.expect("a leader");
         let _machine = kill(&mut nodes, leader.0 as usize - 1);
         until(&world, "another broker leads", || {
             let now = partition(&nodes[0], "t");
@@ -104,7 +105,7 @@ fn a_consumer_with_another_epoch_is_fenced_and_one_on_another_branch_is_told_whe
 }
 
 #[test]
-fn who_asks_a_broker_without_a_replica_is_told_who_leads_and_where() {
+fn a_broker_without_a_replica_returns_the_current_leader_and_its_endpoint() {
     let world = TestRuntime::new(23);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -124,7 +125,7 @@ fn who_asks_a_broker_without_a_replica_is_told_who_leads_and_where() {
 }
 
 #[test]
-fn a_node_loses_its_vote_and_gets_it_back_while_everything_runs() {
+fn a_voter_is_removed_and_added_again_without_downtime() {
     let world = TestRuntime::new(24);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -135,14 +136,14 @@ fn a_node_loses_its_vote_and_gets_it_back_while_everything_runs() {
             third.map(|member| member.is_voter)
         };
         until(&world, "all vote", || votes() == Some(true)).await;
-        // Through a node that is not the controller.
+        // Send the requests to a node that is not the controller.
         let mut client = Client::connect(&world, "10.0.0.2:9092").await;
         let remove = RemoveRaftVoterRequest::default().with_voter_id(3);
         client.send(ApiKey::RemoveRaftVoter, 0, &remove).await;
         let answer: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
         assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
-        // The node stays a broker, and gets the metadata as a learner.
-        until(&world, "it learns", || votes() == Some(false)).await;
+        // The node remains a broker, and replicates the metadata as a learner.
+        until(&world, "node 3 is a learner", || votes() == Some(false)).await;
         let add = AddRaftVoterRequest::default()
             .with_voter_id(3)
             .with_timeout_ms(10_000);
@@ -153,7 +154,7 @@ fn a_node_loses_its_vote_and_gets_it_back_while_everything_runs() {
     });
 }
 
-/// Broker 1 has one record more than broker 2 and is killed; broker 2 comes back. Returns the
+/// Kills broker 1 when it has one more record than broker 2, then restarts broker 2. Returns the
 /// running nodes and broker 1's machine.
 async fn behind_alone(world: &TestRuntime, unclean: &'static str) -> (Vec<Node>, TestRuntime) {
     let mut nodes = three_with_topic(world).await;
@@ -173,7 +174,7 @@ async fn behind_alone(world: &TestRuntime, unclean: &'static str) -> (Vec<Node>,
     let mut client = Client::connect(world, "10.0.0.1:9092").await;
     assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
     let second = kill(&mut nodes, 1);
-    until(world, "one is in sync", || {
+    until(world, "the ISR has one replica", || {
         partition(&nodes[0], "u").in_sync == [BrokerId(1)]
     })
     .await;
@@ -188,11 +189,11 @@ async fn behind_alone(world: &TestRuntime, unclean: &'static str) -> (Vec<Node>,
 }
 
 #[test]
-fn who_lacks_committed_records_leads_only_where_the_topic_allows_it_and_says_what_that_loses() {
+fn an_out_of_sync_replica_becomes_leader_if_unclean_election_is_enabled() {
     let world = TestRuntime::new(25);
     world.block_on(async {
         let (nodes, first) = behind_alone(&world, "true").await;
-        until(&world, "who is left leads", || {
+        until(&world, "the remaining replica leads", || {
             partition(&nodes[0], "u").leader == Some(BrokerId(2))
         })
         .await;
@@ -206,7 +207,7 @@ fn who_lacks_committed_records_leads_only_where_the_topic_allows_it_and_says_wha
             runtime: first,
             broker,
         };
-        until(&world, "all have the new history", || {
+        until(&world, "the old leader has rejoined the ISR", || {
             partition(&back, "u").in_sync.len() == 2
         })
         .await;
@@ -216,7 +217,7 @@ fn who_lacks_committed_records_leads_only_where_the_topic_allows_it_and_says_wha
 }
 
 #[test]
-fn who_lacks_committed_records_waits_for_who_has_them() {
+fn without_unclean_election_a_partition_waits_for_an_in_sync_replica() {
     let world = TestRuntime::new(26);
     world.block_on(async {
         let (nodes, first) = behind_alone(&world, "false").await;

@@ -1,12 +1,12 @@
-//! A producer's batches stay in order when another broker passes them on, also while the leader lets
-//! other tasks run between them.
+//! A producer's batches stay in order when another broker forwards them, even if the leader yields
+//! to other tasks between batches.
 
 use highwater_protocol_kafka::message::messages::ProduceResponse;
 
 use super::*;
 
 #[test]
-fn a_forwarded_batch_does_not_overtake_one_that_takes_long_to_unpack() {
+fn a_forwarded_batch_does_not_overtake_one_that_is_slow_to_decompress() {
     let world = TestRuntime::new(42);
     world.block_on(async {
         let _nodes = three_with_topic(&world).await;

@@ -1,4 +1,4 @@
-//! One broker with data becomes three.
+//! A single-node cluster with data is expanded to three brokers.
 
 use highwater_protocol_kafka::message::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -11,7 +11,7 @@ use highwater_protocol_kafka::message::messages::{
 use super::*;
 
 #[test]
-fn two_nodes_join_one_that_has_data_and_its_own_topics_get_replicas_on_them() {
+fn internal_topics_gain_replicas_when_two_nodes_join_a_single_node_cluster() {
     let world = TestRuntime::new(31);
     world.block_on(async {
         let mut nodes = start_all(&world, 1).await;
@@ -41,8 +41,8 @@ fn two_nodes_join_one_that_has_data_and_its_own_topics_get_replicas_on_them() {
             partitions.all(|partition| partition.in_sync.len() == 3)
         })
         .await;
-        assert!(nodes[0].runtime.marked("internal-topic.raised") > 0);
-        // What was there stays where it was, and new topics are on all three.
+        assert!(nodes[0].runtime.marked("internal-topic.replicas-added") > 0);
+        // The existing topic keeps its assignment, and new topics use all three brokers.
         assert_eq!(partition(&nodes[2], "old").replicas, [BrokerId(1)]);
         assert_eq!(client.read("old", 0).await, [(0, "a".to_owned())]);
         make(&world, 3, "new").await;
@@ -51,7 +51,7 @@ fn two_nodes_join_one_that_has_data_and_its_own_topics_get_replicas_on_them() {
     });
 }
 
-/// Sets a dynamic setting: of the broker `node`, or of all if it is empty.
+/// Sets a dynamic config of broker `node`, or the cluster-wide default if `node` is empty.
 async fn set(client: &mut Client, node: &'static str, key: &'static str, value: &'static str) {
     let setting = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))
@@ -83,7 +83,7 @@ fn a_broker_that_joins_has_the_settings_of_the_cluster() {
 }
 
 #[test]
-fn of_two_nodes_that_are_left_one_votes_until_there_is_a_third() {
+fn a_two_node_cluster_has_one_voter_until_a_third_node_joins() {
     let world = TestRuntime::new(32);
     world.block_on(async {
         let mut nodes = start_all(&world, 3).await;
@@ -103,7 +103,7 @@ fn of_two_nodes_that_are_left_one_votes_until_there_is_a_third() {
         gone.runtime.disk().wipe();
         let machine = gone.runtime.kill();
         let state = || quorum.metadata().state();
-        until(&world, "it is missed", || {
+        until(&world, "broker 3 is fenced", || {
             state().broker(BrokerId(3)).is_some_and(|one| one.fenced)
         })
         .await;
@@ -113,7 +113,7 @@ fn of_two_nodes_that_are_left_one_votes_until_there_is_a_third() {
         assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
         assert_eq!(voters(), [1]);
 
-        // Another machine gets the node's number, but not its settings.
+        // A new machine reuses the node id, but does not inherit its dynamic configs.
         let _third = begin(&machine, 3, 3).await.expect("it joins");
         until(&world, "all vote again", || voters() == [1, 2, 3]).await;
         assert!(state().broker_configs(BrokerId(3)).is_empty());

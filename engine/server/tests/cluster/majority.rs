@@ -1,4 +1,4 @@
-//! Two of three brokers are gone, the controller among them.
+//! Two of three brokers are down, including the controller.
 
 use highwater_protocol_kafka::message::messages::describe_quorum_request::{
     PartitionData, TopicData,
@@ -8,12 +8,12 @@ use highwater_protocol_kafka::message::messages::{DescribeQuorumRequest, Describ
 use super::*;
 
 #[test]
-fn the_last_broker_says_soon_that_there_is_no_controller() {
+fn the_last_broker_promptly_reports_that_there_is_no_controller() {
     let world = TestRuntime::new(21);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         let controller = nodes[0].broker.metadata().controller();
-        let controller = controller.expect("a topic was made");
+        let controller = controller.expect("a topic was created");
         let (first, second) = (controller, BrokerId(controller.0 % 3 + 1));
         let last = 6 - first.0 - second.0;
         // The client is on a machine that is not killed.

@@ -1,4 +1,4 @@
-//! Members of a consumer group whose coordinator is cut off from the cluster.
+//! Members of a consumer group whose coordinator has lost the quorum's majority.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn group() -> GroupId {
     GroupId(StrBytes::from_static_str("g"))
 }
 
-/// The number of the broker that coordinates the group, once one does.
+/// Waits until the group has a coordinator, and returns its broker id.
 async fn coordinator(world: &TestRuntime) -> i32 {
     let mut client = Client::connect(world, "10.0.0.1:9092").await;
     let request = FindCoordinatorRequest::default().with_key(group().0);
@@ -36,7 +36,7 @@ async fn coordinator(world: &TestRuntime) -> i32 {
     }
 }
 
-/// Joins as the only member, and returns its id.
+/// Joins the group as its only member, and returns the member id.
 async fn join(world: &TestRuntime, client: &mut Client) -> StrBytes {
     let protocol =
         JoinGroupRequestProtocol::default().with_name(StrBytes::from_static_str("range"));
@@ -79,7 +79,7 @@ async fn heartbeat(client: &mut Client, member: &StrBytes) -> i16 {
 }
 
 #[test]
-fn members_keep_their_places_while_their_coordinator_has_no_majority() {
+fn members_stay_in_the_group_while_their_coordinator_has_no_quorum() {
     let world = TestRuntime::new(18);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -117,6 +117,6 @@ fn members_keep_their_places_while_their_coordinator_has_no_majority() {
                 code => break code,
             }
         };
-        assert_eq!(code, 0, "it has its place still");
+        assert_eq!(code, 0, "the member is still in the group");
     });
 }

@@ -1,5 +1,5 @@
-//! Somebody puts a partition's folder where another one belongs. Its records are never served as
-//! that partition's, and the replica cuts no other one.
+//! An operator puts one partition's directory in the place of another's. Its records are never
+//! served as the other partition's, and no other replica is truncated to match it.
 
 use highwater_log::{Log, LogConfig};
 use highwater_protocol_kafka::batch::{self, Codec};
@@ -8,12 +8,12 @@ use highwater_types::{TopicId, TopicPartition};
 use super::*;
 
 /// Stops all brokers, lets `misplace` change the disk of broker 1, which leads `u-0`, and starts
-/// that one well before the other replica.
+/// broker 1 well before the other replica.
 fn records_survive(misplace: impl Fn(&TestRuntime)) {
     records_survive_for(Duration::from_secs(5), misplace);
 }
 
-/// The same if the other replica starts `late`.
+/// Like [`records_survive`], with the other replica starting after `late`.
 fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
     for is_clean in [true, false] {
         let world = TestRuntime::new(43);
@@ -21,7 +21,7 @@ fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
             let nodes = three_with_topic(&world).await;
             fill(&world).await;
             let mut machines = Vec::new();
-            // Broker 1 stops last, so that it has nobody to hand its leaderships to.
+            // Broker 1 stops last, so that it cannot hand over its leaderships.
             for node in nodes.into_iter().rev() {
                 if is_clean && machines.len() == 2 {
                     node.broker.stop().await.expect("it stops cleanly");
@@ -51,7 +51,7 @@ fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
     }
 }
 
-/// Makes `u` with two partitions on brokers 1 and 2. Their logs have the same length and offsets.
+/// Creates `u` with two partitions on brokers 1 and 2. Their logs have the same size and offsets.
 async fn fill(world: &TestRuntime) {
     let on_both = |index| {
         CreatableReplicaAssignment::default()
@@ -71,7 +71,7 @@ async fn fill(world: &TestRuntime) {
         client.send_batches("u", &[&[index]], &records, -1).await;
         assert_eq!(client.produced().await.error_code, 0);
     }
-    // Until a checkpoint names the records.
+    // Wait until a checkpoint covers the records.
     world.sleep(LIMIT).await;
 }
 
@@ -82,17 +82,17 @@ fn swap(machine: &TestRuntime, one: &str, other: &str) {
 }
 
 #[test]
-fn folders_of_two_partitions_are_swapped() {
+fn directories_of_two_partitions_are_swapped() {
     records_survive(|machine| swap(machine, "u-0", "u-1"));
 }
 
 #[test]
-fn folders_of_two_topics_are_swapped() {
+fn directories_of_two_topics_are_swapped() {
     records_survive(|machine| swap(machine, "u-0", "t-0"));
 }
 
 #[test]
-fn a_folder_is_replaced_by_that_of_an_unknown_topic() {
+fn a_directory_is_replaced_by_that_of_an_unknown_topic() {
     records_survive(|machine| {
         let name = TopicPartition {
             topic: "unknown".into(),
@@ -105,12 +105,12 @@ fn a_folder_is_replaced_by_that_of_an_unknown_topic() {
 }
 
 #[test]
-fn a_folder_is_gone_and_so_are_the_checkpoints_that_would_miss_it() {
+fn a_directory_is_deleted_together_with_the_checkpoints_that_list_it() {
     records_survive_for(Duration::from_secs(1), |machine| {
         let disk = machine.disk();
         disk.remove_dir("u-0").expect("it is there");
         disk.remove("checkpoint").expect("it is there");
-        // There is none if the first checkpoint named all records.
+        // This file does not exist if the first checkpoint covered all records.
         let _ = disk.remove("checkpoint.before");
     });
 }

@@ -1,5 +1,5 @@
-//! A node with an old copy of its folder and a node that was away are no majority: both lack what
-//! the first one acknowledged together with the third.
+//! A node restored from an old copy of its data directory and a node that was down must not form a
+//! majority: both lack records that the first node acknowledged together with the third.
 
 use super::*;
 
@@ -8,8 +8,8 @@ fn kill(node: Node) -> TestRuntime {
     node.runtime.kill()
 }
 
-/// Three machines that are down. All have the record "a" of the topic `t`. Broker 2 was away when
-/// "b" was acknowledged, and broker 1 has got a copy of its folder from before that.
+/// Returns three stopped machines that all have record "a" of topic `t`. Broker 2 was down when "b"
+/// was acknowledged, and broker 1 was restored from a copy taken before that.
 async fn only_the_third_has_all(world: &TestRuntime) -> [TestRuntime; 3] {
     let mut nodes = three_with_topic(world).await;
     let mut client = client_of_leader(world, &nodes, "t").await;
@@ -32,7 +32,7 @@ async fn only_the_third_has_all(world: &TestRuntime) -> [TestRuntime; 3] {
     until(world, "all are in sync", || all_know(&nodes)).await;
 
     let second = kill(nodes.remove(1));
-    until(world, "two are in sync", || all_know(&nodes)).await;
+    until(world, "the ISR has two replicas", || all_know(&nodes)).await;
     let mut client = client_of_leader(world, &nodes, "t").await;
     assert_eq!(client.produce("t", &batch_of(&["b"])).await.error_code, 0);
 
@@ -42,8 +42,8 @@ async fn only_the_third_has_all(world: &TestRuntime) -> [TestRuntime; 3] {
     [first.kill(), second, third]
 }
 
-/// Starts the first two machines, and much later the third if it is among `machines`. Returns the
-/// records of `t` once all are in sync.
+/// Starts the first two machines, and much later the third if `machines` has one. Returns the
+/// records of `t` once all replicas are in the ISR.
 async fn records_after_start(world: &TestRuntime, machines: &[TestRuntime]) -> Vec<String> {
     let mut starting = vec![begin(&machines[0], 1, 3), begin(&machines[1], 2, 3)];
     world.sleep(LIMIT).await;
@@ -67,7 +67,7 @@ async fn records_after_start(world: &TestRuntime, machines: &[TestRuntime]) -> V
 }
 
 #[test]
-fn an_old_copy_elects_no_controller_that_lacks_what_it_has_forgotten() {
+fn a_restored_node_elects_no_controller_that_lacks_committed_metadata() {
     for seed in 0..8 {
         let world = TestRuntime::new(seed);
         world.block_on(async {
@@ -79,7 +79,7 @@ fn an_old_copy_elects_no_controller_that_lacks_what_it_has_forgotten() {
 }
 
 #[test]
-fn an_operator_may_let_an_old_copy_vote_and_give_up_newer_records() {
+fn an_operator_can_let_a_restored_node_vote_and_lose_newer_records() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let machines = only_the_third_has_all(&world).await;

@@ -1,4 +1,4 @@
-//! Bit rot in sealed segments: no reader gets it, and it is repaired from another replica.
+//! Bit rot in sealed segments: corrupt data is never served, and is repaired from another replica.
 
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::state::ConfigOp;
@@ -14,19 +14,20 @@ fn value(at: usize) -> String {
     format!("{at} {}", "x".repeat(100 << 10))
 }
 
-/// Three brokers, and a topic whose sealed segments are on record; returns what was written, too.
+/// Starts three brokers and fills a topic until its sealed segments are recorded in the metadata.
+/// Also returns the records written.
 async fn three_with_segments(world: &TestRuntime) -> (Vec<Node>, Vec<(i64, String)>) {
     let (nodes, written) = three_with_new_segments(world).await;
     until(
         world,
-        "three sealed segments are on record everywhere",
+        "three sealed segments are in every broker's metadata",
         || nodes.iter().all(|node| on_record(node).len() == 3),
     )
     .await;
     (nodes, written)
 }
 
-/// The same before anything is on record.
+/// Like [`three_with_segments`], but returns before any segment is recorded in the metadata.
 async fn three_with_new_segments(world: &TestRuntime) -> (Vec<Node>, Vec<(i64, String)>) {
     let nodes = three_with_topic(world).await;
     let set = ConfigOp::set("segment.bytes", Some("1048576"));
@@ -38,7 +39,7 @@ async fn three_with_new_segments(world: &TestRuntime) -> (Vec<Node>, Vec<(i64, S
             altered.expect("a good setting");
         }
     }
-    until(world, "the setting acts everywhere", || {
+    until(world, "every broker has applied the setting", || {
         nodes.iter().all(|node| {
             let catalog = node.broker.catalog();
             let entry = catalog.named("t").expect("it is served");
@@ -70,7 +71,7 @@ fn file(node: &Node, path: &str) -> Vec<u8> {
         .to_vec()
 }
 
-/// Flips bits of a file on the platter, which is where `node` reads from now on.
+/// Flips bits of [`FILE`] on disk, and makes the reads of `node` miss the page cache from now on.
 fn rot(node: &Node, positions: &[u64]) {
     let disk = node.runtime.disk();
     disk.set_faults(|faults| faults.cold_permille = 1_000);
@@ -79,8 +80,8 @@ fn rot(node: &Node, positions: &[u64]) {
     }
 }
 
-/// Reads everything at `node`, and retries after errors. All that it serves must be what was
-/// written. Returns the number of errors.
+/// Reads all records from `node`, retrying after errors, and checks them against `written`. Returns
+/// the number of errors.
 async fn read_all(world: &TestRuntime, node: usize, written: &[(i64, String)]) -> u32 {
     let mut client = Client::connect(world, &format!("10.0.0.{}:9092", node + 1)).await;
     let (limit, mut refused, mut next) = (world.mono() + LIMIT, 0, 0);
@@ -101,12 +102,12 @@ async fn read_all(world: &TestRuntime, node: usize, written: &[(i64, String)]) -
 }
 
 fn place_of_leader(nodes: &[Node]) -> usize {
-    let leader = partition(&nodes[0], "t").leader.expect("somebody leads");
+    let leader = partition(&nodes[0], "t").leader.expect("a leader");
     leader.0 as usize - 1
 }
 
 #[test]
-fn what_is_on_record_is_what_every_replica_has() {
+fn sealed_segment_checksums_in_the_metadata_match_every_replica() {
     let world = TestRuntime::new(10);
     world.block_on(async {
         let (nodes, _) = three_with_segments(&world).await;
@@ -121,7 +122,7 @@ fn what_is_on_record_is_what_every_replica_has() {
 }
 
 #[test]
-fn deleted_segments_leave_the_record_and_another_leader_goes_on_with_it() {
+fn deleted_segments_leave_the_metadata_and_a_new_leader_records_further_ones() {
     let world = TestRuntime::new(15);
     world.block_on(async {
         let (mut nodes, _) = three_with_segments(&world).await;
@@ -140,9 +141,11 @@ fn deleted_segments_leave_the_record_and_another_leader_goes_on_with_it() {
             .trim(Some(before[1].start), LIMIT)
             .await;
         trimmed.expect("it is committed");
-        until(&world, "the first segment is off the record", || {
-            on_record(&nodes[0]) == before[1..]
-        })
+        until(
+            &world,
+            "the first segment is removed from the metadata",
+            || on_record(&nodes[0]) == before[1..],
+        )
         .await;
         leader.broker.stop().await.expect("it stops cleanly");
         let mut client = client_of_leader(&world, &nodes, "t").await;
@@ -158,7 +161,7 @@ fn deleted_segments_leave_the_record_and_another_leader_goes_on_with_it() {
 }
 
 #[test]
-fn damage_that_a_reader_meets_is_not_served_and_repaired_at_once() {
+fn corruption_found_by_a_fetch_is_not_served_and_is_repaired_at_once() {
     for (seed, at_leader) in [(11, true), (12, false)] {
         let world = TestRuntime::new(seed);
         world.block_on(async {
@@ -170,20 +173,20 @@ fn damage_that_a_reader_meets_is_not_served_and_repaired_at_once() {
             rot(&nodes[at], &[300_000, 300_001, 700_000]);
             assert_ne!(file(&nodes[at], FILE), healthy);
             let refused = read_all(&world, at, &written).await;
-            assert!(refused > 0, "nobody met the damage");
+            assert!(refused > 0, "no fetch hit the corruption");
             assert!(
                 file(&nodes[at], FILE) == healthy,
-                "the file is not what it was"
+                "the repaired file differs from the original"
             );
             assert_eq!(nodes[at].runtime.marked("segment.repaired"), 1);
-            // The broker stayed in sync, and the leader is the same.
+            // The broker stayed in the ISR, and the leader did not change.
             assert_eq!(partition(&nodes[0], "t"), before);
         });
     }
 }
 
 #[test]
-fn damage_at_the_leader_before_anything_is_on_record_is_repaired() {
+fn corruption_on_the_leader_before_the_segment_is_recorded_is_repaired() {
     let world = TestRuntime::new(16);
     world.block_on(async {
         let (nodes, _) = three_with_new_segments(&world).await;
@@ -191,11 +194,11 @@ fn damage_at_the_leader_before_anything_is_on_record_is_repaired() {
         let leader = place_of_leader(&nodes);
         let healthy = file(&nodes[leader], FILE);
         rot(&nodes[leader], &[300_000]);
-        until(&world, "all segments are on record", || {
+        until(&world, "all segments are in the metadata", || {
             on_record(&nodes[0]).len() == 3
         })
         .await;
-        assert!(file(&nodes[leader], FILE) == healthy, "it is still damaged");
+        assert!(file(&nodes[leader], FILE) == healthy, "it is still corrupt");
         assert_eq!(nodes[leader].runtime.marked("segment.repaired"), 1);
         let crc = crc32c::crc32c(&healthy);
         assert!(on_record(&nodes[0]).iter().any(|sealed| sealed.crc == crc));
@@ -203,7 +206,7 @@ fn damage_at_the_leader_before_anything_is_on_record_is_repaired() {
 }
 
 #[test]
-fn a_scrub_finds_damage_that_nobody_reads() {
+fn a_scrub_finds_corruption_that_no_consumer_reads() {
     let world = TestRuntime::new(13);
     world.block_on(async {
         let (nodes, _) = three_with_segments(&world).await;
@@ -220,7 +223,7 @@ fn a_scrub_finds_damage_that_nobody_reads() {
                 altered.expect("a good setting");
             }
         }
-        until(&world, "both files are what they were", || {
+        until(&world, "both files are repaired", || {
             nodes.iter().all(|node| file(node, FILE) == healthy)
         })
         .await;
@@ -229,7 +232,7 @@ fn a_scrub_finds_damage_that_nobody_reads() {
 }
 
 #[test]
-fn damage_that_all_replicas_have_stays_until_one_is_healthy() {
+fn corruption_on_all_replicas_remains_until_one_is_healthy() {
     let world = TestRuntime::new(14);
     world.block_on(async {
         let (nodes, written) = three_with_segments(&world).await;
@@ -241,21 +244,24 @@ fn damage_that_all_replicas_have_stays_until_one_is_healthy() {
         let (here, there) = (&nodes[leader].runtime, &nodes[(leader + 1) % 3].runtime);
         let (on, here, there) = (world.clone(), here.clone(), there.clone());
         world.spawn("healing", async move {
-            until(&on, "it was tried in vain", || {
+            until(&on, "a repair attempt has failed", || {
                 here.marked("segment.unrepaired") > 0
             })
             .await;
-            assert!(there.disk().corrupt(FILE, 500_000, 5), "and back");
+            assert!(
+                there.disk().corrupt(FILE, 500_000, 5),
+                "the bit is flipped back"
+            );
         });
         let refused = read_all(&world, leader, &written).await;
         assert_eq!(nodes[leader].runtime.marked("segment.unrepaired"), 1);
-        assert!(refused > 0, "nobody met the damage");
+        assert!(refused > 0, "no fetch hit the corruption");
         assert!(file(&nodes[leader], FILE) != damaged);
     });
 }
 
 #[test]
-fn a_replica_that_comes_into_sync_is_asked_for_a_repair_at_once() {
+fn a_replica_that_rejoins_the_isr_is_used_for_repair_at_once() {
     let world = TestRuntime::new(15);
     world.block_on(async {
         let (mut nodes, _) = three_with_segments(&world).await;
@@ -266,12 +272,12 @@ fn a_replica_that_comes_into_sync_is_asked_for_a_repair_at_once() {
         drop(healthy.broker);
         let machine = healthy.runtime.kill();
         nodes.iter().for_each(|node| rot(node, &[500_000]));
-        // A scrub finds the damage after a minute. By now the pauses between tries are long.
+        // A scrub finds the corruption after a minute. After this sleep, the retry backoff is long.
         world.sleep(Duration::from_secs(240)).await;
         assert_eq!(nodes[0].runtime.marked("segment.unrepaired"), 1);
 
         let _back = begin(&machine, number.0, 3).await.expect("it starts");
-        until(&world, "the leader has its segment back", || {
+        until(&world, "the leader's segment is repaired", || {
             file(&nodes[0], FILE) == good
         })
         .await;
@@ -279,7 +285,7 @@ fn a_replica_that_comes_into_sync_is_asked_for_a_repair_at_once() {
 }
 
 #[test]
-fn records_that_a_disk_lost_come_back_and_those_behind_them_stay() {
+fn lost_records_are_refetched_and_later_records_are_kept() {
     let world = TestRuntime::new(16);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
@@ -287,7 +293,7 @@ fn records_that_a_disk_lost_come_back_and_those_behind_them_stay() {
         for value in ["a", "b", "c"] {
             client.produce("t", &batch_of(&[value])).await;
         }
-        // The checkpoint says that they are on the platter.
+        // Wait until the checkpoint marks the records as durable.
         world.sleep(Duration::from_secs(5)).await;
         let follower = (place_of_leader(&nodes) + 1) % 3;
         let lost = nodes.remove(follower);
@@ -317,7 +323,7 @@ fn records_that_a_disk_lost_come_back_and_those_behind_them_stay() {
 }
 
 #[test]
-fn damage_where_a_leader_appends_is_repaired_too() {
+fn corruption_in_the_leaders_active_segment_is_repaired() {
     let world = TestRuntime::new(17);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -336,14 +342,15 @@ fn damage_where_a_leader_appends_is_repaired_too() {
     });
 }
 
-/// All replicas lose the segment's header, which has the time when it was made. So nobody can
-/// restore the exact file on record, only its records.
+/// All replicas lose the segment's header, which holds its creation time. No replica can therefore
+/// restore the exact file that the metadata describes, only its records.
 #[test]
-fn a_segment_without_its_header_comes_back_with_its_records() {
+fn a_segment_without_its_header_is_rebuilt_with_its_records() {
     let world = TestRuntime::new(18);
     world.block_on(async {
         let (mut nodes, written) = three_with_segments(&world).await;
-        // The checkpoint says that all is on the platter: the start reads no more than headers.
+        // Wait until the checkpoint marks everything as durable, so that startup reads only
+        // headers.
         world.sleep(Duration::from_secs(5)).await;
         let follower = (place_of_leader(&nodes) + 1) % 3;
         let broken = nodes.remove(follower);
@@ -365,6 +372,6 @@ fn a_segment_without_its_header_comes_back_with_its_records() {
         })
         .await;
         let marked = |event| nodes[follower].runtime.marked(event);
-        assert_eq!(marked("segment.header-made-anew"), 1);
+        assert_eq!(marked("segment.header-rebuilt"), 1);
     });
 }

@@ -1,4 +1,5 @@
-//! What keeps a leader from taking a batch ends before the producer's next one arrives.
+//! A leader rejects a batch with a retriable error, and the cause clears before the producer's next
+//! batch arrives.
 
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::state::ConfigOp;
@@ -8,13 +9,14 @@ use super::*;
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 const OUT_OF_ORDER: i16 = 45;
 
-/// The answers to batches with these sequence numbers, after the one with number 1 was refused for
-/// want of replicas.
+/// Returns the error codes for batches with these sequence numbers, sent after sequence 1 was
+/// rejected with NOT_ENOUGH_REPLICAS.
 fn answers_behind_a_postponed_batch(sequences: &[i32]) -> Vec<i16> {
     let world = TestRuntime::new(47);
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
-        // As by default. A broker that forwards holds such batches back before the log sees them.
+        // Use the default. With forwarding, the broker rejects such batches before the log sees
+        // them.
         let set = ConfigOp::set("forward_writes", Some("false"));
         let change = ConfigsChange::Ops(std::slice::from_ref(&set));
         let metadata = nodes[0].broker.metadata();
@@ -32,10 +34,10 @@ fn answers_behind_a_postponed_batch(sequences: &[i32]) -> Vec<i16> {
             let is_so = partition(&nodes[0], "u").in_sync.len() == count;
             is_so && !nodes[0].broker.metadata().has_waiting_changes()
         };
-        until(&world, "one is in sync", || in_sync(1)).await;
+        until(&world, "the ISR has one replica", || in_sync(1)).await;
         assert_eq!(send(1).await, NOT_ENOUGH_REPLICAS);
         let _back = begin(&machine, 2, 3).await.expect("it starts");
-        until(&world, "two are in sync", || in_sync(2)).await;
+        until(&world, "the ISR has two replicas", || in_sync(2)).await;
 
         let mut answers = Vec::new();
         for sequence in sequences {
@@ -46,14 +48,14 @@ fn answers_behind_a_postponed_batch(sequences: &[i32]) -> Vec<i16> {
 }
 
 #[test]
-fn batches_behind_a_postponed_one_are_postponed_and_not_out_of_order() {
+fn batches_after_a_retriable_rejection_get_the_same_error_not_out_of_order() {
     let answers = answers_behind_a_postponed_batch(&[2, 3, 1, 2, 3, 5]);
     let later = NOT_ENOUGH_REPLICAS;
     assert_eq!(answers, [later, later, 0, 0, 0, OUT_OF_ORDER]);
 }
 
 #[test]
-fn a_producer_that_skips_a_postponed_batch_is_told_at_its_second_try() {
+fn a_producer_that_skips_a_rejected_batch_gets_out_of_order_on_its_second_try() {
     let answers = answers_behind_a_postponed_batch(&[2, 2]);
     assert_eq!(answers, [NOT_ENOUGH_REPLICAS, OUT_OF_ORDER]);
 }

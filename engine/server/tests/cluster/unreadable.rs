@@ -1,9 +1,10 @@
-//! All brokers are killed, and one cannot read a log afterwards: it lets a replica lead that can.
+//! All brokers are killed, and one cannot read its log afterwards: a readable replica becomes the
+//! leader.
 
 use super::*;
 
 #[test]
-fn a_replica_that_cannot_be_read_lets_the_other_one_lead() {
+fn an_unreadable_replica_yields_leadership() {
     let world = TestRuntime::new(41);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
@@ -36,21 +37,23 @@ fn a_replica_that_cannot_be_read_lets_the_other_one_lead() {
                 .partitions[0]
                 .clone()
         };
-        until(&world, "the broken replica counts for nothing", || {
+        until(&world, "the unreadable replica has left the ISR", || {
             known().in_sync == [BrokerId(2)]
         })
         .await;
         let _late = begin(&machines[1], 2, 3).await.expect("it starts");
-        until(&world, "the whole replica leads", || {
+        until(&world, "the intact replica leads", || {
             known().leader == Some(BrokerId(2))
         })
         .await;
         let mut client = Client::connect(&world, "10.0.0.2:9092").await;
         assert_eq!(client.read("u", 0).await, [(0, "a".to_owned())]);
 
-        until(&world, "the broken replica is whole again", || {
-            known().in_sync.contains(&BrokerId(1))
-        })
+        until(
+            &world,
+            "the unreadable replica has rejoined the ISR",
+            || known().in_sync.contains(&BrokerId(1)),
+        )
         .await;
     });
 }

@@ -1,4 +1,4 @@
-//! No mistake of an operator leaves the quorum with fewer living voters than it needs.
+//! No operator mistake leaves the quorum without a majority of live voters.
 
 use highwater_protocol_kafka::message::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, ElectLeadersRequest, ElectLeadersResponse,
@@ -16,12 +16,12 @@ fn voters(node: &Node) -> Vec<u32> {
     voters.map(|member| member.id.0).collect()
 }
 
-/// Three voters, and a client of the first, which is the controller.
+/// Starts three voters, and returns them with a client of the first, which is the controller.
 async fn three_voters(world: &TestRuntime) -> (Vec<Node>, Client) {
     let nodes = three_with_topic(world).await;
     until(world, "all vote", || voters(&nodes[0]) == [1, 2, 3]).await;
     give_control(world, &nodes, 1).await;
-    // Until each has seen its vote, and asks for it no more.
+    // Wait until each node has seen that it is a voter, and has stopped requesting promotion.
     world.sleep(Duration::from_secs(1)).await;
     (nodes, Client::connect(world, "10.0.0.1:9092").await)
 }
@@ -60,7 +60,7 @@ fn while_a_voter_is_dead_only_that_one_can_be_removed() {
 }
 
 #[test]
-fn a_dead_node_gets_no_vote_that_a_majority_would_need() {
+fn a_dead_node_is_not_added_as_a_voter_if_the_majority_would_need_it() {
     let world = TestRuntime::new(52);
     world.block_on(async {
         let (nodes, mut client) = three_voters(&world).await;
@@ -76,7 +76,7 @@ fn a_dead_node_gets_no_vote_that_a_majority_would_need() {
 }
 
 #[test]
-fn requests_for_another_cluster_or_an_unknown_kind_of_election_are_refused() {
+fn requests_with_a_wrong_cluster_id_or_election_type_are_rejected() {
     let world = TestRuntime::new(53);
     world.block_on(async {
         let (nodes, mut client) = three_voters(&world).await;
@@ -94,8 +94,8 @@ fn requests_for_another_cluster_or_an_unknown_kind_of_election_are_refused() {
 }
 
 #[test]
-fn a_node_votes_again_after_a_namesake_took_its_place_for_a_while() {
-    // The namesake ends at each step: as a learner, registered, and with a vote.
+fn a_node_becomes_a_voter_again_after_a_duplicate_node_id_replaced_it() {
+    // The duplicate is killed at each stage: as a learner, once registered, and as a voter.
     for lives_ms in [0, 10, 50, 200, 1_000, 5_000] {
         let world = TestRuntime::new(54);
         world.block_on(async {
@@ -105,10 +105,10 @@ fn a_node_votes_again_after_a_namesake_took_its_place_for_a_while() {
                 world.net().cut(other, 3);
             }
             let (namesake, mut config) = (world.machine(4), config(3, 3));
-            let cluster = config.cluster.as_mut().expect("it is of a cluster");
+            let cluster = config.cluster.as_mut().expect("a cluster config");
             cluster.nodes[2].1 = "10.0.0.4:9093".to_owned();
             let _starting = begin_as(&namesake, config);
-            until(&world, "the vote is gone", || voters(&nodes[0]) == [1, 2]).await;
+            until(&world, "node 3 is no voter", || voters(&nodes[0]) == [1, 2]).await;
             world.sleep(Duration::from_millis(lives_ms)).await;
             namesake.kill();
             world.net().heal_links();

@@ -1,4 +1,4 @@
-//! A broker in memory, and a client that speaks Kafka to it.
+//! An in-memory broker and a Kafka client for tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl std::ops::Deref for TestBroker {
     }
 }
 
-/// Starts a broker; returns the address on which it serves, too.
+/// Starts a broker. Returns it with its startup report and listener address.
 pub async fn start(runtime: &TestRuntime) -> (TestBroker, StartReport, String) {
     start_with(runtime, &[]).await
 }
@@ -69,7 +69,7 @@ pub async fn start_with(
     (TestBroker(broker), report, address)
 }
 
-/// One connection.
+/// A Kafka client with one connection.
 pub struct Client {
     reader: <<TestRuntime as Runtime>::Net as Net>::Reader,
     writer: <<TestRuntime as Runtime>::Net as Net>::Writer,
@@ -111,7 +111,7 @@ impl Client {
         self.write(frame.freeze()).await;
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub async fn write(&mut self, bytes: Bytes) {
         self.writer
             .write_all(&mut vec![bytes])
@@ -119,7 +119,7 @@ impl Client {
             .expect("the broker reads");
     }
 
-    /// The next frame; `None` when the broker closed the connection.
+    /// Returns the next frame, or `None` if the broker closed the connection.
     pub async fn frame(&mut self) -> Option<Bytes> {
         loop {
             if self.input.len() >= 4 {
@@ -138,17 +138,17 @@ impl Client {
         }
     }
 
-    /// Receives the answer to a request of `key` and `version`.
+    /// Receives the response to a request of `key` and `version`.
     pub async fn receive<T: Decodable>(&mut self, key: ApiKey, version: i16) -> T {
-        let mut frame = self.frame().await.expect("the broker answers");
+        let mut frame = self.frame().await.expect("the broker responds");
         let header = key.response_header_version(version);
         kafka_protocol::messages::ResponseHeader::decode(&mut frame, header).expect("a header");
         let body = T::decode(&mut frame, version).expect("a body");
-        assert!(frame.is_empty(), "{} bytes after the answer", frame.len());
+        assert!(frame.is_empty(), "{} bytes after the response", frame.len());
         body
     }
 
-    /// Asks for topics, which makes them where auto-creation is on.
+    /// Requests the metadata of `topic`, which creates it if auto-creation is enabled.
     pub async fn metadata(&mut self, topic: &str) -> MetadataResponse {
         let topic = kafka_protocol::messages::metadata_request::MetadataRequestTopic::default()
             .with_name(Some(name(topic)));
@@ -159,7 +159,7 @@ impl Client {
         self.receive(ApiKey::Metadata, 12).await
     }
 
-    /// Makes a topic by asking for it until it is there.
+    /// Auto-creates a topic by requesting its metadata until it exists.
     pub async fn make(&mut self, topic: &str) {
         for _ in 0..10 {
             let answer = self.metadata(topic).await;
@@ -167,7 +167,7 @@ impl Client {
                 return;
             }
         }
-        panic!("topic {topic} did not come to be");
+        panic!("topic {topic} was not created");
     }
 
     /// Sends one batch to partition 0 of `topic`.
@@ -176,8 +176,8 @@ impl Client {
         self.send_batches(topic, &[&[0]], &records, acks).await;
     }
 
-    /// Sends `records` to every one of `partitions` in one request, which names `topic` once for
-    /// each of their lists.
+    /// Sends `records` to all of `partitions` in one request, which has one entry for `topic` for
+    /// each inner list.
     pub async fn send_batches(
         &mut self,
         topic: &str,
@@ -202,7 +202,7 @@ impl Client {
         self.send(ApiKey::Produce, 9, &request).await;
     }
 
-    /// Receives the answer to [`Client::send_batch`].
+    /// Receives the response to [`Client::send_batch`].
     pub async fn produced(&mut self) -> PartitionProduceResponse {
         let mut answer: ProduceResponse = self.receive(ApiKey::Produce, 9).await;
         answer.responses.remove(0).partition_responses.remove(0)
@@ -236,8 +236,8 @@ impl Client {
         answer.responses.remove(0).partitions.remove(0)
     }
 
-    /// The values of partition 0 from `from` on, with their offsets. One answer comes from one
-    /// segment, so this asks until nothing more comes.
+    /// Returns the offsets and values of partition 0, starting at `from`. A response covers only
+    /// one segment, so this fetches until no more records arrive.
     pub async fn read(&mut self, topic: &str, from: i64) -> Vec<(i64, String)> {
         let mut all: Vec<(i64, String)> = Vec::new();
         loop {
@@ -257,7 +257,7 @@ impl Client {
     }
 }
 
-/// Offsets and values of an answer.
+/// Returns the offsets and values in a fetch response.
 pub fn values(data: &PartitionData) -> Vec<(i64, String)> {
     let Some(records) = &data.records else {
         return Vec::new();
@@ -272,7 +272,7 @@ pub fn values(data: &PartitionData) -> Vec<(i64, String)> {
         .collect()
 }
 
-/// A batch of values without keys.
+/// Builds a batch of records with these values and no keys.
 pub fn batch_of(values: &[&str]) -> WireBatch {
     let record = |value: &&str| WireRecord {
         offset: 0,
@@ -284,7 +284,7 @@ pub fn batch_of(values: &[&str]) -> WireBatch {
     WireBatch::of(values.iter().map(record).collect())
 }
 
-/// The bytes of `batch`, compressed.
+/// Encodes `batch` with zstd compression.
 #[allow(dead_code, reason = "not every test file needs it")]
 pub fn packed(batch: &WireBatch) -> Bytes {
     batch::write(batch, Codec::Zstd).freeze()

@@ -1,64 +1,65 @@
-//! Faults on single messages: a stream is split into frames, and a judge decides the fate of each.
+//! Per-message fault injection: splits a stream into frames and lets a callback decide how each is
+//! delivered.
 //!
-//! A connection delivers in order, or breaks: a message that is lost or arrives twice stands for a
-//! fault of its sender or its receiver. Only connections to a judged port are split.
+//! TCP delivers in order or resets, so a lost or duplicated message models a fault in the sender or
+//! receiver. Only connections to a registered port are split.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-/// Bytes of a frame's length; it counts what follows.
+/// The size of a frame's length prefix, which does not count itself.
 const LEN_BYTES: usize = 4;
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Copy, Debug)]
 pub struct Passing<'a> {
-    /// The machine that sent it.
+    /// The sending machine.
     pub from: u8,
-    /// The machine that it goes to.
+    /// The receiving machine.
     pub to: u8,
-    /// The connection, by the port of its caller.
+    /// The client's port, which identifies the connection.
     pub connection: u16,
-    /// The message without its length.
+    /// The message without its length prefix.
     pub message: &'a [u8],
 }
 
-/// What becomes of a message.
+/// How a message is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It arrives.
+    /// The message is delivered normally.
     Arrives,
-    /// It does not.
+    /// The message is dropped.
     Lost,
-    /// It arrives twice.
+    /// The message is delivered twice.
     Twice,
-    /// The connection breaks instead.
+    /// The connection is reset instead.
     Breaks,
-    /// It arrives this much later, and everything sent after it waits.
+    /// The message is delayed by this much, and later messages wait for it.
     Late(Duration),
-    /// It arrives this much later, and messages sent after it overtake it.
+    /// The message is delayed by this much, and later messages overtake it.
     Overtaken(Duration),
 }
 
-/// Decides the fate of each message.
+/// A callback that decides how each message is delivered.
 pub type Judge = Arc<dyn Fn(&Passing<'_>) -> Fate + Send + Sync>;
 
-/// How streams are split: a greeting of a fixed length, then `len u32 | message`.
+/// The framing of intercepted streams: a fixed-length handshake, then `len u32 | message` frames.
 #[derive(Clone)]
 pub struct Framing {
-    /// Connections to this port only.
+    /// The port whose connections are intercepted.
     pub port: u16,
     /// Bytes that the caller sends before its first frame.
     pub caller_greeting: usize,
     /// Bytes that the listener sends before its first frame.
     pub listener_greeting: usize,
-    /// Decides the fate of each message.
+    /// Decides how each message is delivered.
     pub judge: Judge,
 }
 
 impl super::SimNet {
-    /// Judges the messages of all connections to the port of `framing` that are made from now on.
+    /// Intercepts the messages of all future connections to the port of `framing`.
     pub fn judge(&self, framing: Framing) {
         let port = framing.port;
         self.fabric.lock().framings.insert(port, framing);
@@ -86,7 +87,7 @@ impl Tap {
         }
     }
 
-    /// Takes bytes of the stream; returns the frames that are complete, each with its fate.
+    /// Consumes stream bytes; returns the complete frames, each with its delivery outcome.
     pub fn take(&mut self, (from, to): (u8, u8), parts: &mut Vec<Bytes>) -> Vec<(Bytes, Fate)> {
         for part in parts.drain(..) {
             self.pending.extend_from_slice(&part);

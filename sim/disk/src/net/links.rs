@@ -1,7 +1,7 @@
-//! Links between machines: each direction may be cut, slow, or let no new connection through.
+//! Link faults between machines: each direction can be down, slow, or drop new connections.
 //!
-//! A cut link loses nothing that was sent: as with TCP it waits, up to the window, and arrives when
-//! the link works again. Neither end is told; both can only notice the silence.
+//! A link that is down loses no data. As with TCP, data is buffered up to the window and delivered
+//! when the link is restored. Neither end is notified; both only see silence.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use super::SimNet;
 /// One direction between two machines. The default is a link without faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Link {
-    /// How many faults cut it at present.
+    /// The number of active faults that keep the link down.
     cuts: u32,
-    /// The factor by which delays grow; 0 means that they do not.
+    /// The delay multiplier; 0 means no slowdown.
     slowness: u64,
-    /// New connections hang, old ones go on.
+    /// Whether new connections hang. Established connections are not affected.
     hangs: bool,
 }
 
@@ -47,27 +47,27 @@ impl Links {
         self.get(from, to).cuts > 0
     }
 
-    /// Whether a new connection gets an answer.
+    /// Whether a connection attempt gets a response.
     pub fn accepts(&self, from: u8, to: u8) -> bool {
         !self.get(from, to).hangs
     }
 
-    /// The factor by which delays grow.
+    /// The delay multiplier.
     pub fn slowness(&self, from: u8, to: u8) -> u64 {
         self.get(from, to).slowness.max(1)
     }
 }
 
 impl SimNet {
-    /// Cuts the link from one machine to another, in this direction only. Cuts add up: each must be
-    /// mended.
+    /// Blocks the link from one machine to another, in this direction only. Calls nest: each must
+    /// be undone by [`SimNet::mend`].
     pub fn cut(&self, from: u8, to: u8) {
         let mut state = self.fabric.lock();
         state.links.change(from, to, |link| link.cuts += 1);
         state.hold(from, to, true);
     }
 
-    /// Undoes one cut. When no cut is left, the segments that waited arrive.
+    /// Undoes one [`SimNet::cut`]. After the last one, the held segments are delivered.
     pub fn mend(&self, from: u8, to: u8) {
         let mut state = self.fabric.lock();
         let is_last = state.links.get(from, to).cuts == 1;
@@ -80,18 +80,18 @@ impl SimNet {
         }
     }
 
-    /// Whether the link from one machine to another is cut.
+    /// Whether the link from one machine to another is blocked.
     pub fn is_cut(&self, from: u8, to: u8) -> bool {
         self.fabric.lock().links.is_cut(from, to)
     }
 
-    /// Whether any link is cut.
+    /// Whether any link is blocked.
     pub fn has_cuts(&self) -> bool {
         let state = self.fabric.lock();
         state.links.0.values().any(|link| link.cuts > 0)
     }
 
-    /// Everything from one machine to another takes `times` as long; 1 ends that.
+    /// Multiplies the delay from one machine to another by `times`; 1 restores the normal delay.
     pub fn slow(&self, from: u8, to: u8, times: u64) {
         let slowness = if times <= 1 { 0 } else { times };
         let mut state = self.fabric.lock();
@@ -100,7 +100,7 @@ impl SimNet {
             .change(from, to, |link| link.slowness = slowness);
     }
 
-    /// New connections from one machine to another hang, or no longer do.
+    /// Sets whether new connections from one machine to another hang.
     pub fn hang(&self, from: u8, to: u8, hangs: bool) {
         let mut state = self.fabric.lock();
         state.links.change(from, to, |link| link.hangs = hangs);
@@ -117,7 +117,7 @@ impl SimNet {
         self.tell_of_the_gone();
     }
 
-    /// Breaks connections whose other end went away while it could not say so.
+    /// Resets the connections whose other end vanished while it was unreachable.
     pub(super) fn tell_of_the_gone(&self) {
         let mut reached = Vec::new();
         let state = self.fabric.lock();
@@ -133,7 +133,7 @@ impl SimNet {
 }
 
 impl super::FabricState {
-    /// Holds everything sent from one machine to another, or lets it go on.
+    /// Holds or releases all traffic from one machine to another.
     fn hold(&self, from: u8, to: u8, held: bool) {
         for one in &self.connections {
             if (one.near, one.far) == (from, to) {

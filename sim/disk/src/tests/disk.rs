@@ -1,11 +1,11 @@
-//! Files: page cache, platter, and what a power loss leaves.
+//! Tests of files: the page cache, durability and power loss.
 
 use highwater_runtime::{Disk, DiskErrorKind, File};
 
 use super::now;
 use crate::{SimDisk, Tear};
 
-/// Makes a file whose name is durable.
+/// Creates a file with a durable directory entry.
 fn durable_file(disk: &SimDisk, path: &str) -> crate::SimFile {
     let file = disk.create(path).expect("create");
     now(disk.sync_dir("")).expect("sync_dir");
@@ -51,7 +51,7 @@ fn a_kill_keeps_the_page_cache() {
 }
 
 #[test]
-fn un_synced_bytes_are_torn_at_units_and_lengths_go_stale_or_zero_filled() {
+fn unsynced_bytes_tear_at_units_and_lengths_go_stale_or_zero_filled() {
     let (mut zeros, mut stale, mut whole, mut none, mut holes) = (0, 0, 0, 0, 0);
     for seed in 0..300 {
         let disk = SimDisk::new(seed);
@@ -90,7 +90,7 @@ fn un_synced_bytes_are_torn_at_units_and_lengths_go_stale_or_zero_filled() {
 }
 
 #[test]
-fn keep_0_loses_everything_un_synced_and_keep_100_nothing_but_some_lengths() {
+fn keep_0_loses_all_unsynced_data_and_keep_100_loses_only_some_lengths() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         disk.set_faults(|faults| faults.write_back_permille = 0);
@@ -106,7 +106,7 @@ fn keep_0_loses_everything_un_synced_and_keep_100_nothing_but_some_lengths() {
 }
 
 #[test]
-fn write_back_may_keep_bytes_that_nobody_synced() {
+fn write_back_may_persist_unsynced_bytes() {
     let kept = (0..50).any(|seed| {
         let disk = SimDisk::new(seed);
         disk.set_faults(|faults| faults.write_back_permille = 1_000);
@@ -124,7 +124,7 @@ fn write_back_may_keep_bytes_that_nobody_synced() {
 }
 
 #[test]
-fn a_sync_covers_what_was_there_when_it_was_called() {
+fn a_sync_covers_the_bytes_written_before_it_was_called() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         disk.set_faults(|faults| faults.write_back_permille = 0);
@@ -144,7 +144,7 @@ fn a_sync_covers_what_was_there_when_it_was_called() {
 }
 
 #[test]
-fn an_older_sync_that_ends_later_takes_nothing_back() {
+fn an_older_sync_that_completes_later_reverts_nothing() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         let file = durable_file(&disk, "a");
@@ -166,14 +166,14 @@ fn an_older_sync_that_ends_later_takes_nothing_back() {
 }
 
 #[test]
-fn a_synced_cut_survives_and_an_un_synced_one_may_not() {
+fn a_synced_truncation_survives_and_an_unsynced_one_may_not() {
     let mut lengths = std::collections::BTreeSet::new();
     for seed in 0..100 {
         let disk = SimDisk::new(seed);
         let file = durable_file(&disk, "a");
         file.append(&[b"0123456789"]).expect("append");
         now(file.sync()).expect("sync");
-        file.truncate(4).expect("cut");
+        file.truncate(4).expect("truncate");
         if seed % 2 == 0 {
             now(file.sync()).expect("sync");
         }
@@ -193,13 +193,13 @@ fn a_synced_cut_survives_and_an_un_synced_one_may_not() {
 }
 
 #[test]
-fn bytes_appended_after_a_cut_are_durable_once_synced() {
+fn bytes_appended_after_a_truncation_are_durable_once_synced() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         let file = durable_file(&disk, "a");
         file.append(&[b"0123456789"]).expect("append");
         now(file.sync()).expect("sync");
-        file.truncate(4).expect("cut");
+        file.truncate(4).expect("truncate");
         file.append(&[b"abc"]).expect("append");
         now(file.sync()).expect("sync");
         disk.power_loss_with(Tear {
@@ -235,18 +235,18 @@ fn dead_handles_fail_and_change_nothing() {
 }
 
 #[test]
-fn a_cut_under_a_live_view_is_a_violation_and_beside_it_is_not() {
+fn truncation_is_a_violation_only_if_it_overlaps_a_live_view() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"0123456789"]).expect("append");
     let view = file.view(2, 4).expect("view");
-    file.truncate(6).expect("cut");
+    file.truncate(6).expect("truncate");
     assert_eq!(disk.take_violations(), Vec::<String>::new());
-    file.truncate(5).expect("cut");
+    file.truncate(5).expect("truncate");
     assert_eq!(disk.take_violations().len(), 1);
     assert_eq!(view, "2345");
     drop(view);
-    file.truncate(0).expect("cut");
+    file.truncate(0).expect("truncate");
     assert_eq!(disk.take_violations(), Vec::<String>::new());
 }
 
@@ -272,7 +272,7 @@ fn a_clone_of_a_view_keeps_the_range_watched() {
     let file = disk.create("a").expect("create");
     file.append(&[b"0123456789"]).expect("append");
     let slice = file.view(0, 10).expect("view").slice(8..);
-    file.truncate(9).expect("cut");
+    file.truncate(9).expect("truncate");
     assert_eq!(disk.take_violations().len(), 1);
     drop(slice);
 }

@@ -1,4 +1,4 @@
-//! Faults on request: failed syncs, full disks, read errors, bit flips.
+//! Tests of injected faults: failed syncs, full disks, read errors and bit flips.
 
 use highwater_runtime::{Disk, DiskErrorKind, File};
 
@@ -6,7 +6,7 @@ use super::now;
 use crate::{SimDisk, Tear, Trap};
 
 #[test]
-fn a_failed_sync_shows_the_new_bytes_keeps_the_old_and_the_next_sync_lies() {
+fn a_failed_sync_leaves_new_bytes_cached_but_the_next_sync_does_not_persist_them() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         disk.set_faults(|faults| faults.write_back_permille = 0);
@@ -14,7 +14,7 @@ fn a_failed_sync_shows_the_new_bytes_keeps_the_old_and_the_next_sync_lies() {
         now(disk.sync_dir("")).expect("sync_dir");
         file.append(&[&[7; 100]]).expect("append");
         disk.fail_syncs(1);
-        let refused = now(file.sync()).expect_err("told to fail");
+        let refused = now(file.sync()).expect_err("injected failure");
         assert!(
             matches!(refused.kind, DiskErrorKind::Failed(_)),
             "{refused}"
@@ -40,8 +40,8 @@ fn rewritten_bytes_after_a_failed_sync_become_durable() {
     now(disk.sync_dir("")).expect("sync_dir");
     file.append(&[b"abc"]).expect("append");
     disk.fail_syncs(1);
-    now(file.sync()).expect_err("told to fail");
-    file.truncate(0).expect("cut");
+    now(file.sync()).expect_err("injected failure");
+    file.truncate(0).expect("truncate");
     file.append(&[b"abc"]).expect("append");
     now(file.sync()).expect("sync");
     disk.power_loss_with(Tear {
@@ -61,7 +61,7 @@ fn bytes_written_again_after_a_failed_sync_and_a_kill_become_durable() {
         now(disk.sync_dir("")).expect("sync_dir");
         file.append(&[b"abc"]).expect("append");
         disk.fail_syncs(1);
-        now(file.sync()).expect_err("told to fail");
+        now(file.sync()).expect_err("injected failure");
         disk.kill();
         let disk = disk.reboot();
         let file = disk.open("a").expect("named");
@@ -82,16 +82,16 @@ fn bytes_written_again_after_a_failed_sync_and_a_kill_become_durable() {
 }
 
 #[test]
-fn other_bytes_in_a_rewrite_are_a_violation() {
+fn rewriting_different_bytes_is_a_violation() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"abc"]).expect("append");
-    file.rewrite(1, b"x").expect("the disk takes it");
+    file.rewrite(1, b"x").expect("the write succeeds");
     assert_eq!(disk.take_violations().len(), 1);
 }
 
 #[test]
-fn a_full_disk_refuses_an_append_whole_and_frees_with_the_file() {
+fn a_full_disk_rejects_the_whole_append_and_frees_space_with_the_file() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[&[1; 60]]).expect("append");
@@ -109,7 +109,7 @@ fn a_full_disk_refuses_an_append_whole_and_frees_with_the_file() {
 }
 
 #[test]
-fn publish_on_a_full_disk_keeps_the_old_content_and_leaves_nothing_beside_it() {
+fn publish_on_a_full_disk_keeps_the_old_content_and_leaves_no_temporary_file() {
     let disk = SimDisk::new(1);
     now(disk.publish("a", "old".into())).expect("publish");
     disk.set_free(2);
@@ -120,7 +120,7 @@ fn publish_on_a_full_disk_keeps_the_old_content_and_leaves_nothing_beside_it() {
 }
 
 #[test]
-fn a_read_only_disk_refuses_every_change_and_still_reads() {
+fn a_read_only_disk_rejects_writes_and_serves_reads() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"x"]).expect("append");
@@ -181,7 +181,7 @@ fn an_append_after_seal_is_a_violation() {
 }
 
 #[test]
-fn the_same_seed_makes_the_same_disk() {
+fn the_same_seed_produces_the_same_disk() {
     let run = |seed| {
         let disk = SimDisk::new(seed);
         let file = disk.create("a").expect("create");
@@ -213,7 +213,7 @@ fn a_sector_is_unreadable_until_it_is_written_again() {
 }
 
 #[test]
-fn a_stale_read_shows_once_what_stood_there_before() {
+fn a_stale_read_returns_the_previous_content_once() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"abcdef"]).expect("append");
@@ -231,17 +231,17 @@ fn a_cache_that_reverts_shows_the_old_bytes_after_a_failed_sync() {
     now(file.sync()).expect("sync");
     file.append(&[b"def"]).expect("append");
     disk.fail_syncs(1);
-    now(file.sync()).expect_err("told to fail");
+    now(file.sync()).expect_err("injected failure");
     assert_eq!(disk.read("a").expect("cached")[..], *b"abc\0\0\0");
 }
 
 #[test]
-fn a_sync_may_find_the_disk_full_and_a_folder_sync_may_fail() {
+fn syncs_can_fail_with_disk_full_and_directory_syncs_can_fail() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"abc"]).expect("append");
     disk.fill_syncs(1);
-    let refused = now(file.sync()).expect_err("told to be full");
+    let refused = now(file.sync()).expect_err("the disk is full");
     assert_eq!((refused.op, refused.kind), ("sync", DiskErrorKind::Full));
     disk.fail_dir_syncs(2);
     assert!(now(disk.sync_dir("")).is_err());
@@ -250,7 +250,7 @@ fn a_sync_may_find_the_disk_full_and_a_folder_sync_may_fail() {
 }
 
 #[test]
-fn nothing_changes_after_the_step_of_a_trap() {
+fn nothing_changes_after_a_crash_point() {
     let disk = SimDisk::new(1);
     disk.set_trap(Some(Trap {
         op: "create".to_owned(),

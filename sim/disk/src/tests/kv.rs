@@ -1,4 +1,4 @@
-//! The key store: batches, order, and prefixes after a crash.
+//! Tests of the index store: batches, ordering, and prefix durability after a crash.
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, Kv, KvError, KvOp};
@@ -14,7 +14,7 @@ fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> KvOp {
 }
 
 #[test]
-fn floor_and_scan_answer_in_order_and_within_bounds() {
+fn floor_and_scan_return_ordered_results_within_bounds() {
     let kv = SimKv::open(&SimDisk::new(1), "kv").expect("open");
     kv.write(&[put("a", "1"), put("c", "3"), put("e", "5")])
         .expect("write");
@@ -42,12 +42,12 @@ fn floor_and_scan_answer_in_order_and_within_bounds() {
     assert_eq!(kv.get(b"e"), Ok(Some("5".into())));
 }
 
-/// Counts the batches in the store; asserts that each is whole and that none is missing between.
+/// Counts the batches in the store, and asserts that each is complete and that there are no gaps.
 fn whole_batches(kv: &SimKv) -> usize {
     let mut count = 0;
     while let Some(value) = kv.get(format!("a{count}").as_bytes()).expect("get") {
         let twin = kv.get(format!("b{count}").as_bytes()).expect("get");
-        assert_eq!(twin, Some(value), "batch {count} is half there");
+        assert_eq!(twin, Some(value), "batch {count} is incomplete");
         count += 1;
     }
     let rest = kv.scan(b"", b"~", 10_000).expect("scan").len();
@@ -108,7 +108,7 @@ fn a_store_without_any_sync_opens_after_every_crash() {
 }
 
 #[test]
-fn a_damaged_store_says_so_until_it_is_destroyed() {
+fn a_corrupt_store_reports_corruption_until_it_is_destroyed() {
     let disk = SimDisk::new(1);
     let kv = SimKv::open(&disk, "kv").expect("open");
     kv.write(&[put("a", "1")]).expect("write");
@@ -124,23 +124,23 @@ fn a_damaged_store_says_so_until_it_is_destroyed() {
 }
 
 #[test]
-fn a_full_disk_ends_writing_and_reading_goes_on() {
+fn a_full_disk_stops_writes_but_not_reads() {
     let disk = SimDisk::new(1);
     let kv = SimKv::open(&disk, "kv").expect("open");
     kv.write(&[put("a", "1")]).expect("write");
     disk.set_free(0);
     while kv.write(&[put("b", "2")]).is_ok() {}
-    now(kv.sync()).expect_err("it takes no writes any more");
+    now(kv.sync()).expect_err("the store rejects writes");
     assert!(kv.write(&[put("b", "2")]).is_err());
     assert_eq!(kv.get(b"a"), Ok(Some("1".into())));
     assert!(disk.list("kv").is_ok());
 }
 
-/// A crash tears a frame and so cuts off those behind it, new frames take their place, and power is
-/// lost again: the frames that were cut off must not come back. Small batches of equal size make
+/// A crash tears a frame and so discards the frames after it. New frames take their place, and
+/// power is lost again: the discarded frames must not reappear. Small batches of equal size make
 /// the positions match.
 #[test]
-fn what_a_crash_cut_off_never_comes_back() {
+fn frames_discarded_by_a_crash_never_reappear() {
     for seed in 0..3_000 {
         let mut disk = SimDisk::new(seed);
         let mut lives: Vec<Vec<String>> = Vec::new();

@@ -1,5 +1,4 @@
-//! Links between machines: what a cut holds back, when the ends learn of a loss, and faults of
-//! single messages.
+//! Tests of link faults: blocked links, detection of dead peers, and per-message faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 type Ends = (SimReader, SimWriter);
 
-/// Machine 2 connected to machine 1: the ends of 2 and of 1.
+/// Connects machine 2 to machine 1; returns the ends on 2 and on 1.
 async fn pair(net: &SimNet) -> (Ends, Ends) {
     let mut listener = net.listen("0.0.0.0:9093").await.expect("listen");
     let near = net.machine(2).connect("10.0.0.1:9093", LIMIT).await;
@@ -34,7 +33,7 @@ async fn write(writer: &mut SimWriter, text: &'static [u8]) {
 }
 
 #[test]
-fn a_cut_holds_back_one_direction_and_loses_nothing() {
+fn a_blocked_link_holds_one_direction_and_loses_nothing() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
         let net = runtime.net();
@@ -50,7 +49,7 @@ fn a_cut_holds_back_one_direction_and_loses_nothing() {
 }
 
 #[test]
-fn a_writer_that_hears_nothing_is_stopped_by_its_window() {
+fn a_writer_without_acks_is_stopped_by_its_window() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
         let net = runtime.net();
@@ -73,7 +72,7 @@ fn a_writer_that_hears_nothing_is_stopped_by_its_window() {
 }
 
 #[test]
-fn nobody_hears_of_a_death_behind_a_cut_until_it_is_mended() {
+fn a_death_is_not_detected_until_the_link_is_restored() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
         let net = runtime.net();
@@ -92,7 +91,7 @@ fn nobody_hears_of_a_death_behind_a_cut_until_it_is_mended() {
 }
 
 #[test]
-fn messages_get_lost_come_twice_or_are_overtaken() {
+fn messages_can_be_lost_duplicated_or_reordered() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
         let net = runtime.net();
@@ -118,7 +117,7 @@ fn messages_get_lost_come_twice_or_are_overtaken() {
 }
 
 #[test]
-fn a_peer_of_a_machine_that_lost_power_learns_it_with_what_it_sends() {
+fn a_half_open_connection_is_reset_by_the_next_send() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
         let net = runtime.net();
@@ -127,7 +126,7 @@ fn a_peer_of_a_machine_that_lost_power_learns_it_with_what_it_sends() {
         net.power_off();
         drop(far);
         net.power_on();
-        assert_eq!(read(&runtime, &mut near_in).await, None, "nobody tells it");
+        assert_eq!(read(&runtime, &mut near_in).await, None, "no reset yet");
         write(&mut near_out, b"anybody there?").await;
         let told = read(&runtime, &mut near_in).await;
         assert_eq!(told, Some(Err(NetError::Closed)));

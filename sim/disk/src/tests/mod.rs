@@ -1,4 +1,4 @@
-//! Claims about the simulated devices.
+//! Tests of the simulated devices.
 
 mod disk;
 mod faults;
@@ -11,7 +11,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-/// The value of a future that never waits.
+/// Returns the output of a future that is immediately ready.
 fn now<F: Future>(future: F) -> F::Output {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,

@@ -1,4 +1,4 @@
-//! Names in folders: durable after `sync_dir` only.
+//! Tests of directory entries, which are durable only after `sync_dir`.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use highwater_runtime::{Disk, DiskErrorKind, File};
 use super::now;
 use crate::{SimDisk, Tear};
 
-/// The names in the data folder after a power loss.
+/// Returns the names in the data directory after a power loss.
 fn names_after_power_loss(disk: &SimDisk) -> Vec<String> {
     disk.power_loss_with(Tear {
         unit: 1,
@@ -21,7 +21,7 @@ fn names_after_power_loss(disk: &SimDisk) -> Vec<String> {
         .collect()
 }
 
-/// Every outcome over many seeds of `act`.
+/// Collects the outcomes of `act` over many seeds.
 fn outcomes(act: impl Fn(&SimDisk)) -> BTreeSet<String> {
     let outcome = |seed| {
         let disk = SimDisk::new(seed);
@@ -36,7 +36,7 @@ fn set<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_created_name_is_there_or_absent_until_synced() {
+fn a_created_entry_may_be_lost_until_synced() {
     let create = |disk: &SimDisk| drop(disk.create("a").expect("create"));
     assert_eq!(outcomes(create), set(["", "a"]));
     let synced = |disk: &SimDisk| {
@@ -67,7 +67,7 @@ fn a_renamed_file_has_the_old_the_new_or_both_names_until_synced() {
 }
 
 #[test]
-fn a_renamed_folder_has_exactly_one_name() {
+fn a_renamed_directory_has_exactly_one_name() {
     let rename = |disk: &SimDisk| {
         disk.create_dir("a").expect("create_dir");
         disk.create("a/x").expect("create");
@@ -79,7 +79,7 @@ fn a_renamed_folder_has_exactly_one_name() {
 }
 
 #[test]
-fn a_removed_name_may_come_back_with_its_content_until_synced() {
+fn a_removed_entry_may_reappear_with_its_content_until_synced() {
     let back = (0..50).any(|seed| {
         let disk = SimDisk::new(seed);
         now(disk.publish("a", "old".into())).expect("publish");
@@ -100,7 +100,7 @@ fn a_removed_name_may_come_back_with_its_content_until_synced() {
 }
 
 #[test]
-fn a_removed_and_synced_name_stays_away() {
+fn a_synced_removal_is_durable() {
     let act = |disk: &SimDisk| {
         now(disk.publish("a", "old".into())).expect("publish");
         disk.remove("a").expect("remove");
@@ -110,7 +110,7 @@ fn a_removed_and_synced_name_stays_away() {
 }
 
 #[test]
-fn a_file_moved_between_folders_is_never_lost_when_one_of_them_was_synced() {
+fn a_file_moved_between_directories_is_never_lost_when_one_of_them_was_synced() {
     for synced in ["from", "to"] {
         for seed in 0..100 {
             let disk = SimDisk::new(seed);
@@ -136,7 +136,7 @@ fn publish_leaves_the_old_or_the_new_content_whole_at_every_step() {
     for seed in 0..200 {
         let disk = SimDisk::new(seed);
         now(disk.publish("a", "old content".into())).expect("publish");
-        // The second step of publish waits for a sync of the file, the third for one of the folder.
+        // The second step of publish waits for the file sync, the third for the directory sync.
         let gate = crate::TestRuntime::with_sync_time(seed, std::time::Duration::from_millis(5));
         let slow = gate.clone();
         let disk = highwater_runtime::Runtime::disk(&gate).clone();
@@ -162,7 +162,7 @@ fn publish_leaves_the_old_or_the_new_content_whole_at_every_step() {
 }
 
 #[test]
-fn remove_dir_takes_everything_and_a_crash_may_leave_part() {
+fn remove_dir_is_recursive_and_a_crash_may_leave_part() {
     let mut kept = BTreeSet::new();
     for seed in 0..100 {
         let disk = SimDisk::new(seed);
@@ -189,7 +189,8 @@ fn remove_dir_takes_everything_and_a_crash_may_leave_part() {
 #[test]
 fn names_follow_the_rules_of_a_file_system() {
     let disk = SimDisk::new(1);
-    let kind = |result: Result<(), highwater_runtime::DiskError>| result.expect_err("refused").kind;
+    let kind =
+        |result: Result<(), highwater_runtime::DiskError>| result.expect_err("rejected").kind;
     assert_eq!(kind(disk.create("no/a").map(drop)), DiskErrorKind::NotFound);
     assert_eq!(kind(disk.open("a").map(drop)), DiskErrorKind::NotFound);
     disk.create("a").expect("create");
@@ -214,11 +215,11 @@ fn names_follow_the_rules_of_a_file_system() {
 }
 
 #[test]
-fn a_failed_sync_of_a_folder_leaves_any_mix_of_names() {
+fn a_failed_directory_sync_leaves_any_mix_of_entries() {
     let act = |disk: &SimDisk| {
         disk.set_faults(|faults| faults.sync_dir_fail_permille = 1_000);
         disk.create("a").expect("create");
-        now(disk.sync_dir("")).expect_err("told to fail");
+        now(disk.sync_dir("")).expect_err("injected failure");
     };
     assert_eq!(outcomes(act), set(["", "a"]));
 }

@@ -27,7 +27,7 @@ fn the_clock_jumps_to_the_next_timer_and_tasks_wake_in_order() {
 }
 
 #[test]
-fn draws_of_one_stream_do_not_move_another() {
+fn draws_from_one_stream_do_not_affect_another() {
     let (one, two) = (TestRuntime::new(9), TestRuntime::new(9));
     one.draw("a");
     assert_eq!(one.draw("b"), two.draw("b"));
@@ -57,7 +57,7 @@ fn a_killed_process_loses_its_tasks_and_keeps_its_files() {
 }
 
 #[test]
-fn machines_beside_each_other_share_the_time_and_die_alone() {
+fn machines_share_the_clock_and_die_independently() {
     let one = TestRuntime::new(1);
     let two = one.beside(2, Duration::from_millis(1));
     let seen = Rc::new(RefCell::new((0, 0)));
@@ -99,7 +99,7 @@ async fn pair(
 }
 
 #[test]
-fn a_writer_waits_while_nobody_reads_and_the_reader_sees_every_byte_then_the_end() {
+fn a_writer_blocks_until_the_reader_reads_and_the_reader_sees_every_byte_then_eof() {
     let runtime = TestRuntime::new(4);
     runtime.net().set_faults(|faults| {
         faults.delay_us_min = 100;
@@ -149,7 +149,7 @@ fn a_kill_resets_connections_and_frees_the_port() {
 }
 
 #[test]
-fn what_a_process_sent_before_it_died_arrives_unless_it_left_something_unread() {
+fn data_sent_before_a_kill_arrives_unless_input_was_left_unread() {
     for leaves_unread in [false, true] {
         let runtime = TestRuntime::new(4);
         let client = runtime.net().machine(2);
@@ -181,7 +181,7 @@ fn what_a_process_sent_before_it_died_arrives_unless_it_left_something_unread() 
 }
 
 #[test]
-fn a_dark_machine_is_silent_until_it_is_back() {
+fn a_powered_off_machine_is_silent_until_powered_on() {
     let runtime = TestRuntime::new(4);
     let client = runtime.net().machine(2);
     runtime.block_on(async {
@@ -198,7 +198,7 @@ fn a_dark_machine_is_silent_until_it_is_back() {
         let silence = within(&runtime, Duration::from_secs(60), reader.read(&mut into)).await;
         assert!(
             silence.is_none(),
-            "{silence:?} came through from a dark machine"
+            "{silence:?} came through from a powered-off machine"
         );
         let started = runtime.mono();
         let refused = client.connect("10.0.0.1:9092", limit).await;
@@ -210,7 +210,7 @@ fn a_dark_machine_is_silent_until_it_is_back() {
 }
 
 #[test]
-fn a_second_listener_on_a_port_is_refused_until_the_first_is_gone() {
+fn a_second_listener_on_a_port_is_rejected_until_the_first_is_dropped() {
     let runtime = TestRuntime::new(4);
     runtime.block_on(async {
         let first = runtime

@@ -1,4 +1,5 @@
-//! Faults that take all brokers down at once, so that none of them remembers what another one had.
+//! Full-cluster outages: all brokers are down at once, so none keeps in-memory state about the
+//! others.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::node::Node;
 use crate::plan::Step;
 
 impl Storm {
-    /// Copies the disk of `old` in a clean stop. After `age` stops all brokers cleanly, puts the
-    /// copy back, and starts `old` first, the others `ahead` apart.
+    /// Copies the disk of `old` during a clean shutdown. After `age`, shuts down all brokers
+    /// cleanly, restores the copy, and starts `old` first and the others at intervals of `ahead`.
     pub(super) async fn cold_start(&self, step: &Step, old: &Node, age: Duration, ahead: Duration) {
         let nodes = self.workload.world.nodes();
         self.with_all(async {
@@ -25,7 +26,7 @@ impl Storm {
                 nodes.iter().for_each(Node::stop);
                 for node in nodes {
                     stop(node).await;
-                    // One that cannot give its leaderships away takes long.
+                    // A broker that cannot hand over leadership takes long to shut down.
                     node.kill();
                 }
                 old.put_copy_back();
@@ -35,7 +36,7 @@ impl Storm {
         .await;
     }
 
-    /// Takes the power of all machines, and synced records from the disk of `hit`: see
+    /// Powers off all machines and removes fsynced records from the disk of `hit`. See
     /// [`Act::Blackout`](crate::plan::Act::Blackout).
     pub(super) async fn blackout(
         &self,
@@ -64,7 +65,7 @@ impl Storm {
         .await;
     }
 
-    /// Does `fault` if no other one has claimed any machine.
+    /// Claims all machines and runs `fault`. Does nothing if another fault has claimed one.
     async fn with_all(&self, fault: impl Future<Output = ()>) {
         let world = &self.workload.world;
         let nodes = world.nodes().iter().map(Node::number);
@@ -75,7 +76,8 @@ impl Storm {
         claimed.into_iter().for_each(|node| world.release(node));
     }
 
-    /// Whether the others have all that the disk of `hit` may lose. If so, `step` counts.
+    /// Whether the other brokers hold everything that the disk of `hit` may lose. If so, counts
+    /// `step` as injected.
     async fn may_strike(&self, step: &Step, hit: &Node) -> bool {
         settle(&self.workload).await;
         let may = self.workload.world.may_lose_disk(hit.number());
@@ -85,7 +87,7 @@ impl Storm {
         may
     }
 
-    /// Starts `first`, then the others, `ahead` apart.
+    /// Starts `first`, then the other brokers at intervals of `ahead`.
     async fn start_from(&self, first: &Node, ahead: Duration) {
         start_again(&self.workload, first);
         let nodes = self.workload.world.nodes().iter();

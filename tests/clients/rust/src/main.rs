@@ -1,5 +1,5 @@
-//! Claims about the rdkafka crate: `highwater-client-cases BOOTSTRAP CLAIM`; exit code 1 and a
-//! line when the claim does not hold.
+//! Tests of the rdkafka crate: `highwater-client-cases BOOTSTRAP CLAIM`. On failure, prints one
+//! line and exits with code 1.
 
 mod world;
 
@@ -142,7 +142,7 @@ fn eight_producers_of_one_partition_agree_with_its_consumer(world: &World) {
     let mut offsets = BTreeMap::new();
     for (offset, value) in told.into_iter().flatten() {
         let before = offsets.insert(offset, value);
-        assert_eq!(before, None, "two producers were told offset {offset}");
+        assert_eq!(before, None, "two producers were acknowledged at offset {offset}");
     }
     let got = world.read(&topic, 8 * EACH);
     let got: BTreeMap<i64, String> = got
@@ -194,9 +194,9 @@ fn offsets_are_found_by_time(world: &World) {
     asked
         .add_partition_offset(&topic, 0, Offset::Offset(1_700_000_000_000 + 415))
         .expect("a valid partition");
-    let found = consumer.offsets_for_times(asked, LIMIT).expect("the broker answers");
+    let found = consumer.offsets_for_times(asked, LIMIT).expect("the broker responds");
     let found = found.find_partition(&topic, 0).expect("it was asked for");
     assert_eq!(found.offset(), Offset::Offset(42));
-    let (low, high) = consumer.fetch_watermarks(&topic, 0, LIMIT).expect("the broker answers");
+    let (low, high) = consumer.fetch_watermarks(&topic, 0, LIMIT).expect("the broker responds");
     assert_eq!((low, high), (0, 100));
 }

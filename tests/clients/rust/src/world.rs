@@ -1,4 +1,4 @@
-//! A broker to make claims about: fresh topics, producers, consumers.
+//! Test fixture: creates unique topics, producers and consumers for the broker under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Barrier, Mutex};
@@ -51,7 +51,7 @@ impl World {
         config
     }
 
-    /// A name that nothing has yet.
+    /// Returns a unique name.
     pub fn fresh(&self, stem: &str) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         format!("rdkafka-{stem}-{}", now.as_nanos())
@@ -63,7 +63,7 @@ impl World {
             self.config(&[]).create().expect("an admin client");
         let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
         let made = block_on(admin.create_topics([&topic], &AdminOptions::new()));
-        made.expect("the broker answers")[0].as_ref().expect("the topic is made");
+        made.expect("the broker responds")[0].as_ref().expect("the topic is created");
         name
     }
 
@@ -82,7 +82,7 @@ impl World {
         config.create().expect("a consumer")
     }
 
-    /// The first `count` records of a topic, by a consumer of its own.
+    /// Reads the first `count` records of a topic with a new consumer.
     pub fn read(&self, topic: &str, count: usize) -> Vec<OwnedMessage> {
         let consumer = self.consumer(&self.fresh("reader"), &[]);
         consumer.subscribe(&[topic]).expect("it subscribes");
@@ -96,7 +96,7 @@ impl World {
         got
     }
 
-    /// Produces the values to partition 0 and answers at which offsets they were acknowledged.
+    /// Produces the values to partition 0 and returns them by acknowledged offset.
     pub fn produce_and_tell(&self, topic: &str, values: Vec<String>) -> BTreeMap<i64, String> {
         let told = Told { offsets: Mutex::new(BTreeMap::new()) };
         let config = self.config(&[("enable.idempotence", "true")]);
@@ -132,7 +132,7 @@ impl World {
                     let consumer = self.consumer(group, &[]);
                     consumer.subscribe(&[topic]).expect("it subscribes");
                     let share = partitions / members;
-                    while consumer.assignment().expect("it says").count() != share {
+                    while consumer.assignment().expect("an assignment").count() != share {
                         assert!(Instant::now() < end, "the group did not settle");
                         let early = consumer.poll(Duration::from_millis(50));
                         assert!(early.is_none(), "a record before any was sent: {early:?}");

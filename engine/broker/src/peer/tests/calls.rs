@@ -15,7 +15,7 @@ fn quorum(text: String) -> Notice {
 }
 
 #[test]
-fn a_slow_answer_holds_up_no_other() {
+fn a_slow_response_does_not_block_others() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let slow = pair.peers.call(TWO, ask("after 500", b"slow"), LONG);
@@ -59,7 +59,7 @@ fn ten_thousand_notices_and_calls_start_in_the_order_in_which_they_were_sent() {
 }
 
 #[test]
-fn a_first_notice_makes_the_link_that_carries_it() {
+fn the_first_notice_opens_the_connection() {
     let pair = Pair::new(1);
     pair.peers.notify(TWO, quorum("vote".to_owned()));
     pair.peers.notify(BrokerId(3), quorum("lost".to_owned()));
@@ -68,7 +68,7 @@ fn a_first_notice_makes_the_link_that_carries_it() {
 }
 
 #[test]
-fn large_messages_pass_and_too_large_ones_are_refused_on_both_sides() {
+fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let got = pair.peers.call(TWO, ask("bytes 9000000", b""), LONG).await;
@@ -88,7 +88,7 @@ fn large_messages_pass_and_too_large_ones_are_refused_on_both_sides() {
 }
 
 #[test]
-fn a_node_without_a_number_is_asked_at_its_address() {
+fn a_node_with_an_unknown_id_is_called_by_address() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let asked = pair.peers.call_at(TWO_AT, Call::Look, LONG);
@@ -100,7 +100,7 @@ fn a_node_without_a_number_is_asked_at_its_address() {
 }
 
 #[test]
-fn a_call_that_is_given_up_disturbs_no_other() {
+fn a_timed_out_call_does_not_affect_others() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let limit = Duration::from_millis(100);
@@ -113,7 +113,7 @@ fn a_call_that_is_given_up_disturbs_no_other() {
 }
 
 #[test]
-fn a_node_that_answers_nothing_is_not_asked_for_ever() {
+fn in_flight_calls_to_an_unresponsive_node_are_limited() {
     let pair = Pair::new(1);
     let ask = || pair.peers.call(TWO, ask("never", b""), LONG);
     let open: Vec<_> = (0..4096).map(|_| ask()).collect();
@@ -127,7 +127,7 @@ fn a_node_that_answers_nothing_is_not_asked_for_ever() {
 }
 
 #[test]
-fn all_cores_may_share_the_ways_and_hand_links_on() {
+fn peers_and_links_are_send_and_sync() {
     fn shared<T: Send + Sync>(_: &T) {}
     let pair = Pair::new(1);
     shared(&pair.peers);
@@ -135,7 +135,7 @@ fn all_cores_may_share_the_ways_and_hand_links_on() {
 }
 
 #[test]
-fn a_link_that_nobody_uses_ends_and_the_next_call_makes_another() {
+fn an_idle_connection_closes_and_the_next_call_reconnects() {
     let pair = Pair::new(1);
     let echo = || pair.peers.call(TWO, ask("echo", b"x"), LONG);
     assert_eq!(pair.one.block_on(echo()), Ok(answer(b"x")));
@@ -147,7 +147,7 @@ fn a_link_that_nobody_uses_ends_and_the_next_call_makes_another() {
 }
 
 #[test]
-fn a_link_of_ones_own_lives_until_it_is_dropped() {
+fn a_dedicated_connection_stays_open_until_it_is_dropped() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let link = pair.peers.dial(TWO, LONG).await.expect("a link");
@@ -169,7 +169,7 @@ fn a_link_of_ones_own_lives_until_it_is_dropped() {
 }
 
 #[test]
-fn a_long_answer_is_waited_for_while_it_comes() {
+fn a_large_response_does_not_time_out_while_it_keeps_arriving() {
     let pair = Pair::new(1);
     pair.one.net().set_faults(|faults| {
         faults.delay_us_max = 10_000;
@@ -183,7 +183,7 @@ fn a_long_answer_is_waited_for_while_it_comes() {
         late.expect_err("it takes longer");
         let got = link.call_for_much(ask("echo", &MUCH), limit, LONG).await;
         assert_eq!(got, Ok(answer(&MUCH)));
-        // An answer of which nothing arrives is given up after `limit`, as usual.
+        // A call times out after `limit` as usual if no part of the response arrives.
         let began = pair.one.mono();
         let none = link
             .call_for_much(ask("after 5000", b""), limit, LONG)

@@ -1,4 +1,4 @@
-//! Connections that break, and nodes that come back.
+//! Connection failures and node restarts.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn a_broken_connection_fails_every_open_call_at_once() {
             assert!(error.may_have_acted());
         }
         assert!(pair.one.mono() < Duration::from_millis(20));
-        // The next call makes a new connection.
+        // The next call opens a new connection.
         let next = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
         assert_eq!(next, Ok(answer(b"x")));
     });
@@ -40,7 +40,7 @@ fn a_broken_connection_fails_every_open_call_at_once() {
 }
 
 #[test]
-fn a_machine_that_goes_dark_is_noticed_within_ten_seconds() {
+fn a_powered_off_machine_is_detected_within_ten_seconds() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let open = pair.peers.call(TWO, ask("never", b""), LONG);
@@ -53,13 +53,13 @@ fn a_machine_that_goes_dark_is_noticed_within_ten_seconds() {
         let limit = Duration::from_secs(1);
         assert_eq!(pair.peers.probe(TWO, limit).await, Probe::Silent);
         let late = pair.peers.call(TWO, ask("echo", b""), limit).await;
-        let late = late.expect_err("nobody is there");
+        let late = late.expect_err("the machine is off");
         assert!(!late.may_have_acted(), "{late}");
     });
 }
 
 #[test]
-fn a_node_that_starts_anew_is_known_by_its_incarnation() {
+fn a_restarted_node_has_a_new_incarnation() {
     let pair = Pair::new(1);
     let limit = Duration::from_secs(1);
     let probe = || pair.one.block_on(pair.peers.probe(TWO, limit));
@@ -86,7 +86,7 @@ fn a_node_that_starts_anew_is_known_by_its_incarnation() {
 }
 
 #[test]
-fn a_node_that_moved_is_not_gone_because_its_old_address_refuses() {
+fn a_closed_port_at_the_old_address_does_not_mark_a_node_down() {
     let pair = Pair::new(1);
     let limit = Duration::from_secs(1);
     pair.peers.know(TWO, "10.0.0.2:1");
@@ -98,7 +98,7 @@ fn a_node_that_moved_is_not_gone_because_its_old_address_refuses() {
 }
 
 #[test]
-fn an_address_that_refuses_is_tried_once_a_second() {
+fn a_closed_port_is_retried_once_a_second() {
     let pair = Pair::new(1);
     let _two = pair.two.kill();
     let mut tries = 0;
@@ -153,7 +153,7 @@ fn a_node_that_moved_is_found_though_the_list_is_old() {
     });
 }
 
-/// A node 3 that lets connections in, sends pings and reads nothing.
+/// Runs a node 3 that accepts a connection, sends pings and never reads.
 async fn deaf(runtime: highwater_sim_disk::TestRuntime) {
     let me = identity(&runtime, 3);
     let listener = runtime.net().listen("0.0.0.0:9093").await;
@@ -161,7 +161,7 @@ async fn deaf(runtime: highwater_sim_disk::TestRuntime) {
     let (reader, mut output, from) = listener.accept().await.expect("a connection");
     let mut input = Input::new(reader);
     let hello = handshake::accept(&runtime, &me, from, &mut input, &mut output).await;
-    hello.expect("node 1 is let in");
+    hello.expect("node 1 is accepted");
     let ping = Frame::Ping.encode().expect("a ping is small");
     while output.write_all(&mut ping.clone()).await.is_ok() {
         runtime.sleep(Duration::from_secs(1)).await;
@@ -181,20 +181,20 @@ fn a_node_that_reads_nothing_loses_notices_and_then_the_link() {
         let mib = Bytes::from(vec![0; 1 << 20]);
         let notify = || link.notify(Notice::Quorum(mib.clone()));
         let taken = (0..100).take_while(|_| notify()).count();
-        assert!((15..18).contains(&taken), "{taken} MiB were taken");
+        assert!((15..18).contains(&taken), "{taken} MiB were queued");
         link.broken().await;
         let reason = match link.error() {
             Some(PeerError::Broken { reason, .. }) => reason,
             other => panic!("the link broke by {other:?}"),
         };
         assert_eq!(reason, Ended::Stuck);
-        assert!(!notify(), "a broken link takes nothing");
+        assert!(!notify(), "a broken link accepts nothing");
         assert!(pair.one.mono() <= Duration::from_secs(11));
     });
 }
 
 #[test]
-fn a_caller_that_stops_inside_a_frame_is_let_go() {
+fn a_caller_that_stalls_inside_a_frame_is_disconnected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     pair.one.block_on(async {
@@ -203,9 +203,12 @@ fn a_caller_that_stops_inside_a_frame_is_let_go() {
         let me = identity(&three, 3);
         let hello = handshake::connect(&three, &me, None, &mut input, &mut output).await;
         assert_eq!(hello.map(|hello| hello.node), Ok(TWO));
-        // A frame of 64 MiB that never comes, and 4 bytes of it.
+        // The length prefix of a 64 MiB frame, followed by only 4 bytes.
         let mut start = vec![Bytes::from_static(&[4, 0, 0, 0, 7, 0, 0, 0])];
-        output.write_all(&mut start).await.expect("it is taken");
+        output
+            .write_all(&mut start)
+            .await
+            .expect("the write succeeds");
         while input.frame(|| ()).await.is_ok() {}
         let passed = three.mono();
         assert!(passed > Duration::from_secs(5) && passed <= Duration::from_secs(10));
@@ -214,7 +217,7 @@ fn a_caller_that_stops_inside_a_frame_is_let_go() {
 }
 
 #[test]
-fn damaged_frames_end_their_connection_and_no_other() {
+fn a_malformed_frame_closes_only_its_own_connection() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     let peers = Peers::new(three.clone(), identity(&three, 3));
@@ -229,7 +232,10 @@ fn damaged_frames_end_their_connection_and_no_other() {
             let hello = handshake::connect(&pair.one, &me, None, &mut input, &mut output).await;
             assert!(hello.is_ok());
             let mut bytes = vec![Bytes::copy_from_slice(bytes)];
-            output.write_all(&mut bytes).await.expect("it is taken");
+            output
+                .write_all(&mut bytes)
+                .await
+                .expect("the write succeeds");
             assert_eq!(input.frame(|| ()).await, Err(Ended::Closed));
         }
         assert_eq!(other.await, Ok(answer(b"x")));
@@ -238,7 +244,7 @@ fn damaged_frames_end_their_connection_and_no_other() {
 }
 
 #[test]
-fn the_last_user_of_the_ways_closes_them() {
+fn dropping_peers_closes_the_shared_connections() {
     let Pair {
         one, peers, desk, ..
     } = Pair::new(1);

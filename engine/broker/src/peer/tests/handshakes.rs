@@ -1,4 +1,4 @@
-//! Which nodes are let in, and what the refused ones learn.
+//! The handshake: which nodes are accepted, and which error the rejected ones get.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use super::super::input::Input;
 use super::super::{Identity, PeerError, Peers, Refusal, Secret};
 use super::world::{Desk, LONG, Pair, TWO, TWO_AT, answer, ask, identity};
 
-/// Why `me` on the machine of `runtime` gets no connection with `address`.
+/// Returns the handshake error that `me`, on the machine of `runtime`, gets from `address`.
 async fn refusal(runtime: &TestRuntime, me: Identity, address: &str) -> Refusal {
     let peers = Peers::new(runtime.clone(), me);
     match peers.call_at(address, Call::Look, LONG).await {
         Err(PeerError::Refused { reason, .. }) => reason,
-        other => panic!("refused it was not: {other:?}"),
+        other => panic!("expected a rejection: {other:?}"),
     }
 }
 
 #[test]
-fn nodes_with_different_secrets_do_not_talk() {
+fn nodes_with_different_secrets_are_rejected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     let with = |secret: &[u8]| Identity {
@@ -43,7 +43,7 @@ fn nodes_with_different_secrets_do_not_talk() {
 }
 
 #[test]
-fn without_a_secret_nodes_talk_over_loopback_only() {
+fn without_a_secret_nodes_connect_over_loopback_only() {
     let one = TestRuntime::new(1);
     let two = one.machine(2);
     let open = |runtime: &TestRuntime, node| Identity {
@@ -60,7 +60,7 @@ fn without_a_secret_nodes_talk_over_loopback_only() {
             refusal(&one, identity(&one, 1), TWO_AT).await,
             Refusal::NoSecretThere(TWO)
         );
-        // A node that connects nevertheless is not let in.
+        // A node that connects anyway is rejected.
         let (reader, mut output) = one.net().connect(TWO_AT, LONG).await.expect("open");
         let mut input = Input::new(reader);
         let me = open(&one, 1);
@@ -76,7 +76,7 @@ fn without_a_secret_nodes_talk_over_loopback_only() {
 }
 
 #[test]
-fn a_number_belongs_to_one_node() {
+fn a_duplicate_or_unexpected_node_id_is_rejected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     pair.one.block_on(async {
@@ -103,7 +103,7 @@ fn a_number_belongs_to_one_node() {
 }
 
 #[test]
-fn nodes_of_two_clusters_do_not_talk() {
+fn nodes_of_different_clusters_are_rejected() {
     let pair = Pair::new(1);
     let (three, four) = (pair.one.machine(3), pair.one.machine(4));
     let of = |runtime: &TestRuntime, node, cluster| {
@@ -124,7 +124,7 @@ fn nodes_of_two_clusters_do_not_talk() {
 }
 
 #[test]
-fn a_node_that_gets_a_cluster_lets_go_of_those_of_another() {
+fn a_node_that_joins_a_cluster_disconnects_nodes_of_other_clusters() {
     let pair = Pair::new(1);
     let (three, four) = (pair.one.machine(3), pair.one.machine(4));
     pair.one.block_on(async {
@@ -157,7 +157,10 @@ async fn read<const N: usize>(reader: &mut SimReader) -> Option<[u8; N]> {
 
 async fn write(writer: &mut SimWriter, bytes: &[u8]) {
     let mut parts = vec![Bytes::copy_from_slice(bytes)];
-    writer.write_all(&mut parts).await.expect("it is taken");
+    writer
+        .write_all(&mut parts)
+        .await
+        .expect("the write succeeds");
 }
 
 /// Listens on machine 3. Sends one received hello back, changed by `change`, and then one received
@@ -176,7 +179,7 @@ async fn mirror(runtime: TestRuntime, change: fn(&mut Hello)) {
 }
 
 #[test]
-fn a_node_that_speaks_newer_versions_only_is_named() {
+fn a_version_mismatch_names_the_node_and_both_ranges() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     let newer = |hello: &mut Hello| {
@@ -188,8 +191,8 @@ fn a_node_that_speaks_newer_versions_only_is_named() {
         pair.one.sleep(Duration::from_millis(1)).await;
         let got = refusal(&pair.one, identity(&pair.one, 1), "10.0.0.3:9093").await;
         let text = format!(
-            "node 3 speaks versions {} to {} of the protocol between nodes and this one \
-             {PEER_VERSION_OLDEST} to {PEER_VERSION}; upgrade the older of them",
+            "node 3 supports peer protocol versions {} to {} and this node \
+             {PEER_VERSION_OLDEST} to {PEER_VERSION}; upgrade the older node",
             PEER_VERSION + 1,
             PEER_VERSION + 3
         );
@@ -198,7 +201,7 @@ fn a_node_that_speaks_newer_versions_only_is_named() {
 }
 
 #[test]
-fn a_proof_that_is_sent_back_proves_nothing() {
+fn a_reflected_proof_is_rejected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     let other_number = |hello: &mut Hello| hello.node = BrokerId(3);
@@ -211,7 +214,7 @@ fn a_proof_that_is_sent_back_proves_nothing() {
 }
 
 #[test]
-fn a_recorded_handshake_opens_no_second_connection() {
+fn a_replayed_handshake_is_rejected() {
     let pair = Pair::new(1);
     let one = &pair.one;
     let hello = Hello {
@@ -245,7 +248,7 @@ fn a_recorded_handshake_opens_no_second_connection() {
 }
 
 #[test]
-fn strangers_are_sent_away_at_their_first_wrong_byte_or_after_five_seconds() {
+fn unauthenticated_connections_close_at_the_first_wrong_byte_or_after_five_seconds() {
     let pair = Pair::new(1);
     let one = &pair.one;
     one.block_on(async {
@@ -282,7 +285,7 @@ fn strangers_are_sent_away_at_their_first_wrong_byte_or_after_five_seconds() {
 }
 
 #[test]
-fn strangers_that_fill_the_door_keep_nobody_out() {
+fn idle_unauthenticated_connections_do_not_lock_out_peers() {
     let pair = Pair::new(1);
     let one = &pair.one;
     one.block_on(async {

@@ -1,4 +1,4 @@
-//! Machines, a node on each, and a service that does what it is told.
+//! Test fixtures: machines with one node each, and a scripted service.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use highwater_types::BrokerId;
 
 use super::super::{Caller, Identity, Peers, Secret, Service, serve};
 
-/// Longer than anything that should end by itself.
+/// A timeout that no test should reach.
 pub(super) const LONG: Duration = Duration::from_secs(300);
 
 pub(super) const TWO: BrokerId = BrokerId(2);
@@ -30,7 +30,8 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
     }
 }
 
-/// Answers [`Call::Forward`] as its `client` says, and remembers what it saw.
+/// A service that handles [`Call::Forward`] as scripted in its `client` field, and records its
+/// events.
 pub(super) struct Desk {
     runtime: TestRuntime,
     seen: Mutex<Vec<String>>,
@@ -56,7 +57,7 @@ impl Desk {
         self.seen.lock().expect("not poisoned").push(what.into());
     }
 
-    /// What was seen since the last look.
+    /// Returns the events since the last call.
     pub(super) fn seen(&self) -> Vec<String> {
         std::mem::take(&mut *self.seen.lock().expect("not poisoned"))
     }
@@ -98,7 +99,7 @@ impl Service for Desk {
     }
 }
 
-/// A call that a [`Desk`] obeys.
+/// A scripted call for a [`Desk`].
 pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
     Call::Forward {
         client: what.to_owned(),
@@ -106,7 +107,7 @@ pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
     }
 }
 
-/// The answer of a [`Desk`].
+/// The response of a [`Desk`].
 pub(super) fn answer(frame: &'static [u8]) -> Reply {
     Reply::Answer(Bytes::from_static(frame))
 }

@@ -1,4 +1,4 @@
-//! Wire codes for the metadata's errors.
+//! Kafka error codes for metadata errors.
 
 use highwater_metadata::CommitError;
 use highwater_metadata::state::{
@@ -52,8 +52,8 @@ impl WireCode for CreateTopicError {
                 ResponseError::InvalidRequest
             }
             Self::Assignment(error) => error.wire(),
-            // For a new topic Kafka answers every refused setting with 40, also one without a
-            // value.
+            // On topic creation, Kafka returns INVALID_CONFIG for every rejected setting, even one
+            // without a value.
             Self::Config(_) => ResponseError::InvalidConfig,
         }
     }
@@ -124,7 +124,7 @@ impl WireCode for ReassignError {
     }
 }
 
-/// A refused setting of a topic.
+/// Returns the error code for a rejected topic setting.
 pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::UnknownTopic(error) => error.wire(),
@@ -139,7 +139,8 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
     }
 }
 
-/// A refused setting of a broker: Kafka answers 42 where a topic gets 40 (kafka item 45).
+/// Returns the error code for a rejected broker setting. Kafka returns INVALID_REQUEST where a
+/// topic setting gets INVALID_CONFIG (kafka item 45).
 pub(crate) fn broker_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::Setting(_)

@@ -1,4 +1,4 @@
-//! Wire codes for a group coordinator's errors.
+//! Kafka error codes for group coordinator errors.
 
 use highwater_coordinator::GroupError;
 
@@ -21,7 +21,7 @@ impl WireCode for GroupError {
             Self::GroupNotFound => ResponseError::GroupIdNotFound,
             Self::GroupNotEmpty => ResponseError::NonEmptyGroup,
             Self::SubscribedToTopic => ResponseError::GroupSubscribedToTopic,
-            // Retriable: the client asks again, here or at another broker.
+            // Retriable: the client retries on this or another broker.
             Self::NotWritten => ResponseError::CoordinatorNotAvailable,
             Self::Moved => ResponseError::NotCoordinator,
         }

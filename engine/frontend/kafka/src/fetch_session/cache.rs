@@ -1,49 +1,51 @@
-//! The sessions of a broker: a bounded cache with epochs that catch lost and repeated requests.
+//! The broker's bounded cache of fetch sessions. Session epochs detect lost and duplicate requests.
+//! Kafka: FetchSessionCache.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::state::{Asked, Key, Session};
 
-/// A session that was unused for so long may be evicted for a new one (kafka rule 69).
+/// A session that has been idle this long may be evicted for a new one (kafka rule 69).
 const STALE_AFTER: Duration = Duration::from_secs(120);
 
-/// How many partitions all sessions together may have; each takes about 300 bytes. A request for
-/// more gets no session.
+/// Maximum number of partitions across all sessions; each takes about 300 bytes. A request that
+/// would exceed it gets no session.
 const PARTITIONS_MAX: usize = 1 << 20;
 
-/// Why a session cannot be used; the client starts a new one.
+/// A fetch session error. The client responds by starting a new session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionError {
     /// No such session.
     NotFound,
-    /// Another epoch was expected; the session stays usable at that one (kafka item 20).
+    /// The session epoch is wrong. The session remains usable at the expected epoch (kafka item
+    /// 20).
     WrongEpoch,
-    /// The request names topics by id and the session by name, or the other way round.
+    /// The request identifies topics by id and the session by name, or vice versa.
     MixedIds,
 }
 
-/// How a fetch relates to a session.
+/// How a Fetch request relates to a fetch session. Kafka: FetchContext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Begin {
-    /// There is no session: the client wants none, or none could be made or kept.
+    /// There is no session: the client did not request one, or none could be created or kept.
     Sessionless,
-    /// The request lists everything and a session was made of it.
+    /// A full fetch that created a new session.
     Created {
         /// The new session's id.
         id: i32,
     },
-    /// The request continues a session and lists only what changed.
+    /// An incremental fetch, which lists only the partitions that changed.
     Continued {
         /// The session's id.
         id: i32,
-        /// The epoch that the request had; the session expects the next one.
+        /// The request's session epoch; the session now expects the next one.
         epoch: i32,
     },
 }
 
 impl Begin {
-    /// The session id to answer; 0 for none.
+    /// Returns the session id for the response; 0 for none.
     pub(crate) fn id(self) -> i32 {
         match self {
             Self::Sessionless => 0,
@@ -60,18 +62,18 @@ struct Slot {
     used: Duration,
 }
 
-/// The sessions by id.
+/// The fetch sessions, by session id.
 #[derive(Debug)]
 pub(crate) struct SessionCache {
     slots: BTreeMap<i32, Slot>,
     slots_max: usize,
-    /// Partitions of all sessions.
+    /// Total number of partitions in all sessions.
     partitions: usize,
     by_use: BTreeMap<(Duration, i32), ()>,
 }
 
 impl SessionCache {
-    /// A cache of at most `slots_max` sessions.
+    /// Creates a cache for at most `slots_max` sessions.
     pub(crate) fn new(slots_max: usize) -> Self {
         Self {
             slots: BTreeMap::new(),
@@ -81,9 +83,9 @@ impl SessionCache {
         }
     }
 
-    /// Checks a request's session id and epoch, and updates the session with the partitions that
-    /// the request asks for and forgets. `draw` is a random number, which gives a new session its
-    /// id.
+    /// Validates a request's session id and epoch, and updates the session with the request's added
+    /// and forgotten partitions. `draw` is a random number from which a new session's id is
+    /// derived.
     ///
     /// # Errors
     /// [`SessionError`]; an existing session is unchanged.
@@ -180,8 +182,8 @@ impl SessionCache {
         Begin::Created { id }
     }
 
-    /// Makes room for a new session of `partitions` partitions by evicting stale ones; false if
-    /// there is none left to evict.
+    /// Evicts stale sessions to make room for a new one with `partitions` partitions. Returns
+    /// `false` if not enough can be evicted.
     fn make_room(&mut self, partitions: usize, now: Duration) -> bool {
         while self.slots.len() >= self.slots_max || self.partitions + partitions > PARTITIONS_MAX {
             if !self.evict(now) {
@@ -191,7 +193,7 @@ impl SessionCache {
         true
     }
 
-    /// Closes the session that was unused for longest, if it is stale; false if it is not.
+    /// Evicts the least recently used session if it is stale. Returns whether it did.
     fn evict(&mut self, now: Duration) -> bool {
         let Some((&(used, id), ())) = self.by_use.first_key_value() else {
             return false;
@@ -210,11 +212,11 @@ impl SessionCache {
         }
     }
 
-    /// The session of a request that [`SessionCache::begin`] let through.
+    /// Returns the session of a request that [`SessionCache::begin`] accepted.
     ///
     /// # Errors
-    /// [`SessionError::WrongEpoch`] when another request used the session since, for example while
-    /// this one was parked (kafka rule 67); [`SessionError::NotFound`] when it was evicted.
+    /// [`SessionError::WrongEpoch`] if another request has used the session since, for example
+    /// while this fetch was delayed (kafka rule 67); [`SessionError::NotFound`] if it was evicted.
     pub(crate) fn session(&mut self, begin: Begin) -> Result<Option<&mut Session>, SessionError> {
         let (id, expected) = match begin {
             Begin::Sessionless => return Ok(None),
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_makes_no_session_until_one_is_stale() {
+    fn a_full_cache_creates_no_session_until_one_is_stale() {
         let mut cache = SessionCache::new(1);
         let first = begin(&mut cache, (0, 0), &asks(0..1), 0).unwrap();
         assert_eq!(
@@ -343,7 +345,7 @@ mod tests {
     fn partitions_that_returned_data_move_to_the_end() {
         let mut cache = SessionCache::new(1);
         let made = begin(&mut cache, (0, 0), &asks(0..3), 0).unwrap();
-        let session = cache.session(made).unwrap().expect("a session was made");
+        let session = cache.session(made).unwrap().expect("session created");
         session.told(&key(0), None, true);
         let order: Vec<i32> = session.partitions().map(|(key, _)| key.partition).collect();
         assert_eq!(order, [1, 2, 0]);

@@ -1,6 +1,6 @@
-//! Incremental fetch sessions (KIP-227): what a consumer reads, remembered between its fetches.
+//! Incremental fetch sessions (KIP-227), which cache a consumer's partitions between fetches.
 //!
-//! Pure: no clock, no lock. `cache` holds the sessions of a broker, `state` one of them.
+//! Pure: no clock, no lock. `cache` holds all of a broker's sessions; `state` is a single session.
 
 mod cache;
 mod state;

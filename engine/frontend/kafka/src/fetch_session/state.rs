@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use highwater_types::TopicId;
 
-/// A partition of a session: by topic id from Fetch 13 on, by name before.
+/// Identifies a partition in a session: by topic id since Fetch version 13, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    /// The topic's id; [`TopicId::NONE`] when the client named it.
+    /// The topic id; [`TopicId::NONE`] if the client used the name.
     pub(crate) id: TopicId,
-    /// The topic's name; empty when the client gave an id.
+    /// The topic name; empty if the client used the id.
     pub(crate) name: Arc<str>,
-    /// The partition's number as the client gave it.
+    /// The partition index, as sent by the client.
     pub(crate) partition: i32,
 }
 
-/// What a client asks of one partition.
+/// A client's fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Asked {
     pub(crate) fetch_offset: i64,
@@ -25,14 +25,15 @@ pub(crate) struct Asked {
     pub(crate) last_fetched_epoch: i32,
 }
 
-/// What the client was last told of a partition. A session has `None` where it must tell it again.
+/// The offsets last sent to the client for a partition. A session stores `None` if they must be
+/// sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
 }
 
-/// The partitions of one client.
+/// A fetch session: the partitions that one client fetches. Kafka: FetchSession.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     turns: BTreeMap<u64, (Key, Asked, Option<Sent>)>,
@@ -41,10 +42,13 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Adds a partition at the end, or changes what is asked of it.
+    /// Adds a partition at the end of the queue, or updates its fetch parameters.
     pub(crate) fn ask(&mut self, key: Key, asked: Asked) {
         if let Some(turn) = self.places.get(&key) {
-            let entry = self.turns.get_mut(turn).expect("a place has its turn");
+            let entry = self
+                .turns
+                .get_mut(turn)
+                .expect("an indexed partition is queued");
             entry.1 = asked;
             return;
         }
@@ -67,32 +71,39 @@ impl Session {
         self.turns.values().map(|(key, asked, _)| (key, asked))
     }
 
-    /// Whether `now` is news for the client, given that no records were read (kafka rule 68).
+    /// Whether the offsets `now` differ from those last sent. If so, the response includes the
+    /// partition even without records (kafka rule 68).
     pub(crate) fn is_news(&self, key: &Key, now: Sent) -> bool {
         let turn = self.places.get(key).and_then(|turn| self.turns.get(turn));
         turn.is_none_or(|(_, _, sent)| *sent != Some(now))
     }
 
-    /// Remembers what the client is told of a partition; `None` after an error, so that the next
-    /// answer says that the error is over. A partition that returned data goes to the end, so that
-    /// all get their turn.
+    /// Records the offsets sent for a partition. `sent` is `None` after an error, so that the next
+    /// response reports that the error has cleared. A partition that returned data moves to the end
+    /// of the queue, for fairness.
     pub(crate) fn told(&mut self, key: &Key, sent: Option<Sent>, had_data: bool) {
         let Some(turn) = self.places.get(key).copied() else {
             return;
         };
         if had_data {
-            let mut entry = self.turns.remove(&turn).expect("a place has its turn");
+            let mut entry = self
+                .turns
+                .remove(&turn)
+                .expect("an indexed partition is queued");
             entry.2 = sent;
             let turn = self.take_turn();
             self.places.insert(key.clone(), turn);
             self.turns.insert(turn, entry);
         } else {
-            self.turns.get_mut(&turn).expect("a place has its turn").2 = sent;
+            self.turns
+                .get_mut(&turn)
+                .expect("an indexed partition is queued")
+                .2 = sent;
         }
         self.check();
     }
 
-    /// How many partitions it has.
+    /// Returns the number of partitions in the session.
     pub(crate) fn len(&self) -> usize {
         self.places.len()
     }
@@ -102,7 +113,7 @@ impl Session {
         self.turns.is_empty()
     }
 
-    /// Whether the client names topics by id; `None` while it has none.
+    /// Whether the client identifies topics by id; `None` if the session is empty.
     pub(crate) fn by_id(&self) -> Option<bool> {
         self.turns
             .values()
@@ -119,7 +130,7 @@ impl Session {
         assert_eq!(
             self.turns.len(),
             self.places.len(),
-            "every partition has one turn"
+            "every partition is queued exactly once"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Forwards requests that only the controller can answer. Request and answer travel unchanged.
+//! Forwards requests that only the controller can handle. Requests and responses pass unchanged.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,17 +23,17 @@ use crate::context::Context;
 use crate::dispatch::{Reply, dispatch};
 use crate::handlers::produce::{self, Progress};
 
-/// How long a forwarded request may take in all.
+/// Overall timeout for a forwarded request.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The limit for requests that only look at the cluster. An operator may send them to find out why
-/// the controller does not answer.
+/// Timeout for read-only requests. An operator may send them to find out why the controller is not
+/// responding.
 const LOOK_LIMIT: Duration = Duration::from_secs(1);
 
 /// The version of this broker's own CreateTopics requests.
 const CREATE_VERSION: i16 = 7;
 
-/// Whether only the controller can answer `request`.
+/// Whether only the controller can handle `request`.
 pub(crate) fn needs_controller(request: &Request) -> bool {
     matches!(
         request.key(),
@@ -53,9 +53,9 @@ pub(crate) fn needs_controller(request: &Request) -> bool {
 }
 
 impl<R: Runtime> KafkaFrontend<R> {
-    /// Whether `request` must be answered by another node.
+    /// Whether `request` must be forwarded to the controller.
     pub(crate) fn forwards(&self, request: &Request) -> bool {
-        // Without a controller any node answers these with what it knows: an operator may be
+        // Without a controller, any node serves these from its local state: an operator may be
         // looking for the cause.
         let looks = matches!(
             request.key(),
@@ -66,9 +66,10 @@ impl<R: Runtime> KafkaFrontend<R> {
         !self.broker.is_alone() && needs && !self.broker.metadata().is_controller()
     }
 
-    /// Has the controller answer `frame`, a request of this `key`. `None`: there is no controller,
-    /// and this node may say so itself. The client's connection is closed if nobody knows whether
-    /// the request was carried out.
+    /// Forwards `frame`, a request with API key `key`, to the controller.
+    ///
+    /// Returns `None` if there is no controller; this node then builds the error response itself.
+    /// The client's connection is closed if the outcome of the request is unknown.
     pub(crate) async fn forward(
         self: &Arc<Self>,
         client: SocketAddr,
@@ -87,13 +88,13 @@ impl<R: Runtime> KafkaFrontend<R> {
         let reply = match self.broker.ask_controller(call, limit).await {
             Ok(PeerReply::Answer(answer)) if !answer.is_empty() => Reply::Now(vec![answer]),
             Ok(_) => Reply::Close,
-            // Tries again: by now there is another controller, or none, and then this node answers
-            // with what it knows. Boxed, because `dispatch` may call this function.
+            // Retry: by now there is a new controller, or none, in which case this node responds
+            // from its local state. Boxed, because `dispatch` may call this function.
             Err(_) if looks => Box::pin(dispatch(self, client, frame)).await,
             Err(AskError::NoController) => return None,
             Err(error) => {
                 self.broker.runtime().log(format_args!(
-                    "a request of {client} was not answered: {error}"
+                    "cannot forward a request from {client} to the controller: {error}"
                 ));
                 Reply::Close
             }
@@ -101,14 +102,14 @@ impl<R: Runtime> KafkaFrontend<R> {
         Some(reply)
     }
 
-    /// Answers a request that another node passed on.
+    /// Handles a request that another node forwarded.
     pub(crate) async fn answer_forwarded(
         self: &Arc<Self>,
         client: &str,
         frame: Bytes,
     ) -> PeerReply {
         let Ok(client) = client.parse() else {
-            let why = format!("{client:?} is no address");
+            let why = format!("{client:?} is not a valid address");
             return PeerReply::Refused(PeerRefusal::Impossible(why));
         };
         let mut reply = match decode_request(&frame) {
@@ -125,13 +126,13 @@ impl<R: Runtime> KafkaFrontend<R> {
                 };
                 match self.append_forwarded(&context, body).await {
                     Reply::Close => {
-                        let why = "a batch was refused".to_owned();
+                        let why = "a batch was rejected".to_owned();
                         return PeerReply::Refused(PeerRefusal::Impossible(why));
                     }
                     reply => reply,
                 }
             }
-            // Boxed: `dispatch` may ask other nodes in turn.
+            // Boxed: `dispatch` may forward the request in turn.
             _ => Box::pin(dispatch(self, client, frame)).await,
         };
         loop {
@@ -143,7 +144,8 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
     }
 
-    /// Appends what another node's client sent, after all that this node was passed before.
+    /// Appends a forwarded Produce request, after all requests that were forwarded to this node
+    /// earlier.
     async fn append_forwarded(
         self: &Arc<Self>,
         context: &Context<'_>,
@@ -161,7 +163,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         match produce::handle(self, context, request) {
             Progress::Appended(reply) => reply,
             appending => {
-                // Taken before the first wait, after which the node's next call starts.
+                // Acquired before the first await, after which the peer's next call starts.
                 let _place = place.unwrap_or_else(|| queue.join().0);
                 appending.appended().await
             }
@@ -169,14 +171,15 @@ impl<R: Runtime> KafkaFrontend<R> {
     }
 }
 
-/// Has the controller create topics, and waits until they are served. Errors are only logged:
-/// the caller looks into the metadata for the result.
+/// Creates topics through the controller and waits until they are served. Errors are only
+/// logged: the caller checks the metadata for the result.
 pub(crate) async fn make_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
     if broker.metadata().is_controller() || broker.is_alone() {
         if let Err(error) = broker.metadata().create_topics(topics, false).await {
-            broker
-                .runtime()
-                .log(format_args!("cannot make {} topics: {error}", topics.len()));
+            broker.runtime().log(format_args!(
+                "cannot create {} topics: {error}",
+                topics.len()
+            ));
         }
         return broker.act_everywhere().await;
     }
@@ -185,9 +188,10 @@ pub(crate) async fn make_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[N
         frame: create_frame(topics),
     };
     if let Err(error) = broker.ask_controller(call, LIMIT).await {
-        broker
-            .runtime()
-            .log(format_args!("cannot make {} topics: {error}", topics.len()));
+        broker.runtime().log(format_args!(
+            "cannot create {} topics: {error}",
+            topics.len()
+        ));
     }
     broker.act_on_changes().await;
 }
@@ -203,7 +207,7 @@ pub(super) fn joined(parts: &[Bytes]) -> Bytes {
     }
 }
 
-/// Encodes a request of this broker itself, without the length in front.
+/// Encodes a request that originates from this broker, without the length prefix.
 pub(super) fn frame_of(key: ApiKey, version: i16, request: &impl Encodable) -> Bytes {
     let header = WireHeader::default()
         .with_request_api_key(key as i16)

@@ -19,10 +19,10 @@ use queue::Queue;
 /// The state of forwarded Produce requests, in both directions.
 #[derive(Default)]
 pub(crate) struct Forwarding {
-    /// Bytes of forwarded Produce requests that have no answer yet.
+    /// Bytes of in-flight forwarded Produce requests.
     forwarded: Arc<AtomicUsize>,
-    /// The order of forwarded batches.
+    /// Keeps forwarded batches in order.
     lines: Arc<Mutex<Lines>>,
-    /// Produce requests of other nodes' clients that are being appended here.
+    /// Produce requests forwarded by other nodes that are being appended here.
     queue: Queue,
 }

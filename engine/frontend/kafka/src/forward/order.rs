@@ -1,8 +1,8 @@
-//! The order of producers' batches while this broker forwards some to other leaders: none overtakes
-//! an earlier one that the producer has to send again.
+//! Keeps each producer's batches in order while this broker forwards some to other leaders: no
+//! batch overtakes an earlier one that the producer must retry.
 //!
-//! The leader cannot always notice that: if it has forgotten a producer, it accepts any batch as
-//! the producer's next one (kafka rule 77).
+//! The leader cannot always detect such reordering: if it has no state for a producer, it accepts
+//! any sequence number (kafka rule 77).
 
 use std::collections::BTreeMap;
 
@@ -10,29 +10,32 @@ use highwater_log::Refused;
 use highwater_record::Producer;
 use highwater_types::{BrokerId, ProducerId};
 
-/// About how many pairs of producer and partition are remembered.
+/// Approximate limit on the number of tracked (producer, partition) pairs.
 const LINES_MAX: usize = 10_000;
 
-/// One producer's batches for one partition: topic by name and id, partition, producer.
+/// Identifies one producer's batches for one partition: topic name, topic id, partition, producer
+/// id.
 pub(super) type LineKey = (String, uuid::Uuid, i32, ProducerId);
 
-/// A leader, and the number of the link to it.
+/// A leader, and the id of the connection to it.
 pub(super) type Way = (BrokerId, u64);
 
-/// Forwarded batches without an answer, and refused ones that have to come again.
+/// Tracks in-flight forwarded batches, and rejected batches that must be retried.
 #[derive(Default)]
 pub(super) struct Lines(BTreeMap<LineKey, Line>);
 
 struct Line {
     way: Way,
     unanswered: usize,
-    /// The first refused batch, which the producer has to send again.
+    /// The first rejected batch, which the producer must retry.
     refused: Option<Refused>,
 }
 
 impl Lines {
-    /// Notes that the batches at `places` are sent over `way`. False: one of them would overtake an
-    /// earlier batch. Then none may be sent, and all have to come again ([`Lines::refuse`]).
+    /// Records that the given batches are sent over the given route.
+    ///
+    /// Returns false if one of them would overtake an earlier batch. Then none may be sent, and all
+    /// must be rejected with [`Lines::refuse`].
     pub(super) fn go(&mut self, places: &[(LineKey, Producer)], way: Way) -> bool {
         let may_go = |(key, place): &(LineKey, Producer)| {
             self.0.get(key).is_none_or(|line| {
@@ -52,8 +55,8 @@ impl Lines {
         true
     }
 
-    /// The batch at `place` has its answer, or will never have one. `is_written` is false if it was
-    /// refused or its fate is unknown.
+    /// Records that a batch has its response, or will never get one. `is_written` is false if it
+    /// was rejected or its outcome is unknown.
     pub(super) fn answered(&mut self, place: &(LineKey, Producer), is_written: bool) {
         if let Some(line) = self.0.get_mut(&place.0) {
             line.unanswered = line.unanswered.saturating_sub(1);
@@ -66,7 +69,7 @@ impl Lines {
         }
     }
 
-    /// The producers have to send the batches at `places` again.
+    /// Records that the producers must retry the given batches.
     pub(super) fn refuse(&mut self, places: &[(LineKey, Producer)]) {
         for (key, place) in places {
             let line = self.line(key, (BrokerId(0), 0));
@@ -79,7 +82,7 @@ impl Lines {
 
     fn line(&mut self, key: &LineKey, way: Way) -> &mut Line {
         if self.0.len() >= LINES_MAX && !self.0.contains_key(key) {
-            // Drops lines without open batches: their producers have not come again.
+            // Evict entries without in-flight batches: their producers have not retried.
             self.0.retain(|_, line| line.unanswered > 0);
         }
         let new = || Line {
@@ -110,11 +113,11 @@ mod tests {
     }
 
     #[test]
-    fn no_batch_overtakes_one_that_has_to_come_again() {
+    fn no_batch_overtakes_one_that_must_be_retried() {
         let (one, two) = ((BrokerId(1), 1), (BrokerId(1), 2));
         let mut lines = Lines::default();
         assert!(lines.go(&place(0), one) && lines.go(&place(1), one));
-        // The link breaks, and nobody has heard of it yet.
+        // The connection fails, and the failure has not been noticed yet.
         assert!(!lines.go(&place(2), two));
         lines.refuse(&place(2));
         lines.answered(&place(0)[0], false);
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_for_want_of_space_holds_up_those_behind_it() {
+    fn a_batch_rejected_for_lack_of_space_blocks_later_batches() {
         let way = (BrokerId(1), 1);
         let mut lines = Lines::default();
         lines.refuse(&place(5));
@@ -139,11 +142,11 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_never_comes_again_holds_nobody_up_for_ever() {
+    fn a_batch_that_is_never_retried_does_not_block_forever() {
         let way = (BrokerId(1), 1);
         let mut lines = Lines::default();
         lines.refuse(&place(5));
-        // It was written by another way, and the producer has gone on.
+        // The batch was written over another route, and the producer has moved on.
         let refused = (900..).take_while(|sequence| {
             let goes = lines.go(&place(*sequence), way);
             if !goes {

@@ -1,6 +1,6 @@
-//! Forwards Produce requests to the partitions' leaders, if the setting `forward_writes` is on.
+//! Forwards Produce requests to the partition leaders when `forward_writes` is enabled.
 //!
-//! A request is split by leader. The parts are sent in the order in which the requests came, so
+//! A request is split by leader. The parts are sent in the order in which the requests arrived, so
 //! that an idempotent producer's batches stay in sequence.
 
 use std::collections::BTreeMap;
@@ -34,27 +34,27 @@ use crate::dispatch::{Reply, encoded};
 use crate::error_code::ResponseError;
 use crate::handlers::produce;
 
-/// How much longer than the producer's own timeout another leader may take to answer.
+/// How much longer than the producer's own timeout a remote leader may take to respond.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The most bytes of forwarded requests without an answer: heartbeats share their connections and
-/// wait behind them. A larger request is forwarded only while there is no other.
+/// Limit on the bytes of in-flight forwarded requests: heartbeats share their connections and queue
+/// behind them. A larger request is forwarded only while no other is in flight.
 const FORWARDED_BYTES_MAX: usize = 8 << 20;
 
-/// What each forwarded request counts for at least, which limits their number.
+/// The minimum size charged for each forwarded request, which bounds their number.
 const FORWARDED_BYTES_MIN: usize = 8 << 10;
 
-/// How often an acks=0 request checks whether there is room to forward more.
+/// How often an acks=0 request checks whether there is capacity to forward more.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 
-/// The number of the way to this broker itself, which has no link.
+/// Connection id for batches that are appended locally instead of forwarded.
 const HERE: u64 = 0;
 
-/// The share of one forwarded request in [`FORWARDED_BYTES_MAX`], given back when this is dropped.
+/// One forwarded request's share of [`FORWARDED_BYTES_MAX`], released on drop.
 struct Held(Arc<AtomicUsize>, usize);
 
 impl Held {
-    /// A share for `bytes`; `None` while too much is forwarded already.
+    /// Reserves `bytes`. Returns `None` if that would exceed the limit.
     fn take(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
         let bytes = bytes.max(FORWARDED_BYTES_MIN);
         let before = all.fetch_add(bytes, Ordering::Relaxed);
@@ -69,13 +69,13 @@ impl Drop for Held {
     }
 }
 
-/// Batches on their way. The producer may disconnect before the answer comes, so their outcome is
-/// noted when this is dropped.
+/// In-flight batches. The producer may disconnect before the response arrives, so their outcome is
+/// recorded on drop.
 struct Sent {
     lines: Arc<Mutex<Lines>>,
-    /// Each with whether it is written.
+    /// Each batch, and whether it was written.
     places: Vec<((LineKey, Producer), bool)>,
-    /// The share of batches that are forwarded.
+    /// The memory reservation, if the batches are forwarded.
     _held: Option<Held>,
 }
 
@@ -134,8 +134,9 @@ impl<R: Runtime> KafkaFrontend<R> {
             .leader
     }
 
-    /// Appends to the partitions that this broker leads and forwards the rest. Returns when the one
-    /// is appended and the other is sent; the producer's next request must wait for that.
+    /// Appends to the partitions that this broker leads and forwards the rest. Returns once the
+    /// local parts are appended and the others are sent; the producer's next request must wait
+    /// until then.
     pub(crate) async fn write(
         self: &Arc<Self>,
         context: &Context<'_>,
@@ -177,7 +178,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             let topics = order.into_iter().map(|(name, id, partitions)| {
                 let of = |index: i32| {
                     let answer = answers.remove(&(name.to_string(), id, index));
-                    // The leader gave no answer: the producer has to try again.
+                    // No response from the leader: the producer must retry.
                     answer.unwrap_or_else(|| {
                         PartitionProduceResponse::default()
                             .with_index(index)
@@ -197,8 +198,8 @@ impl<R: Runtime> KafkaFrontend<R> {
         }))
     }
 
-    /// Appends a part of a request here. These batches keep the same order as forwarded ones: if the
-    /// leadership moves away, the next leader must not get the batches that follow before them.
+    /// Appends part of a request locally. These batches are ordered together with forwarded ones:
+    /// if the leadership moves, later batches must not reach the new leader before them.
     async fn write_part(self: &Arc<Self>, context: &Context<'_>, part: ProduceRequest) -> Part {
         let (places, lines) = (places_of(&part), Arc::clone(&self.forwarding.lines));
         {
@@ -223,10 +224,11 @@ impl<R: Runtime> KafkaFrontend<R> {
         })
     }
 
-    /// Like [`KafkaFrontend::write`], for a producer that wants no answer (acks=0). Returns when
-    /// everything is appended or refused, and the connection reads its next request only then.
-    /// Otherwise nothing would slow such a producer down, and what it sent right before it
-    /// disconnected would be lost.
+    /// Like [`Broker::write`], for a Produce request with acks=0.
+    ///
+    /// Returns once every batch is appended or rejected, and only then does the connection read its
+    /// next request. Otherwise such a producer would get no backpressure, and the batches that it
+    /// sent just before disconnecting would be lost.
     async fn write_unanswered(
         self: &Arc<Self>,
         context: &Context<'_>,
@@ -306,7 +308,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         })
     }
 
-    /// Splits the request by leader. The part without a leader is answered by this broker.
+    /// Splits the request by leader. This broker handles the part for partitions without a leader.
     fn split(&self, request: ProduceRequest) -> BTreeMap<Option<BrokerId>, ProduceRequest> {
         let mut parts: BTreeMap<Option<BrokerId>, ProduceRequest> = BTreeMap::new();
         let mut empty = request;
@@ -346,7 +348,7 @@ fn places_of(part: &ProduceRequest) -> Vec<(LineKey, Producer)> {
     places
 }
 
-/// The bytes of a reply, once it is known.
+/// Awaits a reply and returns its bytes, if it has any.
 async fn settled(mut reply: Reply) -> Option<Bytes> {
     loop {
         match reply {
@@ -357,7 +359,7 @@ async fn settled(mut reply: Reply) -> Option<Bytes> {
     }
 }
 
-/// Decodes the answer to a Produce request from its frame.
+/// Decodes a Produce response from its frame.
 fn decoded(version: i16, mut frame: Bytes) -> Option<ProduceResponse> {
     if frame.len() < FRAME_LEN_BYTES {
         return None;

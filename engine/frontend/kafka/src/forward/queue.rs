@@ -1,21 +1,21 @@
-//! Keeps forwarded Produce requests in their order while one of them lets other tasks run.
+//! Keeps forwarded Produce requests in order while one of them yields to other tasks.
 //!
-//! A node's next call starts when the one before waits for the first time. Most requests are
-//! appended by then and leave no trace here. One that is not takes a place, and later ones wait
-//! behind it: otherwise a producer's next batch would overtake.
+//! A peer's next call starts when the previous one first awaits. Most requests are appended by then
+//! and never enter the queue. One that is not takes a ticket, and later requests wait for it;
+//! otherwise a producer's next batch would overtake it.
 
 use std::sync::Mutex;
 
 use highwater_runtime::task::oneshot;
 
-/// The requests that are being appended. All tasks that use it run on one core.
+/// FIFO queue of the requests that are being appended. All tasks that use it run on one core.
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Ready when the last of them has given its place back.
+    /// Resolves when the last request in the queue releases its ticket.
     last: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
-/// A place in the [`Queue`], given back when this is dropped.
+/// A position in the [`Queue`], released on drop.
 pub(super) struct Place {
     _end: oneshot::Sender<()>,
 }
@@ -28,8 +28,8 @@ impl Queue {
         last.as_mut().is_some_and(is_open)
     }
 
-    /// Takes the last place. Await the receiver, if there is one, before anything is appended; that
-    /// it reports a dropped sender means that the place in front was given back.
+    /// Joins the end of the queue. Await the returned receiver, if any, before appending: it
+    /// resolves with `Canceled` when the preceding ticket is released.
     pub fn join(&self) -> (Place, Option<oneshot::Receiver<()>>) {
         let (end, ended) = oneshot::channel();
         let mut last = self.last.lock().expect("no panic holds this lock");

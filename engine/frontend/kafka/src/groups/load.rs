@@ -1,4 +1,4 @@
-//! Reading a partition of `__consumer_offsets` from its start to its end.
+//! Loads a group coordinator's state by replaying its `__consumer_offsets` partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,37 +14,37 @@ use highwater_types::{Offset, Position, TopicId};
 
 use super::Slot;
 
-/// Bytes of one read.
+/// Maximum number of bytes per read.
 const READ_BYTES: usize = 1 << 20;
 
-/// How long to wait for a partition that recovers.
+/// Retry interval while the partition is recovering.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How long to wait for a damaged segment to be repaired.
+/// Retry interval while a corrupt segment is being repaired.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
-/// Why records could not be read.
+/// An error while loading group records.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
     /// The log cannot be read.
     #[error(transparent)]
     Log(#[from] OffsetError),
-    /// Stored records are damaged.
+    /// Stored records are corrupt.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
-    /// A record is not one of groups, or a newer version wrote it.
+    /// A record is not a group record, or was written by a newer version.
     #[error("at offset {offset}: {error}")]
     Record {
         /// The record's offset.
         offset: Offset,
-        /// What is wrong with it.
+        /// The decoding error.
         error: RecordError,
     },
 }
 
 impl<R: Runtime> Slot<R> {
-    /// Reads all records in a task of its own, then serves groups. `known` are the topics that
-    /// exist: offsets of others are deleted. `None` deletes none.
+    /// Spawns a task that replays all records and then starts serving groups. `known` holds the
+    /// existing topics; offsets of other topics are deleted. With `None`, no offsets are deleted.
     pub(super) fn load(self: &Arc<Self>, known: Option<BTreeSet<TopicId>>) {
         let slot = Arc::clone(self);
         self.runtime.spawn("group-load", async move {
@@ -53,7 +53,7 @@ impl<R: Runtime> Slot<R> {
                 Ok(None) => {}
                 Err(error) => {
                     slot.failed();
-                    slot.log(format_args!("groups are not served: {error}"));
+                    slot.log(format_args!("cannot load consumer groups: {error}"));
                 }
             }
         });
@@ -69,8 +69,8 @@ impl<R: Runtime> Slot<R> {
         let finish = |config, now| {
             let coordinator = replay.finish(config, now);
             if let Some(known) = known {
-                // Before groups are served: later commits may be for topics that are newer than
-                // `known`.
+                // Must happen before groups are served: later commits may be for topics that are
+                // newer than `known`.
                 gone = coordinator.topics();
                 gone.retain(|id| !known.contains(id));
             }
@@ -84,18 +84,20 @@ impl<R: Runtime> Slot<R> {
         }
     }
 
-    /// Logs `error` once, waits, and returns what a new start of the replay needs: the error may
-    /// pass, and until then no group is served.
+    /// Logs `error` once, backs off, and returns the initial state for restarting the replay. The
+    /// error may be transient; no group is served meanwhile.
     async fn begin_anew(&self, error: &LoadError, told: &mut bool) -> (Replay, usize, Offset) {
         if !std::mem::replace(told, true) {
-            self.log(format_args!("groups wait, and are read again: {error}"));
+            self.log(format_args!(
+                "restarting the load of consumer groups: {error}"
+            ));
         }
         self.runtime.sleep(REPAIR_PAUSE).await;
         (Replay::default(), 0, self.partition.offsets().start)
     }
 
-    /// Reads all records up to the log end, and waits until they are committed. `None` when the
-    /// partition is no longer served here.
+    /// Replays all records up to the log end offset, waiting for them to be committed. Returns
+    /// `None` if this broker no longer serves the partition.
     async fn replay(&self) -> Result<Option<(Replay, usize)>, LoadError> {
         let mut replay = Replay::default();
         let (mut read_bytes, mut told) = (0, false);
@@ -111,7 +113,7 @@ impl<R: Runtime> Slot<R> {
             match self.partition.status() {
                 Status::Online => {}
                 Status::Offline(_) => {
-                    // Recovery may cut what was read: begin again.
+                    // Recovery may truncate records that were already replayed, so start over.
                     (replay, read_bytes) = (Replay::default(), 0);
                     self.runtime.sleep(PAUSE).await;
                     from = self.partition.offsets().start;
@@ -129,29 +131,32 @@ impl<R: Runtime> Slot<R> {
                     self.runtime.sleep(PAUSE).await;
                     continue;
                 }
-                // A disk that fails a read may serve the next one; giving up would leave the
-                // groups unserved until the next start.
+                // A failed disk read may succeed on retry. Giving up would leave the groups
+                // unavailable until the next restart.
                 Err(OffsetError::Log(ReadError::Disk(error))) => {
-                    self.log(format_args!("reading groups, will try again: {error}"));
+                    self.log(format_args!(
+                        "cannot load consumer groups, retrying: {error}"
+                    ));
                     self.runtime.sleep(PAUSE).await;
                     continue;
                 }
-                // A sealed segment is damaged. It is copied anew from another replica, and read
-                // then.
+                // A sealed segment is corrupt. Retry after it has been repaired from another
+                // replica.
                 Err(error @ OffsetError::Damaged(_)) => {
                     if !std::mem::replace(&mut told, true) {
-                        self.log(format_args!("groups wait until that is done: {error}"));
+                        self.log(format_args!("group loading waits for a repair: {error}"));
                     }
                     self.runtime.sleep(REPAIR_PAUSE).await;
                     continue;
                 }
-                // No other replica has the damaged records.
+                // No other replica can supply the corrupt records.
                 Err(
                     error @ OffsetError::Log(ReadError::Corrupt { .. } | ReadError::Missing { .. }),
                 ) if !self.partition.has_others() => {
                     return Err(error.into());
                 }
-                // The log may start elsewhere by now, or its leadership is about to end.
+                // The log start offset may have changed, or this broker is about to lose
+                // leadership.
                 Err(error) => {
                     let error = LoadError::Log(error);
                     (replay, read_bytes, from) = self.begin_anew(&error, &mut told).await;
@@ -167,7 +172,7 @@ impl<R: Runtime> Slot<R> {
                 match apply(&mut replay, &bytes) {
                     Ok(end) => from = end.max(from),
                     Err(LoadError::Corrupt(error)) if self.partition.has_others() => {
-                        // The replay may have taken some of these records already: it starts over.
+                        // Some of these records may have been applied already, so start over.
                         self.partition.suspect_at(from);
                         let error = LoadError::Corrupt(error);
                         (replay, read_bytes, from) = self.begin_anew(&error, &mut told).await;
@@ -175,12 +180,12 @@ impl<R: Runtime> Slot<R> {
                     }
                     Err(error) => return Err(error),
                 }
-                // Lets other tasks of this core run.
+                // Yield to other tasks on this core.
                 self.runtime.sleep(Duration::ZERO).await;
             } else if from >= offsets.end {
                 return Ok(Some((replay, read_bytes)));
             } else {
-                // Records that recovery found are committed once they are synced.
+                // Recovered records are committed only after an fsync.
                 self.partition.sync_now().await;
                 if self.partition.offsets().high_watermark <= from {
                     self.runtime.sleep(PAUSE).await;
@@ -191,7 +196,7 @@ impl<R: Runtime> Slot<R> {
     }
 }
 
-/// Hands the records of `stored` batches to `replay`; returns the offset after the last one.
+/// Applies the records of the `stored` batches to `replay`. Returns the offset after the last one.
 fn apply(replay: &mut Replay, stored: &Bytes) -> Result<Offset, LoadError> {
     let (mut at, mut end) = (0, Offset::ZERO);
     while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64))? {

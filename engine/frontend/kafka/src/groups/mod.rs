@@ -1,8 +1,8 @@
-//! Consumer groups in the broker: one coordinator for each partition of `__consumer_offsets`.
+//! The broker's group coordinators, one per partition of `__consumer_offsets`.
 //!
-//! A group belongs to the partition that its name hashes to. Coordinators are pure state machines.
-//! This module appends their records, waits for the disk, keeps their timers and sends their
-//! answers.
+//! A group belongs to the partition that its id hashes to. Coordinators are pure state machines;
+//! this module appends their records, waits for durability, runs their timers and delivers their
+//! responses. Kafka: CoordinatorRuntime.
 
 mod load;
 mod shard;
@@ -19,11 +19,11 @@ pub(crate) use shard::Slot;
 
 use crate::error_code::ResponseError;
 
-/// The topic's `segment.bytes`: small, because only whole segments can be deleted.
+/// `segment.bytes` of `__consumer_offsets`. It is small because only whole segments can be deleted.
 const SEGMENT_BYTES: &str = "16777216";
 
-/// How often a request tries to make the topic, or looks whether another request has made it, and
-/// the pause in between.
+/// How many times a request tries to create `__consumer_offsets`, or checks whether another request
+/// has created it, and the backoff between attempts.
 const MAKE_ATTEMPTS: usize = 20;
 const MAKE_PAUSE: Duration = Duration::from_millis(25);
 
@@ -32,11 +32,11 @@ pub(crate) struct Groups<R: Runtime> {
     coordinators: Mutex<Coordinators<R>>,
 }
 
-/// The coordinators of one `__consumer_offsets`.
+/// The coordinators for one `__consumer_offsets` topic id.
 struct Coordinators<R: Runtime> {
     topic: TopicId,
-    /// By partition, each with the leader epoch in which it serves; `None` where this broker does
-    /// not lead.
+    /// Indexed by partition, each with the leader epoch it was opened in. `None` where this broker
+    /// is not the leader.
     slots: Vec<Option<(LeaderEpoch, Arc<Slot<R>>)>>,
 }
 
@@ -52,11 +52,11 @@ impl<R: Runtime> Default for Groups<R> {
 }
 
 impl<R: Runtime> Groups<R> {
-    /// Follows the metadata: loads the groups of each partition of `__consumer_offsets` that this
-    /// broker leads now, and closes those of partitions that others lead.
+    /// Applies leadership changes: loads the groups of each `__consumer_offsets` partition that
+    /// this broker now leads, and closes the coordinators of the other partitions.
     pub(crate) fn follow_leaderships(&self, broker: &Broker<R>) {
         let mut coordinators = self.lock();
-        // Asked under the lock: a stop that begins now closes what is opened here.
+        // Checked under the lock, so that a concurrent shutdown closes any coordinator opened here.
         if !broker.is_stopping() {
             coordinators.follow_leaderships(broker);
         }
@@ -66,28 +66,28 @@ impl<R: Runtime> Groups<R> {
         self.coordinators.lock().expect("no panic holds this lock")
     }
 
-    /// The coordinators, in line with the current leaderships.
+    /// Locks the coordinators after applying any leadership changes.
     ///
     /// # Errors
-    /// The wire error for the client: another broker coordinates its group, or may do so.
+    /// The error code for the client, if another broker coordinates its group or may do so.
     fn opened(&self, broker: &Broker<R>) -> Result<MutexGuard<'_, Coordinators<R>>, ResponseError> {
         let mut coordinators = self.lock();
-        // Asked under the lock: a stop that begins now closes what is opened here.
+        // Checked under the lock, so that a concurrent shutdown closes any coordinator opened here.
         if broker.is_stopping() {
             return Err(ResponseError::NotCoordinator);
         }
         if broker.may_be_deposed() {
-            broker.runtime().mark("group.may-be-deposed");
+            broker.runtime().mark("group.lease-expired");
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         coordinators.follow_leaderships(broker);
         Ok(coordinators)
     }
 
-    /// The coordinator of `group`; `None` while there is no `__consumer_offsets`.
+    /// Returns the coordinator of `group`; `None` if `__consumer_offsets` does not exist yet.
     ///
     /// # Errors
-    /// The wire error for the client: look again later.
+    /// The error code for the client, which should look up the coordinator again later.
     pub(crate) fn slot(
         &self,
         broker: &Broker<R>,
@@ -104,8 +104,8 @@ impl<R: Runtime> Groups<R> {
         }
     }
 
-    /// The coordinator of `group`, for requests that will write: makes `__consumer_offsets` if it
-    /// is missing.
+    /// Returns the coordinator of `group` for a request that writes. Creates `__consumer_offsets`
+    /// if it is missing.
     ///
     /// # Errors
     /// As [`Groups::slot`].
@@ -118,7 +118,7 @@ impl<R: Runtime> Groups<R> {
             if let Some(slot) = self.slot(broker, group)? {
                 return Ok(slot);
             }
-            // Another request may be making it: then it is there in a moment.
+            // Another request may be creating the topic, in which case it will exist shortly.
             if !make_topic(broker).await {
                 broker.runtime().sleep(MAKE_PAUSE).await;
             }
@@ -127,10 +127,10 @@ impl<R: Runtime> Groups<R> {
             .ok_or(ResponseError::CoordinatorNotAvailable)
     }
 
-    /// Every coordinator that this broker has.
+    /// Returns all coordinators on this broker.
     ///
     /// # Errors
-    /// As [`Groups::slot`], when one should be here and is missing.
+    /// As [`Groups::slot`], if a coordinator that belongs on this broker is unavailable.
     pub(crate) fn slots(&self, broker: &Broker<R>) -> Result<Vec<Arc<Slot<R>>>, ResponseError> {
         let coordinators = self.opened(broker)?;
         let slots = coordinators.slots.iter().enumerate();
@@ -150,7 +150,8 @@ impl<R: Runtime> Groups<R> {
         slots.iter().for_each(|slot| slot.topics_deleted(vec![id]));
     }
 
-    /// Notes whether this broker may be deposed: then every request of a group is refused.
+    /// Records whether this broker's lease has expired. While it has, every group request is
+    /// rejected.
     pub(crate) fn cut_off(&self, is_cut_off: bool) {
         let slots = self.open_slots();
         slots.iter().for_each(|slot| slot.cut_off(is_cut_off));
@@ -162,14 +163,14 @@ impl<R: Runtime> Groups<R> {
         slots.map(|(_, slot)| Arc::clone(slot)).collect()
     }
 
-    /// The broker stops: ends all coordinators, and with them every request that waits.
+    /// Closes all coordinators at shutdown, which fails every pending request.
     pub(crate) fn close(&self) {
         self.lock().end();
     }
 }
 
 impl<R: Runtime> Coordinators<R> {
-    /// Opens and ends coordinators as the topic and its leaders have changed.
+    /// Opens and closes coordinators to match the current topic and its partition leaders.
     fn follow_leaderships(&mut self, broker: &Broker<R>) {
         let catalog = broker.catalog();
         let Some(topic) = catalog.named(OFFSETS_TOPIC) else {
@@ -185,14 +186,14 @@ impl<R: Runtime> Coordinators<R> {
         for (at, (slot, place)) in self.slots.iter_mut().zip(&topic.partitions).enumerate() {
             let led = place.here().filter(|partition| partition.is_leader());
             let led = led.map(|partition| (partition.epoch(), partition));
-            // Partitions apply metadata one after the other, which may take long: if metadata has a
-            // newer epoch, another broker may lead by now.
+            // Partitions apply metadata sequentially, which can be slow. If the metadata has a
+            // newer epoch, another broker may already be the leader.
             let newest = states.and_then(|topic| Some(topic.partitions.get(at)?.leader_epoch));
             let led = led.filter(|(epoch, _)| newest.is_none_or(|newest| newest <= *epoch));
             if slot.as_ref().map(|(epoch, _)| *epoch) == led.map(|(epoch, _)| epoch) {
                 continue;
             }
-            // Another leader may have changed the log: a new coordinator reads it again.
+            // Another leader may have changed the log, so a new coordinator reloads it.
             if let Some((_, lost)) = slot.take() {
                 lost.lost();
             }
@@ -200,7 +201,7 @@ impl<R: Runtime> Coordinators<R> {
         }
     }
 
-    /// Ends every coordinator.
+    /// Closes every coordinator.
     fn end(&mut self) {
         let slots = self.slots.drain(..).flatten();
         slots.for_each(|(_, slot)| slot.lost());
@@ -208,7 +209,8 @@ impl<R: Runtime> Coordinators<R> {
     }
 }
 
-/// Why partition `at` has no coordinator here: another broker leads it, or it cannot be opened.
+/// Returns the error for partition `at` having no local coordinator: another broker leads it, or
+/// its log cannot be opened.
 fn absent<R: Runtime>(broker: &Broker<R>, at: usize) -> ResponseError {
     let catalog = broker.catalog();
     let place = catalog
@@ -220,18 +222,17 @@ fn absent<R: Runtime>(broker: &Broker<R>, at: usize) -> ResponseError {
     }
 }
 
-/// The broker that coordinates `group`: the leader of its partition. Makes `__consumer_offsets` if
-/// it is missing.
+/// Returns the coordinator of `group`: the leader of its `__consumer_offsets` partition. Creates
+/// the topic if it is missing.
 ///
 /// # Errors
-/// The wire error for the client: ask again later.
+/// The error code for the client, which should retry later.
 pub(crate) async fn coordinator_of<R: Runtime>(
     broker: &Arc<Broker<R>>,
     group: &str,
 ) -> Result<BrokerId, ResponseError> {
     if broker.may_be_deposed() {
-        // This broker's metadata may be old: the client is sent to another broker, which knows
-        // more.
+        // This broker's metadata may be stale, so direct the client to another broker.
         let (state, me) = (broker.metadata().state(), broker.metadata().broker());
         let topic = state.topic(OFFSETS_TOPIC);
         let partition =
@@ -260,7 +261,7 @@ pub(crate) async fn coordinator_of<R: Runtime>(
     Err(ResponseError::CoordinatorNotAvailable)
 }
 
-/// Makes `__consumer_offsets`; false when it is still missing.
+/// Creates `__consumer_offsets`. Returns `false` if it still does not exist.
 async fn make_topic<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
     let partitions = i32::try_from(broker.settings().offsets_topic_partitions).unwrap_or(1);
     let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
@@ -274,7 +275,7 @@ async fn make_topic<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
     broker.metadata().state().topic(OFFSETS_TOPIC).is_some()
 }
 
-/// As many replicas as the setting says, or as there are brokers.
+/// Returns the configured replication factor, capped at the number of unfenced brokers.
 fn replication<R: Runtime>(broker: &Broker<R>) -> i16 {
     let state = broker.metadata().state();
     let brokers = state.brokers().filter(|broker| !broker.fenced).count();
@@ -282,8 +283,8 @@ fn replication<R: Runtime>(broker: &Broker<R>) -> i16 {
     i16::try_from(wanted.min(brokers).max(1)).unwrap_or(i16::MAX)
 }
 
-/// The partition of `__consumer_offsets` that keeps `group`: Kafka's own mapping, Java's hash of
-/// the name without its sign.
+/// Returns the `__consumer_offsets` partition of `group`. As in Kafka, this is Java's `hashCode` of
+/// the group id with the sign bit cleared, modulo the partition count.
 fn partition_of(group: &str, partition_count: usize) -> usize {
     let hash = group.encode_utf16().fold(0u32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(u32::from(unit))
@@ -296,7 +297,7 @@ mod tests {
     use super::partition_of;
 
     #[test]
-    fn groups_stay_where_kafka_puts_them() {
+    fn groups_map_to_the_same_partitions_as_in_kafka() {
         // "group".hashCode() and "my-group".hashCode() in Java.
         assert_eq!(partition_of("group", usize::MAX), 98_629_247);
         assert_eq!(partition_of("", 50), 0);

@@ -1,4 +1,4 @@
-//! Runs one group coordinator on its partition: hands it events under a lock and carries out its
+//! Drives the group coordinator of one partition: passes it events under a lock and executes its
 //! effects in order.
 
 mod journal;
@@ -20,36 +20,36 @@ use highwater_types::{Offset, TopicId};
 
 use crate::error_code::ResponseError;
 
-/// How long to wait for followers when old records are deleted. A slower one deletes them later.
+/// How long to wait for followers when deleting old records. A slower follower deletes them later.
 const TRIM_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a client waits for its change to become durable. Kafka's `offsets.commit.timeout.ms`.
+/// How long a request waits for its change to become durable. Kafka: `offsets.commit.timeout.ms`.
 const WRITE_LIMIT: Duration = Duration::from_secs(5);
 
-/// The whole state is written again, and older records are deleted, once the log has grown by this
-/// much and by twice the size of the last such rewrite.
+/// The full state is rewritten to the log, and older records are deleted, once the log has grown by
+/// both this many bytes and twice the size of the previous rewrite.
 const GROWTH_BYTES_MIN: usize = 8 << 20;
 
-/// One coordinator with its partition.
+/// A group coordinator and its `__consumer_offsets` partition. Kafka: GroupCoordinatorShard.
 pub(crate) struct Slot<R: Runtime> {
     pub(super) runtime: R,
     pub(super) partition: Arc<Partition<R>>,
     state: Mutex<State>,
 }
 
-/// Whether groups are served.
+/// The lifecycle state of a coordinator.
 #[expect(
     clippy::large_enum_variant,
-    reason = "one a partition of the groups' topic, nearly always ready"
+    reason = "one per __consumer_offsets partition, and nearly always Ready"
 )]
 enum Phase {
-    /// The records are being read. No group is served before all are read.
+    /// The log is being replayed. No group is served until the replay completes.
     Loading,
     /// Groups are served.
     Ready(Coordinator),
-    /// The records cannot be read; the operator was told.
+    /// The log cannot be loaded; the error has been logged.
     Failed,
-    /// The partition is no longer served here.
+    /// This broker no longer serves the partition.
     Gone,
 }
 
@@ -58,28 +58,29 @@ struct State {
     config: Config,
     tokens: u64,
     waiting: BTreeMap<Token, oneshot::Sender<Answer>>,
-    /// Appends that wait for the disk, in the order of the log.
+    /// Appends that are waiting to become durable, in log order.
     acks: VecDeque<(AppendId, oneshot::Receiver<Result<(), AckError>>)>,
-    /// A task waits for the first of `acks`.
+    /// Whether a task is awaiting the first of `acks`.
     acking: bool,
     /// The first offset of each append that is not durable yet.
     bases: BTreeMap<AppendId, Offset>,
-    /// Bytes that were appended since the last rewrite began, or read at the start, and that
-    /// rewrite's size.
+    /// Bytes appended since the last rewrite began (or read while loading), and the size of that
+    /// rewrite.
     grown_bytes: usize,
     rewrite_bytes: usize,
-    /// A rewrite is not durable yet.
+    /// Whether a rewrite has started and is not durable yet.
     is_rewriting: bool,
-    /// No request reaches this coordinator: this broker may be deposed. No session ends meanwhile.
+    /// Whether the broker's lease has expired. If so, no request reaches this coordinator and no
+    /// member session expires.
     is_cut_off: bool,
-    /// When the timer task wakes, in monotonic milliseconds, and how to wake it before.
+    /// When the timer task next wakes, in monotonic milliseconds, and a sender to wake it earlier.
     sleeps_until_ms: u64,
     wake: Option<oneshot::Sender<()>>,
     timing: bool,
 }
 
 impl<R: Runtime> Slot<R> {
-    /// Starts a coordinator for `partition`. It serves groups once it has read the partition's
+    /// Starts a coordinator for `partition`. It serves groups once it has loaded the partition's
     /// records.
     pub(super) fn open(broker: &Broker<R>, partition: &Arc<Partition<R>>) -> Arc<Self> {
         let slot = Arc::new(Self {
@@ -104,13 +105,13 @@ impl<R: Runtime> Slot<R> {
         });
         let offsets = partition.offsets();
         if offsets.start == offsets.end {
-            // Nothing to read: groups are served at once, and the first member of a new cluster
-            // need not retry.
+            // Nothing to load: serve groups immediately, so that the first member in a new cluster
+            // does not have to retry.
             slot.ready(|config, now| Replay::default().finish(config, now), 0);
         } else {
             let state = broker.metadata().state();
             let known = state.topics().map(|topic| topic.id).collect();
-            // A lone broker's metadata may be an older copy that lacks topics.
+            // A single-node broker's metadata may be an older copy that lacks some topics.
             slot.load((!broker.is_alone()).then_some(known));
         }
         slot
@@ -120,10 +121,10 @@ impl<R: Runtime> Slot<R> {
         self.state.lock().expect("no panic holds this lock")
     }
 
-    /// Hands a request to the coordinator and waits for its answer.
+    /// Submits a request to the coordinator and waits for its response.
     ///
     /// # Errors
-    /// The wire error: the client must ask again, or find another coordinator.
+    /// The error code for the client, which must retry or find another coordinator.
     pub(crate) async fn ask(
         self: &Arc<Self>,
         broker: &Broker<R>,
@@ -146,13 +147,13 @@ impl<R: Runtime> Slot<R> {
             .map_err(|oneshot::Canceled| ResponseError::NotCoordinator)
     }
 
-    /// As [`Slot::ask`], for a change that is answered once it is durable. While too few replicas
-    /// follow that may never happen, and a client that waits cannot send heartbeats: it waits for
-    /// [`WRITE_LIMIT`].
+    /// Like [`Slot::ask`], for a write that completes once it is durable. Times out after
+    /// [`WRITE_LIMIT`]: with too few in-sync replicas the write may never complete, and a waiting
+    /// client cannot send heartbeats.
     ///
     /// # Errors
-    /// As [`Slot::ask`]; after [`ResponseError::CoordinatorNotAvailable`] the change may still
-    /// happen.
+    /// As [`Slot::ask`]. After [`ResponseError::CoordinatorNotAvailable`] the write may still take
+    /// effect.
     pub(crate) async fn change(
         self: &Arc<Self>,
         broker: &Broker<R>,
@@ -173,15 +174,16 @@ impl<R: Runtime> Slot<R> {
 
     /// Deletes the offsets that were committed for deleted topics.
     pub(super) fn topics_deleted(self: &Arc<Self>, topics: Vec<TopicId>) {
-        // Ignored while the records are being read. What is left then belongs to a topic id that
-        // does not come again, and goes when the records are read next.
+        // Ignored while loading. Any offsets left behind belong to a topic id that is never reused,
+        // and are deleted at the next load.
         self.event(Event::TopicsDeleted(topics));
     }
 
-    /// The partition is no longer served here.
+    /// Closes the coordinator, because this broker no longer serves the partition.
     pub(super) fn lost(self: &Arc<Self>) {
         let mut state = self.lock();
-        // Under one lock: no request may reach a coordinator that has just forgotten its groups.
+        // Hold the lock throughout: no request may reach a coordinator that has just dropped its
+        // groups.
         if matches!(state.phase, Phase::Ready(_)) {
             self.run(&mut state, Event::Lost);
         }
@@ -191,9 +193,9 @@ impl<R: Runtime> Slot<R> {
         state.wake = None;
     }
 
-    /// The records were read: groups are served from now on.
+    /// Starts serving groups after loading.
     ///
-    /// Answers false when the partition is no longer served here.
+    /// Returns `false` if this broker no longer serves the partition.
     pub(super) fn ready(
         self: &Arc<Self>,
         make: impl FnOnce(Config, Now) -> Coordinator,
@@ -217,7 +219,7 @@ impl<R: Runtime> Slot<R> {
         true
     }
 
-    /// The records cannot be read, and reading them again would not help.
+    /// Marks the load as permanently failed.
     pub(super) fn failed(&self) {
         let mut state = self.lock();
         if matches!(state.phase, Phase::Loading) {
@@ -225,12 +227,13 @@ impl<R: Runtime> Slot<R> {
         }
     }
 
-    /// Whether the records are still being read.
+    /// Whether the coordinator is still loading.
     pub(super) fn is_loading(&self) -> bool {
         matches!(self.lock().phase, Phase::Loading)
     }
 
-    /// Hands the coordinator an event that has no answer. Ignored unless groups are served.
+    /// Passes the coordinator an event that has no response. Ignored unless groups are being
+    /// served.
     pub(super) fn event(self: &Arc<Self>, event: Event) {
         let mut state = self.lock();
         if matches!(state.phase, Phase::Ready(_)) {
@@ -246,7 +249,7 @@ impl<R: Runtime> Slot<R> {
         }
     }
 
-    /// Handles `event`, carries out its effects, and handles the events that follow from them.
+    /// Handles `event`, executes its effects, and handles any resulting events.
     fn run(self: &Arc<Self>, state: &mut State, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
@@ -260,7 +263,7 @@ impl<R: Runtime> Slot<R> {
                 None
             };
             let rewrites = matches!(event, Event::Rewrite);
-            // Afterwards the coordinator has no groups. A rewrite would replace the log by nothing.
+            // After this event the coordinator has no groups, so a rewrite would erase the log.
             let is_over = matches!(event, Event::Lost);
             coordinator.handle(self.now(), event, &mut effects);
             for effect in effects {
@@ -273,7 +276,7 @@ impl<R: Runtime> Slot<R> {
                 // Only the rewrite was appended since the check below.
                 state.rewrite_bytes = std::mem::take(&mut state.grown_bytes);
             }
-            // No simulated log grows that far.
+            // Simulated logs never reach the threshold, so `buggify` triggers the rewrite.
             let is_grown = state.grown_bytes > state.growth_bytes_max()
                 || self.runtime.buggify("group.log-rewritten-early");
             if events.is_empty() && is_grown && !state.is_rewriting && !is_over {
@@ -298,12 +301,12 @@ impl<R: Runtime> Slot<R> {
     ) {
         match effect {
             Effect::Answer(token, answer) => {
-                // The first generation is no rebalance.
+                // The first generation does not count as a rebalance.
                 if matches!(&answer, Answer::Join(joined) if joined.generation > 1) {
                     self.runtime.mark("group.rebalanced");
                 }
                 if let Some(sender) = state.waiting.remove(&token) {
-                    // The client may have gone.
+                    // The client may have disconnected.
                     let _ = sender.send(answer);
                 }
             }
@@ -318,15 +321,15 @@ impl<R: Runtime> Slot<R> {
                     }
                 }
                 Err(error) => {
-                    // If it was a rewrite, the next one comes when the log has grown again. If not,
-                    // one that is under way goes on, and the coordinator begins no second one.
+                    // If this append was a rewrite, the next one starts once the log has grown
+                    // again. Otherwise a rewrite in progress continues, and the coordinator does
+                    // not start a second one.
                     state.is_rewriting = false;
-                    self.log(format_args!("a change of a group is not written: {error}"));
+                    self.log(format_args!("cannot append group records: {error}"));
                     events.push_front(Event::Refused(id));
                     let was_offline = matches!(error, ProduceError::Offline(_));
                     if !was_offline && self.partition.status() != Status::Online {
-                        // The log may have some of the records after its recovery: all are read
-                        // again.
+                        // The log may contain some of these records after recovery, so reload it.
                         let slot = Arc::clone(self);
                         self.runtime
                             .spawn("group-reload", async move { slot.log_failed() });
@@ -342,7 +345,7 @@ impl<R: Runtime> Slot<R> {
                 let slot = Arc::clone(self);
                 self.runtime.spawn("group-trim", async move {
                     if let Err(error) = slot.partition.trim(Some(base), TRIM_LIMIT).await {
-                        slot.log(format_args!("old records stay: {error}"));
+                        slot.log(format_args!("cannot delete old group records: {error}"));
                     }
                 });
             }

@@ -1,14 +1,14 @@
-//! The operations that a client may do, as bits: all of them, because there is no authorization.
+//! Authorized-operations bit fields. Every operation is allowed, because there is no authorization.
 //!
 //! Bit `n` stands for Kafka's ACL operation number `n`. Source: KIP-430.
 
-/// Read, write, create, delete, alter, describe, describe and alter settings.
+/// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
 pub(crate) const TOPIC: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// Create, alter, describe, act for the cluster, describe and alter settings, write idempotently.
+/// CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE.
 pub(crate) const CLUSTER: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
-/// Read, delete, describe, describe and alter settings.
+/// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
 pub(crate) const GROUP: i32 = bits(&[3, 6, 8, 10, 11]);
-/// The client did not ask.
+/// The client did not request the authorized operations.
 pub(crate) const NOT_ASKED: i32 = i32::MIN;
 
 const fn bits(operations: &[u32]) -> i32 {

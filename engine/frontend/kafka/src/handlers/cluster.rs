@@ -25,7 +25,8 @@ use crate::handlers::topics::text;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Tells the cluster's id and its brokers; fenced ones when asked. Source: KIP-700, KIP-1073.
+/// Handles DescribeCluster: returns the cluster id and the brokers, including fenced brokers on
+/// request. Source: KIP-700, KIP-1073.
 pub(crate) async fn describe<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -67,7 +68,7 @@ pub(crate) async fn describe<R: Runtime>(
                 .with_rack(one.rack.clone().map(StrBytes::from_string))
                 .with_is_fenced(true)
         });
-        // This broker is listed as live even if it is fenced: it answers.
+        // This broker is already listed as live even if it is fenced, since it is responding.
         let fenced = fenced.filter(|one| nodes.iter().all(|live| live.broker_id != one.broker_id));
         let fenced: Vec<DescribeClusterBroker> = fenced.collect();
         nodes.extend(fenced);
@@ -85,7 +86,8 @@ pub(crate) async fn describe<R: Runtime>(
         .with_cluster_authorized_operations(operations)
 }
 
-/// Tells the data folder's space and how many bytes each partition takes. Source: KIP-113.
+/// Handles DescribeLogDirs: returns the data directory's disk space and the size of each partition.
+/// Source: KIP-113.
 pub(crate) async fn describe_log_dirs<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -135,7 +137,7 @@ pub(crate) async fn describe_log_dirs<R: Runtime>(
         .with_log_dir(StrBytes::from_string(broker.settings().data_dir.clone()))
         .with_topics(topics);
     let result = match broker.runtime().disk().free_bytes() {
-        // Older answers have no field for either.
+        // Responses before version 4 have neither field.
         Ok(free) if context.version() >= 4 => result
             .with_total_bytes(wire_bytes(used + free))
             .with_usable_bytes(wire_bytes(free)),

@@ -1,6 +1,6 @@
 //! DescribeConfigs, IncrementalAlterConfigs and AlterConfigs.
 //!
-//! Sources: kafka rule 120, kafka item 45; KIP-226, KIP-339, KIP-524, KIP-569.
+//! Sources: KIP-226, KIP-339, KIP-524, KIP-569; kafka rule 120, kafka item 45.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,11 +32,11 @@ use crate::handlers::topics::Explained;
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-/// What settings belong to.
+/// A config resource: the topic or broker that a setting applies to.
 #[derive(Clone, Debug)]
 enum Resource {
     Topic(String),
-    /// One broker, or all with `None`.
+    /// One broker, or the cluster-wide default if `None`.
     Broker(Option<BrokerId>),
 }
 
@@ -63,14 +63,14 @@ impl Resource {
     }
 }
 
-/// Tells effective settings, where they come from and what they do.
+/// Handles DescribeConfigs: returns each setting's effective value, source and documentation.
 pub(crate) async fn describe<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let with_documentation = request.include_documentation && context.version() >= 3;
-    // Each is answered once: a small request that repeats itself must not become a large answer.
+    // Deduplicate resources, so that a small, repetitive request cannot produce a large response.
     let mut seen = BTreeSet::new();
     let asked = request.resources.iter();
     let asked = asked.filter(|one| seen.insert((one.resource_type, one.resource_name.as_str())));
@@ -107,7 +107,7 @@ fn described<R: Runtime>(
         }
         Resource::Broker(None) => layers.describe_cluster(),
         Resource::Broker(Some(id)) if id == metadata.broker() => layers.describe_broker(),
-        // Only the broker itself knows what it was started with.
+        // Only the broker itself knows its static configuration.
         Resource::Broker(Some(id)) => {
             let here = metadata.broker();
             return Err((
@@ -152,7 +152,7 @@ fn entry(
         .with_documentation(with_documentation.then(|| StrBytes::from_static_str(one.doc)))
 }
 
-/// The changes of one resource.
+/// The requested config changes for one resource.
 struct Change {
     kind: i8,
     name: StrBytes,
@@ -164,7 +164,7 @@ enum What {
     Replace(Vec<(String, Option<String>)>),
 }
 
-/// Changes settings one by one.
+/// Handles IncrementalAlterConfigs: changes individual settings.
 pub(crate) async fn alter_incrementally<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -203,7 +203,7 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// Replaces all settings of each resource.
+/// Handles AlterConfigs: replaces all settings of each resource.
 pub(crate) async fn alter<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -238,8 +238,8 @@ pub(crate) async fn alter<R: Runtime>(
 
 type Answered = (i8, StrBytes, Result<(), Explained>);
 
-/// Commits each change, then has all live brokers apply them. A resource that is in the request
-/// twice is refused both times (kafka item 45).
+/// Commits each change, then waits for all live brokers to apply them. If a resource appears twice
+/// in the request, both entries are rejected (kafka item 45).
 async fn alter_all<R: Runtime>(
     broker: &Arc<Broker<R>>,
     changes: Vec<Change>,

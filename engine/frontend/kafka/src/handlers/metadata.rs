@@ -1,6 +1,6 @@
-//! Metadata and DescribeTopicPartitions: which topics there are and who leads them.
+//! Metadata and DescribeTopicPartitions: topics, partitions and their leaders.
 //!
-//! Sources: kafka rules 121 and 122; KIP-516 for ids, KIP-966 for pages.
+//! Sources: KIP-516 (topic ids), KIP-966 (pagination); kafka rules 121 and 122.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::authorized;
 use crate::handlers::topics::text;
 
-/// How many topics one Metadata request may make. A client that names more gets the others when
-/// it asks again.
+/// Maximum number of topics that one Metadata request auto-creates. The remaining topics are
+/// created when the client retries.
 const AUTO_CREATED_MAX: usize = 100;
-/// Kafka's `max.request.partition.size.limit`: partitions on one page.
+/// Maximum number of partitions per page. Kafka: `max.request.partition.size.limit`.
 const PAGE_PARTITIONS_MAX: usize = 2_000;
 
-/// Answers for all topics, for named ones, or for ids.
+/// Handles Metadata, for all topics or for topics selected by name or id.
 pub(crate) async fn handle<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -82,7 +82,7 @@ pub(crate) struct LiveBroker {
     pub(crate) rack: Option<String>,
 }
 
-/// Every broker that is not fenced, and this one.
+/// Returns this broker and every unfenced broker.
 pub(crate) fn live_brokers<R: Runtime>(broker: &Broker<R>) -> Vec<LiveBroker> {
     let state = broker.metadata().state();
     let me = broker.metadata().broker();
@@ -109,10 +109,10 @@ pub(crate) fn cluster_id(state: &MetadataState) -> StrBytes {
     StrBytes::from_string(state.cluster_id().to_string())
 }
 
-/// What a Metadata request asks for.
+/// The topics that a Metadata request selects.
 enum Wanted {
     All,
-    /// Each once, in the order of the request.
+    /// Deduplicated, in request order.
     Names(Vec<StrBytes>),
     Ids(BTreeSet<TopicId>),
 }
@@ -177,7 +177,7 @@ impl Wanted {
     }
 }
 
-/// The answer to a request that makes no sense: every topic with the error.
+/// Builds the response entries for an invalid request: every requested topic gets `error`.
 fn refused(request: &MetadataRequest, error: ResponseError) -> Vec<MetadataResponseTopic> {
     let topics = request.topics.iter().flatten();
     topics
@@ -190,8 +190,8 @@ fn refused(request: &MetadataRequest, error: ResponseError) -> Vec<MetadataRespo
         .collect()
 }
 
-/// Makes named topics that do not exist, when the client and the broker allow it, and waits until
-/// they serve.
+/// Auto-creates the named topics that do not exist, if both the client and the broker allow it, and
+/// waits until they are served.
 async fn make_missing<R: Runtime>(broker: &Arc<Broker<R>>, names: &[StrBytes], allowed: bool) {
     let state = broker.metadata().state();
     let catalog = broker.catalog();
@@ -206,7 +206,7 @@ async fn make_missing<R: Runtime>(broker: &Arc<Broker<R>>, names: &[StrBytes], a
     drop(state);
     if allowed && broker.settings().auto_create_topics && !missing.is_empty() {
         missing.truncate(AUTO_CREATED_MAX);
-        // A topic that is refused stays unknown: the client gets that error and asks again.
+        // If creation is rejected, the topic is reported as unknown and the client retries.
         crate::forward::make_topics(broker, &missing).await;
         coming = true;
     }
@@ -215,14 +215,14 @@ async fn make_missing<R: Runtime>(broker: &Arc<Broker<R>>, names: &[StrBytes], a
     }
 }
 
-/// What clients are told of topics, all from one moment. Only topics that the catalog has are
-/// shown.
+/// A point-in-time view of the topic metadata for clients. Includes only topics that are in the
+/// catalog.
 struct View<'a, R: Runtime> {
     broker: &'a Broker<R>,
     state: Arc<MetadataState>,
     catalog: Arc<highwater_broker::Catalog<R>>,
     operations: bool,
-    /// This broker is cut off, and other replicas are about to lead in its place.
+    /// This broker's lease has expired, and other replicas are about to take over its leaderships.
     awaits_heirs: bool,
 }
 
@@ -260,7 +260,7 @@ impl<'a, R: Runtime> View<'a, R> {
             .filter(|topic| self.serves(topic))
     }
 
-    /// The partitions of `topic` that the catalog has.
+    /// Returns the partitions of `topic` that are in the catalog.
     fn partitions<'t>(&self, topic: &'t Topic) -> &'t [PartitionState] {
         let serving = self
             .catalog
@@ -277,7 +277,7 @@ impl<'a, R: Runtime> View<'a, R> {
         }
     }
 
-    /// What clients are told of partition `index` of `topic`.
+    /// Returns the state to report to clients for partition `index` of `topic`.
     fn facts(&self, topic: &Topic, state: &PartitionState, index: u32) -> PartitionFacts {
         let wire = |brokers: &[highwater_types::BrokerId]| -> Vec<BrokerId> {
             let ids = brokers.iter().map(|id| BrokerId(id.0.cast_signed()));
@@ -335,7 +335,7 @@ impl<'a, R: Runtime> View<'a, R> {
     }
 }
 
-/// A partition's state as clients know it.
+/// A partition's state as reported to clients.
 struct PartitionFacts {
     error: i16,
     leader: BrokerId,
@@ -345,7 +345,8 @@ struct PartitionFacts {
     offline: Vec<BrokerId>,
 }
 
-/// Answers pages of partitions, topics sorted by name. Source: KIP-966.
+/// Handles DescribeTopicPartitions: returns one page of partitions, with topics sorted by name.
+/// Source: KIP-966.
 pub(crate) async fn describe_partitions<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -406,7 +407,7 @@ pub(crate) async fn describe_partitions<R: Runtime>(
     response
 }
 
-/// At most `room` partitions of `topic` from number `first` on.
+/// Describes at most `room` partitions of `topic`, starting at index `first`.
 fn page_of<R: Runtime>(
     view: &View<'_, R>,
     topic: &Topic,

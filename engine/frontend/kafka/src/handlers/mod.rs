@@ -1,5 +1,5 @@
-//! The request handlers, one file for each family of requests. Handlers answer requests; they do
-//! not decide what a log or a group may do.
+//! Kafka request handlers, one module per family of requests. Handlers translate requests and
+//! responses; the rules for logs and groups live elsewhere.
 
 pub(crate) mod authorized;
 pub(crate) mod cluster;

@@ -1,4 +1,6 @@
-//! ListOffsets (kafka rules 98 and 99) and OffsetForLeaderEpoch (kafka rules 31 and 32).
+//! ListOffsets and OffsetForLeaderEpoch.
+//!
+//! Source: rules 98 and 99 (ListOffsets), 31 and 32 (OffsetForLeaderEpoch) of `docs/kafka.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +32,8 @@ const EARLIEST_LOCAL: i64 = -4;
 const LAST_TIERED: i64 = -5;
 const PENDING_UPLOAD: i64 = -6;
 
-/// The lowest version that may ask for a special timestamp; `None` when there is no such one.
+/// Returns the lowest request version that supports a special timestamp; `None` if the timestamp is
+/// not a known special value.
 fn special_since(timestamp: i64) -> Option<i16> {
     match timestamp {
         LATEST | EARLIEST => Some(1),
@@ -42,7 +45,7 @@ fn special_since(timestamp: i64) -> Option<i16> {
     }
 }
 
-/// Finds offsets by timestamp, and where logs start and end.
+/// Handles ListOffsets: looks up offsets by timestamp, and the earliest and latest offsets.
 pub(crate) async fn list<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -69,7 +72,7 @@ pub(crate) async fn list<R: Runtime>(
                 .get(&(&*topic.name, index))
                 .is_some_and(|count| *count > 1);
             if twice {
-                // The request has the partition twice: one answer with an error (kafka item 23).
+                // A duplicate partition gets a single entry with an error (kafka item 23).
                 if answered.insert(index) {
                     partitions.push(refused(index, ResponseError::InvalidRequest));
                 }
@@ -80,8 +83,8 @@ pub(crate) async fn list<R: Runtime>(
                 .map_err(|error| error.wire())
             {
                 Ok(partition) => match find(&partition, asked, isolation, context.version()) {
-                    // Another broker may lead by now and have younger records: the client would
-                    // skip them.
+                    // Another broker may be the leader by now and have newer records, which the
+                    // client would skip.
                     found if is_nothing(&found) && broker.may_be_deposed() => {
                         refused(index, ResponseError::NotLeaderOrFollower)
                     }
@@ -98,7 +101,7 @@ pub(crate) async fn list<R: Runtime>(
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-/// Whether no record was found.
+/// Whether the lookup succeeded but found no record.
 fn is_nothing(found: &ListOffsetsPartitionResponse) -> bool {
     found.error_code == 0 && found.offset < 0
 }
@@ -134,7 +137,8 @@ fn find<R: Runtime>(
     }
     let (offsets, epoch) = match partition.watermarks(fence) {
         Ok(found) => found,
-        // The log start is known; only the high watermark is not yet (kafka rule 99).
+        // The log start offset is known; only the high watermark is not established yet (kafka rule
+        // 99).
         Err(OffsetError::Unproven(offsets))
             if matches!(asked.timestamp, EARLIEST | EARLIEST_LOCAL) =>
         {
@@ -162,7 +166,8 @@ fn find<R: Runtime>(
     }
 }
 
-/// Says where leader epochs end, so that a client finds out whether its position still exists.
+/// Handles OffsetForLeaderEpoch: returns the end offset of each requested epoch, so that clients
+/// can detect log truncation.
 pub(crate) async fn for_leader_epoch<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -216,8 +221,8 @@ fn epoch_end<R: Runtime>(
         Ok(Some(end)) => answer
             .with_leader_epoch(end.epoch.wire())
             .with_end_offset(end.end_offset.wire()),
-        // Perhaps it is an epoch of a new leader: "unknown" would make the client reset its
-        // position.
+        // The epoch may belong to a new leader. Reporting it as undefined would make the client
+        // reset its position.
         Ok(None) if broker.may_be_deposed() => {
             answer.with_error_code(OffsetError::NotLeader.code())
         }

@@ -1,4 +1,4 @@
-//! Produce: batches are appended in the order in which they came; their syncs are shared.
+//! Produce: appends batches in arrival order, and lets them share fsyncs.
 
 mod await_acks;
 mod batch;
@@ -31,22 +31,23 @@ use await_acks::{Doubt, Open, Undecided, settle};
 use batch::Shared;
 pub(crate) use repeated_partition::{names_twice, refuse_twice};
 
-/// When the records of the batches that were appended in a row take so many bytes, the other tasks
-/// of the core have their turn. To unpack and check so many takes about ten milliseconds. A small
-/// request can hold many batches that unpack to tens of megabytes each.
+/// The handler yields to other tasks on the core after appending this many bytes of records in a
+/// row. Decompressing and validating them takes about 10 ms, and a small request can hold many
+/// batches that decompress to tens of megabytes each.
 const TURN_BYTES: usize = 4 << 20;
 
-/// How far the batches of a request are.
+/// The progress of appending a request's batches.
 pub(crate) enum Progress<'a> {
-    /// All are appended or refused; only acknowledgements are left to wait for.
+    /// Every batch has been appended or rejected; only acknowledgements may be outstanding.
     Appended(Reply),
-    /// Some may be left, and other tasks run first.
+    /// The handler has yielded to other tasks; the future appends any remaining batches.
     Appending(Pin<Box<dyn Future<Output = Reply> + 'a>>),
 }
 
 impl Progress<'_> {
-    /// Ends when every batch is appended or refused; only acknowledgements are left to wait for.
-    /// The producer's next request must not be handled before: its batches would overtake these.
+    /// Completes when every batch has been appended or rejected; only acknowledgements may be
+    /// outstanding. The producer's next request must not be handled earlier, or its batches would
+    /// overtake these.
     pub(crate) async fn appended(self) -> Reply {
         match self {
             Self::Appended(reply) => reply,
@@ -55,8 +56,8 @@ impl Progress<'_> {
     }
 }
 
-/// Appends every batch before this returns or, if there is much to unpack, before
-/// [`Progress::appended`] ends.
+/// Handles Produce. Appends every batch before returning or, if there is a lot to decompress,
+/// before [`Progress::appended`] completes.
 pub(crate) fn handle<'a, R: Runtime>(
     frontend: &'a Arc<KafkaFrontend<R>>,
     context: &'a Context<'a>,
@@ -76,14 +77,14 @@ pub(crate) fn handle<'a, R: Runtime>(
     }))
 }
 
-/// A request whose batches are being appended, in their order.
+/// A Produce request whose batches are being appended, in order.
 struct Produce<'a, R: Runtime> {
     shared: Shared<'a, R>,
     context: &'a Context<'a>,
     request: ProduceRequest,
-    /// The topic whose batches are being appended, by its place in the request.
+    /// Index in the request of the topic whose batches are being appended.
     at: usize,
-    /// One for each topic. Each has the answers for the batches that are done.
+    /// One per topic, holding the responses for the batches processed so far.
     answers: Vec<TopicProduceResponse>,
     undecided: Undecided,
 }
@@ -130,8 +131,8 @@ impl<'a, R: Runtime> Produce<'a, R> {
         }
     }
 
-    /// Appends batches until none is left, or until they took [`TURN_BYTES`]: then this returns
-    /// false and has to be called again.
+    /// Appends batches until none is left or [`TURN_BYTES`] have been processed. In the latter case
+    /// returns `false` and must be called again.
     fn go_on(&mut self) -> bool {
         let mut work = 0;
         while let Some(topic) = self.request.topic_data.get_mut(self.at) {
@@ -150,12 +151,13 @@ impl<'a, R: Runtime> Produce<'a, R> {
         work < TURN_BYTES
     }
 
-    /// The answer, as soon as its acknowledgements are there. Every batch is appended or refused.
+    /// Returns the reply, which is delayed until outstanding acknowledgements arrive. Every batch
+    /// must have been appended or rejected.
     fn answer(self) -> Reply {
         let (broker, context) = (self.shared.broker, self.context);
         if self.request.acks == 0 {
-            // There is no answer: closing the connection tells the client of an error (kafka rule
-            // 48).
+            // With acks=0 there is no response: an error is signalled by closing the connection
+            // (kafka rule 48).
             let mut partitions = self
                 .answers
                 .iter()
@@ -172,7 +174,7 @@ impl<'a, R: Runtime> Produce<'a, R> {
             return encoded(broker, context.header, &response);
         }
         let wait = Duration::from_millis(u64::try_from(self.request.timeout_ms).unwrap_or(0));
-        // Computed now: the future below starts only after the answers in front of it were sent.
+        // Computed now, because the future below is first polled after earlier responses are sent.
         let deadline = broker.runtime().mono() + wait;
         let (broker, header) = (Arc::clone(broker), context.header.clone());
         Reply::Later(Box::pin(async move {
@@ -192,8 +194,8 @@ impl<R: Runtime> Shared<'_, R> {
         }
     }
 
-    /// Appends the batch of `data` and answers for it; `place` is the answer's topic and partition
-    /// in the response. Adds to `work` how many bytes of records that took.
+    /// Appends the batch in `data` and returns its partition response. `place` is the topic and
+    /// partition index within the response. Adds the number of record bytes processed to `work`.
     fn answer(
         &self,
         place: (usize, usize),
@@ -235,7 +237,7 @@ impl<R: Runtime> Shared<'_, R> {
     }
 }
 
-/// An answer for `topic`, which names the topic as the request does.
+/// Creates an empty response for `topic`, identified by name or id as in the request.
 fn answer_for(version: i16, topic: &TopicProduceData) -> TopicProduceResponse {
     let answer = TopicProduceResponse::default();
     if version >= 13 {

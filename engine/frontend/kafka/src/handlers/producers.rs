@@ -1,4 +1,4 @@
-//! InitProducerId: numbers for idempotent producers.
+//! InitProducerId: allocates producer ids for idempotent producers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::handlers::groups::NO_TRANSACTIONS;
 
-/// How long the controller may take to give a block of ids.
+/// Timeout for allocating a block of producer ids from the controller.
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// Kafka's "no producer id".
@@ -23,9 +23,10 @@ const NO_ID: i64 = -1;
 /// Kafka's "no producer epoch".
 const NO_EPOCH: i16 = -1;
 
-/// Gives the producer an id that was never used before, with epoch 0 (kafka rule 71).
+/// Handles InitProducerId: returns a producer id that was never used before, with epoch 0 (kafka
+/// rule 71).
 ///
-/// A transactional id is refused for good: there are no transactions here.
+/// A request with a transactional id gets a fatal error, because transactions are not supported.
 pub(crate) async fn init<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -37,8 +38,8 @@ pub(crate) async fn init<R: Runtime>(
             .with_producer_id(ProducerId(NO_ID))
             .with_producer_epoch(NO_EPOCH)
     };
-    // A request has both or neither (kafka rule 82). Without a transactional id the producer gets a
-    // new id in both cases.
+    // A request must set both the producer id and the epoch, or neither (kafka rule 82). Without a
+    // transactional id, the producer gets a new id either way.
     if (request.producer_id.0 == NO_ID) != (request.producer_epoch == NO_EPOCH) {
         return refused(ResponseError::InvalidRequest);
     }
@@ -63,12 +64,13 @@ pub(crate) async fn init<R: Runtime>(
 async fn more_ids<R: Runtime>(broker: &Arc<Broker<R>>) -> Result<Given, ResponseError> {
     let block = match broker.ask_controller(Call::ProducerIds, LIMIT).await {
         Ok(Reply::ProducerIds { first, end }) => (first, end),
-        // A lone broker's disk refused. In a cluster it is a majority that is missing: see below.
+        // On a single-node broker this means a disk error. In a cluster it means that there is no
+        // majority, which the next arm handles.
         Ok(Reply::Refused(PeerRefusal::Unavailable(_))) if broker.is_alone() => {
             return Err(ResponseError::KafkaStorageError);
         }
-        // A retriable error. After 15 (COORDINATOR_NOT_AVAILABLE) Java's producers would look for a
-        // transaction coordinator, and there is none.
+        // A retriable error. COORDINATOR_NOT_AVAILABLE would make Java producers look for a
+        // transaction coordinator, which does not exist.
         Ok(_) | Err(_) => return Err(ResponseError::CoordinatorLoadInProgress),
     };
     broker.metadata().give_producer_ids(block.0 + 1, block.1);

@@ -1,7 +1,7 @@
 //! The metadata quorum: DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UnregisterBroker.
 //!
-//! Source: KIP-595, KIP-853. Other brokers forward these requests to the controller. Without one
-//! any broker answers DescribeQuorum.
+//! Source: KIP-595, KIP-853. Other brokers forward these requests to the controller. If there is no
+//! controller, any broker handles DescribeQuorum itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,20 +25,20 @@ use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::topics::Explained;
 
-/// Kafka's name for the log of the quorum.
+/// Kafka's topic name for the metadata log.
 const TOPIC: &str = "__cluster_metadata";
 
-/// The name of the listener for other nodes, as Kafka's tools show it.
+/// The name of the inter-broker listener, as shown by Kafka's tools.
 const LISTENER: &str = "INTERNAL";
 
-/// How many topics a refusal names.
+/// Maximum number of topics listed in an error message.
 const TOPICS_NAMED_MAX: usize = 5;
 
-/// How long a change of voters waits for signs of life, and how often it looks for them.
+/// How long a voter change waits for heartbeat responses, and how often it polls for them.
 const ROLL_CALL_LIMIT: Duration = Duration::from_secs(1);
 const ROLL_CALL_PAUSE: Duration = Duration::from_millis(10);
 
-/// Tells who leads the quorum, who votes, and how far each member's log reaches.
+/// Handles DescribeQuorum: returns the leader, the voters and observers, and their log end offsets.
 pub(crate) async fn describe<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -111,7 +111,7 @@ pub(crate) async fn describe<R: Runtime>(
     response.with_nodes(nodes.collect())
 }
 
-/// Makes a learner a voter.
+/// Handles AddRaftVoter: promotes a learner to voter.
 pub(crate) async fn add_voter<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -124,16 +124,16 @@ pub(crate) async fn add_voter<R: Runtime>(
         _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
         (_, Some(member)) if member.is_voter => Err((
             ResponseError::DuplicateVoter,
-            "the node votes already".to_owned(),
+            "the node is already a voter".to_owned(),
         )),
         (Some(id), Some(_)) => change(broker, Change::AddVoter(id)).await,
         (Some(id), None) if broker.metadata().state().broker(id).is_some() => Err((
             ResponseError::RequestTimedOut,
-            format!("node {id} does not follow the quorum yet: see that it runs, and ask again"),
+            format!("node {id} has not joined the quorum yet: check that it is running, and retry"),
         )),
         _ => Err((
             ResponseError::InvalidRequest,
-            "no such node: start it with --cluster, and it joins by itself".to_owned(),
+            "no such node: start it with --cluster and it joins automatically".to_owned(),
         )),
     };
     match done {
@@ -144,7 +144,7 @@ pub(crate) async fn add_voter<R: Runtime>(
     }
 }
 
-/// Takes a node out of the quorum.
+/// Handles RemoveRaftVoter: removes a voter from the quorum.
 pub(crate) async fn remove_voter<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -157,7 +157,7 @@ pub(crate) async fn remove_voter<R: Runtime>(
         Some(id) => change(broker, Change::Remove(id)).await,
         None => Err((
             ResponseError::VoterNotFound,
-            "no such node votes".to_owned(),
+            "the node is not a voter".to_owned(),
         )),
     };
     match done {
@@ -168,7 +168,7 @@ pub(crate) async fn remove_voter<R: Runtime>(
     }
 }
 
-/// Whether a request names a cluster, and not this one.
+/// Whether the request specifies a cluster id that differs from this cluster's.
 fn is_other_cluster<R: Runtime>(broker: &Broker<R>, named: Option<&str>) -> bool {
     let this = broker.metadata().state().cluster_id().to_string();
     named.is_some_and(|named| !named.is_empty() && named != this)
@@ -176,12 +176,12 @@ fn is_other_cluster<R: Runtime>(broker: &Broker<R>, named: Option<&str>) -> bool
 
 fn other_cluster<R: Runtime>(broker: &Broker<R>) -> Explained {
     let this = broker.metadata().state().cluster_id().to_owned();
-    let why = format!("this is the cluster {this}: see whether the address is the right one");
+    let why = format!("cluster id mismatch: this is cluster {this}; check the broker address");
     (ResponseError::InconsistentClusterId, why)
 }
 
-/// Waits until a majority of those who would vote after `change` has answered a new heartbeat. The
-/// old voters can commit a change that leaves no living majority, and nobody could take it back.
+/// Waits until a majority of the voters after `change` has responded to a new heartbeat. Otherwise
+/// the old voters could commit a change that leaves no live majority, which could not be undone.
 async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
     let (id, votes) = match change {
         Change::AddVoter(id) => (id, true),
@@ -197,14 +197,14 @@ async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(),
             .iter()
             .filter(|one| if one.id == id { votes } else { one.is_voter })
             .partition(|one| one.id == me || one.heard > Some(began));
-        // The quorum itself refuses on a node that does not lead, and keeps its last voter.
+        // The quorum itself rejects a change on a non-leader, and the removal of the last voter.
         if here.len() > silent.len() || silent.is_empty() || status.leader != Some(me) {
             return Ok(());
         }
         if runtime.mono() >= began + ROLL_CALL_LIMIT {
             let why = format!(
-                "node {} does not answer, and too few voters would be left for a controller: start \
-                 it first, or remove it if it is gone for good",
+                "node {} is not responding, and too few voters would remain to elect a controller: \
+                 start it first, or remove it if it is permanently gone",
                 silent[0].id
             );
             return Err((ResponseError::InvalidRequest, why));
@@ -230,7 +230,7 @@ async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Ex
     changed.map_err(|error| (error.wire(), error.to_string()))
 }
 
-/// Forgets a broker that is gone for good.
+/// Handles UnregisterBroker: removes a permanently stopped broker from the cluster.
 pub(crate) async fn unregister<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -249,12 +249,12 @@ pub(crate) async fn unregister<R: Runtime>(
         let why = format!("no broker {} is registered", request.broker_id.0);
         return refused(ResponseError::BrokerIdNotRegistered, why);
     };
-    // A node that joined the quorum and never registered counts as gone, too.
+    // A node that joined the quorum but never registered also counts as gone.
     let known = state.broker(id).map(|broker| broker.fenced);
     let is_gone = known.unwrap_or(true) && !state.holds_replicas(id);
     drop(state);
     if is_gone && is_member(&id) {
-        // A voter that is gone still counts for the majority.
+        // Remove it from the quorum: a stopped voter still raises the size of the majority.
         if let Err((error, why)) = change(broker, Change::Remove(id)).await {
             return refused(error, why);
         }
@@ -275,8 +275,8 @@ pub(crate) async fn unregister<R: Runtime>(
     }
 }
 
-/// Leaves one voter when two nodes are left: with two votes the quorum would need both nodes and
-/// both disks. The other node asks for its vote again when there is a third.
+/// Demotes one voter to learner when only two nodes remain, because a quorum of two voters needs
+/// both nodes and both disks. The learner requests promotion again once a third node joins.
 async fn leave_one_vote<R: Runtime>(broker: &Broker<R>) -> Result<(), Explained> {
     let members = broker.metadata().quorum().status().members;
     let me = broker.metadata().broker();
@@ -291,7 +291,7 @@ async fn leave_one_vote<R: Runtime>(broker: &Broker<R>) -> Result<(), Explained>
     Ok(())
 }
 
-/// Why the broker `id` cannot be forgotten yet.
+/// Explains why broker `id` cannot be unregistered yet.
 fn in_the_way(state: &MetadataState, id: Id) -> String {
     let topics = state.topics().filter(|topic| {
         let mut partitions = topic.partitions.iter();
@@ -302,10 +302,10 @@ fn in_the_way(state: &MetadataState, id: Id) -> String {
     match topics.len() {
         0 => format!("broker {id} is running: stop it first"),
         1..=TOPICS_NAMED_MAX => {
-            format!("broker {id} holds replicas of {named}: move them away first")
+            format!("broker {id} holds replicas of {named}: reassign them first")
         }
         count => format!(
-            "broker {id} holds replicas of {count} topics ({named}, ...): move them away first"
+            "broker {id} holds replicas of {count} topics ({named}, ...): reassign them first"
         ),
     }
 }
@@ -324,8 +324,8 @@ impl WireCode for ChangeError {
             Self::NotLeader { .. } | Self::Undecided | Self::Stopped => {
                 ResponseError::NotController
             }
-            // A leader cannot remove itself. It hands its role over, and the client asks the next
-            // leader.
+            // A leader cannot remove itself. It transfers leadership, and the client retries on the
+            // new leader.
             Self::Transfer => ResponseError::NotController,
             Self::Busy | Self::Behind { .. } => ResponseError::RequestTimedOut,
             Self::LastVoter => ResponseError::InvalidRequest,

@@ -1,4 +1,4 @@
-//! DeleteRecords (kafka rule 92).
+//! DeleteRecords: advances the log start offset of partitions (kafka rule 92).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::error_code::{ResponseError, WireCode};
 /// The offset in a request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// Deletes records before an offset and answers where the log starts then.
+/// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -26,8 +26,8 @@ pub(crate) async fn delete<R: Runtime>(
 ) -> DeleteRecordsResponse {
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = broker.runtime().mono() + limit;
-    // Everything is deleted here before the first wait for followers: these then follow in all
-    // partitions at the same time.
+    // Delete locally in all partitions before waiting for any follower, so that followers catch up
+    // on all partitions concurrently.
     let mut begun = Vec::new();
     for topic in &request.topics {
         for asked in &topic.partitions {
@@ -40,7 +40,7 @@ pub(crate) async fn delete<R: Runtime>(
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
-            let deleted = match begun.next().expect("there is one for each") {
+            let deleted = match begun.next().expect("one result per partition") {
                 Ok(Begun::Done(low)) => Ok(low),
                 Ok(Begun::Unfollowed(partition, start)) => {
                     let left = deadline.saturating_sub(broker.runtime().mono());
@@ -69,11 +69,11 @@ pub(crate) async fn delete<R: Runtime>(
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
-/// How far a deletion came without a wait.
+/// The state of a deletion before waiting for followers.
 enum Begun<R: Runtime> {
-    /// It is done, and this is the low watermark.
+    /// The deletion is complete; holds the low watermark.
     Done(Offset),
-    /// Followers still have records before this log start.
+    /// Followers still have records before this log start offset.
     Unfollowed(Arc<Partition<R>>, Offset),
 }
 

@@ -1,7 +1,7 @@
-//! Moves leaders and replicas: ElectLeaders, AlterPartitionReassignments,
+//! Leader election and partition reassignment: ElectLeaders, AlterPartitionReassignments,
 //! ListPartitionReassignments.
 //!
-//! Sources: kafka rule 55; KIP-460, KIP-455.
+//! Sources: KIP-460, KIP-455; kafka rule 55.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::topics::{Explained, text};
 
-/// Kafka's numbers for the kinds of election (KIP-460).
+/// Kafka's election types (KIP-460).
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// Gives leaderships to the preferred replicas, or to any live one.
+/// Handles ElectLeaders: elects the preferred replica or, in an unclean election, any live replica.
 pub(crate) async fn elect<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -87,7 +87,8 @@ pub(crate) async fn elect<R: Runtime>(
     let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
     for ((name, partition), answer) in wanted.into_iter().zip(answers) {
         if all && answer == Err(ElectError::NotNeeded) {
-            // When asked for all partitions, Kafka answers only those that needed an election.
+            // For a request that covers all partitions, Kafka lists only those that needed an
+            // election.
             continue;
         }
         let result = PartitionResult::default().with_partition_id(partition);
@@ -106,15 +107,16 @@ pub(crate) async fn elect<R: Runtime>(
     ElectLeadersResponse::default().with_replica_election_results(results.collect())
 }
 
-/// Moves replicas, or cancels moves. Answers when the moves have begun. Source: KIP-455, KIP-860.
+/// Handles AlterPartitionReassignments: starts or cancels reassignments, and responds once they
+/// have started. Source: KIP-455, KIP-860.
 pub(crate) async fn reassign<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let state = broker.metadata().state();
-    // `resized` has for each partition whether its move is refused because it changes the replica
-    // count.
+    // `resized` records, per partition, whether its reassignment is rejected for changing the
+    // replication factor.
     let (mut moves, mut resized) = (Vec::new(), Vec::new());
     for topic in &request.topics {
         let found = state.topic(&topic.name);
@@ -150,12 +152,12 @@ pub(crate) async fn reassign<R: Runtime>(
             let answer = ReassignablePartitionResponse::default()
                 .with_partition_index(partition.partition_index);
             if resized.next() == Some(true) {
-                let why = "the move would change how many replicas there are";
+                let why = "the reassignment would change the replication factor";
                 return answer
                     .with_error_code(ResponseError::InvalidReplicationFactor.code())
                     .with_error_message(Some(StrBytes::from_static_str(why)));
             }
-            match answers.next().expect("one answer a move, in order") {
+            match answers.next().expect("one result per reassignment") {
                 Ok(()) => answer.with_error_message(None),
                 Err(error) => {
                     let (code, why) = explained(&error);
@@ -179,7 +181,7 @@ fn explained(error: &ReassignError) -> Explained {
     (error.wire(), error.to_string())
 }
 
-/// Lists the partitions whose replicas are being moved.
+/// Handles ListPartitionReassignments: lists the reassignments in progress.
 pub(crate) async fn list_reassignments<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,

@@ -1,7 +1,7 @@
 //! CreateTopics, DeleteTopics and CreatePartitions.
 //!
-//! Sources: kafka rules 121 and 123, kafka items 8 and 44; KIP-599 for the answers' settings,
-//! KIP-516 for ids.
+//! Sources: KIP-599 (settings in responses), KIP-516 (topic ids); kafka rules 121 and 123, kafka
+//! items 8 and 44.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,15 +27,16 @@ use highwater_types::TopicId;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
-/// Copies a text into a message.
+/// Copies a string into a protocol message.
 pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// An error's code and its text for a person.
+/// An error code with a human-readable message. Kafka: ApiError.
 pub(crate) type Explained = (ResponseError, String);
 
-/// Makes topics; each gets its own result. They serve when the answer is sent.
+/// Handles CreateTopics, with one result per topic. The topics are served by the time the response
+/// is sent.
 pub(crate) async fn create<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -81,7 +82,7 @@ fn new_topic(asked: &CreatableTopic) -> NewTopic {
         partition: one.partition_index,
         brokers: one.broker_ids.iter().map(|id| id.0).collect(),
     });
-    // A setting that stands twice has its last value, as in Kafka.
+    // For a duplicate setting the last value wins, as in Kafka.
     let configs: BTreeMap<String, Option<String>> = asked
         .configs
         .iter()
@@ -101,7 +102,7 @@ fn new_topic(asked: &CreatableTopic) -> NewTopic {
     }
 }
 
-/// One topic's answer, with every effective setting of a new one.
+/// Builds one topic's result, including all effective settings if it was created.
 fn created<R: Runtime>(
     broker: &Broker<R>,
     name: &StrBytes,
@@ -145,7 +146,7 @@ fn created<R: Runtime>(
         .with_configs(Some(configs.collect()))
 }
 
-/// Deletes topics by name or, from version 6 on, by id.
+/// Handles DeleteTopics: deletes topics by name or, since version 6, by id.
 pub(crate) async fn delete<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -159,8 +160,8 @@ pub(crate) async fn delete<R: Runtime>(
     };
     let mut targets: BTreeMap<Target, Times> = BTreeMap::new();
     let mut results = Vec::with_capacity(asked.len());
-    // A client may rely on the answer that a topic is unknown. So a creation that is under way, or
-    // whose sync failed, is decided first.
+    // A client may rely on a response that a topic is unknown. So first wait for the outcome of any
+    // creation that is in progress or whose fsync failed.
     if let Err(error) = broker.metadata().wait_until_decided().await {
         let failed = asked.iter().map(|topic| {
             let result = DeletableTopicResult::default()
@@ -190,7 +191,7 @@ pub(crate) async fn delete<R: Runtime>(
     for (target, times) in targets {
         let answer = match (times, target.id) {
             (Times::Twice, _) => Err(twice()),
-            (Times::Once, Some(_)) => deleted.next().expect("one answer an id, in order"),
+            (Times::Once, Some(_)) => deleted.next().expect("one result per id"),
             (Times::Once, None) => {
                 let error = match target.asked_id {
                     TopicId::NONE => ResponseError::UnknownTopicOrPartition,
@@ -209,17 +210,17 @@ pub(crate) async fn delete<R: Runtime>(
     DeleteTopicsResponse::default().with_responses(results)
 }
 
-/// A topic to delete, found or not.
+/// A topic to delete, which may not exist.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Target {
     id: Option<TopicId>,
     name: Option<StrBytes>,
-    /// The id in the request, when no topic was found.
+    /// The topic id from the request, if no topic was found.
     asked_id: TopicId,
 }
 
 impl Target {
-    /// Finds the topic. The error is the result for a request with both a name and an id, or
+    /// Looks up the topic. Returns an error result if the request has both a name and an id, or
     /// neither.
     fn of<R: Runtime>(
         broker: &Broker<R>,
@@ -260,14 +261,14 @@ impl Target {
     }
 }
 
-/// Deletes in one commit; answers in the order of `ids`.
+/// Deletes the topics in one metadata commit. Returns the results in the order of `ids`.
 async fn delete_all<R: Runtime>(
     broker: &Broker<R>,
     context: &Context<'_>,
     ids: &[TopicId],
 ) -> Vec<Result<(), Explained>> {
     let explained = |error: DeleteTopicError| match error.wire() {
-        // Older clients do not know the code.
+        // Older clients do not know TOPIC_DELETION_DISABLED.
         ResponseError::TopicDeletionDisabled if context.version() < 3 => {
             (ResponseError::InvalidRequest, error.to_string())
         }
@@ -291,7 +292,7 @@ fn explained(result: DeletableTopicResult, answer: Result<(), Explained>) -> Del
     }
 }
 
-/// Gives topics more partitions.
+/// Handles CreatePartitions: adds partitions to existing topics.
 pub(crate) async fn create_partitions<R: Runtime>(
     broker: &Arc<Broker<R>>,
     _context: &Context<'_>,
@@ -350,7 +351,7 @@ fn grown(name: &StrBytes, answer: Result<(), Explained>) -> CreatePartitionsTopi
     }
 }
 
-/// How often a request names a topic.
+/// Whether a topic appears once or more than once in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Times {
     Once,
@@ -368,7 +369,7 @@ fn once_or_twice<'a>(names: impl Iterator<Item = &'a StrBytes>) -> BTreeMap<StrB
     times
 }
 
-/// The one answer for a topic that is in a request twice (kafka item 44).
+/// The single error returned for a topic that appears more than once in a request (kafka item 44).
 fn twice() -> Explained {
     (
         ResponseError::InvalidRequest,

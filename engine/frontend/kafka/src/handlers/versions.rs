@@ -1,4 +1,4 @@
-//! ApiVersions: what this broker serves (kafka rules 125 and 127).
+//! ApiVersions: the APIs and versions that this broker supports (kafka rules 125 and 127).
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use highwater_runtime::Runtime;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
-/// Lists every API with its versions. A client whose software name or version is malformed gets
-/// error 42 and nothing else (kafka item 42).
+/// Handles ApiVersions: lists every API with its version range. A malformed client software name or
+/// version gets only INVALID_REQUEST (kafka item 42).
 pub(crate) async fn handle<R: Runtime>(
     _broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -34,7 +34,8 @@ pub(crate) async fn handle<R: Runtime>(
     ApiVersionsResponse::default().with_api_keys(keys.collect())
 }
 
-/// Letters and digits with `-` and `.` between them. Source: KIP-511.
+/// Whether `word` is a valid client software name or version: letters and digits, with `-` and `.`
+/// allowed between them. Source: KIP-511.
 fn is_software_word(word: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
@@ -47,7 +48,7 @@ mod tests {
     use super::is_software_word;
 
     #[test]
-    fn software_words_start_and_end_with_a_letter_or_digit() {
+    fn software_names_start_and_end_with_a_letter_or_digit() {
         for good in ["librdkafka", "apache-kafka-java", "4.3.1", "a"] {
             assert!(is_software_word(good), "{good}");
         }

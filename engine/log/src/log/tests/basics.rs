@@ -4,7 +4,7 @@ use super::*;
 use crate::{AppendError, LogError, ProducerRefusal, ReadError};
 
 #[test]
-fn append_gives_contiguous_offsets_and_read_gives_them_back() {
+fn append_assigns_contiguous_offsets_and_read_returns_the_records() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     assert_eq!(append(&mut log, &["a", "b"]).base, Offset(0));
@@ -55,7 +55,7 @@ fn read_begins_with_the_batch_that_holds_the_offset_and_stops_below_the_limit() 
 }
 
 #[test]
-fn read_respects_max_bytes_but_for_a_first_batch_when_asked() {
+fn read_exceeds_max_bytes_only_for_the_first_batch_on_request() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     let len = {
@@ -102,7 +102,7 @@ fn read_outside_of_the_log_is_out_of_range() {
 }
 
 #[test]
-fn a_duplicate_is_answered_with_its_first_offsets() {
+fn a_duplicate_returns_its_original_offsets() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     let first = log.append(&mut batch_of(5, 0, 0, &["a", "b"]), LeaderEpoch(0), NOW_MS);
@@ -144,7 +144,7 @@ fn a_duplicate_is_recognised_after_its_records_were_deleted() {
 }
 
 #[test]
-fn an_older_leader_is_refused() {
+fn a_stale_leader_epoch_is_rejected() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     log.become_leader(LeaderEpoch(3)).expect("newer");
@@ -155,7 +155,7 @@ fn an_older_leader_is_refused() {
 }
 
 #[test]
-fn create_refuses_a_folder_with_files_and_open_one_of_another_topic() {
+fn create_rejects_a_non_empty_directory_and_open_rejects_another_topic() {
     let rt = TestRuntime::new(1);
     drop(create(&rt));
     assert!(Log::create(&rt, None, &name(), TOPIC, config(), NOW_MS).is_err());
@@ -180,7 +180,7 @@ fn create_refuses_a_folder_with_files_and_open_one_of_another_topic() {
 }
 
 #[test]
-fn synced_moves_only_with_a_finished_job_and_one_job_is_under_way_at_a_time() {
+fn synced_advances_only_when_the_single_sync_job_finishes() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a"]);

@@ -1,5 +1,5 @@
-//! Truncation when the border cannot be found, because a sector is unreadable or reads fail for a
-//! while.
+//! Truncation when the batch boundary cannot be found, because a sector is unreadable or reads fail
+//! temporarily.
 
 use highwater_sim_disk::Tear;
 
@@ -26,8 +26,9 @@ fn reopened() -> (TestRuntime, TestLog) {
     (rt, log)
 }
 
-/// Truncates `log` at `cut` and appends records of another epoch. Below `cut` every record must be
-/// the old one, or unreadable. Answers how many can be read, and the log after another kill.
+/// Truncates `log` at the given offset and appends records of another epoch. Every earlier record
+/// must be unchanged or unreadable. Returns the number of readable records, and the log after
+/// another kill.
 fn goes_on_behind(rt: &TestRuntime, log: &mut TestLog, cut: u64, what: &str) -> (u64, TestLog) {
     assert_eq!(
         log.truncate_to(Offset(cut), NOW_MS),
@@ -39,7 +40,7 @@ fn goes_on_behind(rt: &TestRuntime, log: &mut TestLog, cut: u64, what: &str) -> 
     let checkpoint = log.checkpoint();
     let count = count_below(log, cut, what);
     let (log, _) = open(&rt.kill(), Some(checkpoint), false);
-    // A segment whose front cannot be read is not served until it is repaired.
+    // A segment whose start is unreadable is not served until it is repaired.
     assert!(count_below(&log, cut, what) <= count, "{what}");
     (count, log)
 }
@@ -67,7 +68,7 @@ fn count_below(log: &TestLog, cut: u64, what: &str) -> u64 {
 }
 
 #[test]
-fn a_log_with_a_sector_that_cannot_be_read_is_cut_and_goes_on() {
+fn a_log_with_an_unreadable_sector_can_be_truncated_and_appended_to() {
     let (_, log) = reopened();
     let files = log.segments().map(|s| (s.no, s.bytes.div_ceil(512)));
     let files: Vec<_> = files.collect();
@@ -75,7 +76,7 @@ fn a_log_with_a_sector_that_cannot_be_read_is_cut_and_goes_on() {
     for (no, sectors) in files {
         for sector in 0..sectors {
             for cut in (1..OLD_END).step_by(3) {
-                let what = format!("cut at {cut}, sector {sector} of segment {no}");
+                let what = format!("truncated at {cut}, sector {sector} of segment {no}");
                 let (rt, mut log) = reopened();
                 let path = format!("orders-0/{no}.msg");
                 assert!(rt.disk().spoil(&path, sector * 512, 512));
@@ -86,10 +87,10 @@ fn a_log_with_a_sector_that_cannot_be_read_is_cut_and_goes_on() {
 }
 
 #[test]
-fn a_cut_during_which_reads_fail_loses_no_record() {
+fn a_truncation_during_read_failures_loses_no_record() {
     for reads in 1..12 {
         for cut in (1..OLD_END).step_by(3) {
-            let what = format!("cut at {cut} while {reads} reads fail");
+            let what = format!("truncated at {cut} while {reads} reads fail");
             let (rt, mut log) = reopened();
             rt.disk().fail_reads(reads);
             assert_eq!(log.truncate_to(Offset(cut), NOW_MS), Ok(Offset(cut)));
@@ -101,10 +102,9 @@ fn a_cut_during_which_reads_fail_loses_no_record() {
     }
 }
 
-/// Checks what a power loss leaves after a truncation that did not find its border, because reads
-/// failed.
+/// Checks the log after a power loss that follows a truncation during read failures.
 fn cut_blindly(seed: u64, keep_percent: u32, cut: u64, new_end: u64) {
-    let what = format!("seed {seed}, {keep_percent} % kept, cut at {cut}, on to {new_end}");
+    let what = format!("seed {seed}, {keep_percent} % kept, truncated at {cut}, on to {new_end}");
     let rt = TestRuntime::new(seed);
     let mut log = create_synced(&rt);
     append_branch(&mut log, "old", 1, 5);
@@ -140,7 +140,7 @@ fn cut_blindly(seed: u64, keep_percent: u32, cut: u64, new_end: u64) {
 }
 
 #[test]
-fn power_loss_after_a_cut_while_reads_failed_leaves_the_old_records_or_the_new_ones() {
+fn power_loss_after_a_truncation_during_read_failures_leaves_the_old_or_the_new_records() {
     for seed in 0..64 {
         for cut in 1..8 {
             for new_end in [cut, cut + 2] {
@@ -151,7 +151,7 @@ fn power_loss_after_a_cut_while_reads_failed_leaves_the_old_records_or_the_new_o
 }
 
 #[test]
-fn a_record_is_found_by_its_time_after_a_cut_while_reads_failed() {
+fn timestamp_lookup_works_after_a_truncation_during_read_failures() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     let late_ms = NOW_MS + 48 * 3_600_000;

@@ -1,4 +1,4 @@
-//! Damaged files: caches are rebuilt, and damage in the log is reported with its place.
+//! Corrupt files: derived state is rebuilt, and log corruption is reported with its position.
 
 use super::*;
 use highwater_record::BatchHead;
@@ -8,7 +8,7 @@ use highwater_sim_disk::SimKv;
 use crate::ReadError;
 use crate::segment::FIRST_AT;
 
-/// A synced log of some sealed segments; answers its records and checkpoint.
+/// Creates a synced log with several sealed segments. Returns its records and checkpoint.
 fn some_segments(rt: &TestRuntime) -> (Vec<(u64, String)>, LogCheckpoint) {
     let mut log = create_synced(rt);
     append_until_rolled(&mut log, 3);
@@ -17,7 +17,7 @@ fn some_segments(rt: &TestRuntime) -> (Vec<(u64, String)>, LogCheckpoint) {
 }
 
 #[test]
-fn damage_in_a_sealed_segment_is_told_with_its_place_and_the_rest_is_served() {
+fn corruption_in_a_sealed_segment_is_reported_with_its_position_and_the_rest_is_served() {
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
@@ -113,15 +113,15 @@ fn a_flip_of_any_bit_of_a_sealed_segment_is_never_served() {
 }
 
 #[test]
-fn a_batch_of_another_segment_hides_no_time() {
+fn a_misplaced_batch_does_not_falsify_timestamp_lookups() {
     // Producers' clocks may be ahead: then records are newer than the creation of the next segment.
     for first in [0, NOW_MS + 100] {
         hides_no_time(first);
     }
 }
 
-/// Looks up times in a log whose records are a millisecond apart, from `first` on, before and after
-/// its first segment is damaged.
+/// Looks up timestamps in a log whose records are 1 ms apart from `first` on, before and after its
+/// first segment is corrupted.
 fn hides_no_time(first: i64) {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
@@ -141,7 +141,7 @@ fn hides_no_time(first: i64) {
         .collect();
     drop(log);
     let rt = rt.kill();
-    let stray = rt.disk().read("orders-0/1.msg").expect("it is there");
+    let stray = rt.disk().read("orders-0/1.msg").expect("the file exists");
     let at = crate::segment::FIRST_AT as usize;
     let batch = BatchHead::parse(&stray[at..], Position(0)).expect("whole");
     let stray = &stray[at..at + batch.expect("a batch").len()];
@@ -159,7 +159,7 @@ fn hides_no_time(first: i64) {
 }
 
 #[test]
-fn a_damaged_header_below_the_checkpoint_costs_no_record_while_the_first_batch_is_there() {
+fn a_corrupt_header_below_the_checkpoint_loses_no_record_if_the_first_batch_is_intact() {
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
@@ -185,7 +185,7 @@ fn a_damaged_header_below_the_checkpoint_costs_no_record_while_the_first_batch_i
 }
 
 #[test]
-fn a_damaged_partition_meta_is_rebuilt_from_the_log() {
+fn a_corrupt_partition_meta_is_rebuilt_from_the_log() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     for epoch in [1, 4, 4, 9] {
@@ -217,7 +217,7 @@ fn a_damaged_partition_meta_is_rebuilt_from_the_log() {
 }
 
 #[test]
-fn a_partition_meta_that_cannot_be_read_is_written_anew() {
+fn an_unreadable_partition_meta_is_rebuilt() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     log.append(&mut batch(&["v"]), LeaderEpoch(3), NOW_MS)
@@ -236,7 +236,7 @@ fn a_partition_meta_that_cannot_be_read_is_written_anew() {
 }
 
 #[test]
-fn a_rotten_version_of_the_newest_segment_is_no_newer_release() {
+fn a_corrupt_version_in_the_newest_segment_is_not_a_newer_format() {
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
@@ -247,7 +247,7 @@ fn a_rotten_version_of_the_newest_segment_is_no_newer_release() {
 }
 
 #[test]
-fn a_partition_meta_of_a_newer_release_is_refused() {
+fn a_partition_meta_of_a_newer_release_is_rejected() {
     let rt = TestRuntime::new(1);
     drop(create(&rt));
     let mut out = crate::coding::begin(*b"HWPM", 2);
@@ -266,7 +266,7 @@ fn a_partition_meta_of_a_newer_release_is_refused() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_replaced_by_an_older_one_and_a_longer_replay() {
+fn a_corrupt_snapshot_falls_back_to_an_older_one_and_a_longer_replay() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     for sequence in 0..60 {
@@ -296,7 +296,7 @@ fn a_damaged_snapshot_is_replaced_by_an_older_one_and_a_longer_replay() {
 }
 
 #[test]
-fn a_snapshot_of_a_tail_that_was_cut_and_rewritten_is_not_believed() {
+fn a_snapshot_of_a_truncated_and_rewritten_tail_is_ignored() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     log.append(&mut batch_of(5, 0, 0, &["a"]), LeaderEpoch(0), NOW_MS)
@@ -306,7 +306,8 @@ fn a_snapshot_of_a_tail_that_was_cut_and_rewritten_is_not_believed() {
         .disk()
         .read("orders-0/1.producers")
         .expect("taken at the stop");
-    log.truncate_to(Offset(0), NOW_MS).expect("the disk cuts");
+    log.truncate_to(Offset(0), NOW_MS)
+        .expect("the truncation succeeds");
     log.append(&mut batch_of(6, 0, 0, &["b"]), LeaderEpoch(0), NOW_MS)
         .expect("space");
     sync(&rt, &mut log);
@@ -316,7 +317,7 @@ fn a_snapshot_of_a_tail_that_was_cut_and_rewritten_is_not_believed() {
     let file = rt
         .disk()
         .create("orders-0/1.producers")
-        .expect("the cut removed it");
+        .expect("the truncation removed it");
     file.append(&[&snapshot]).expect("space");
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.snapshots_dropped, 1);
@@ -324,7 +325,7 @@ fn a_snapshot_of_a_tail_that_was_cut_and_rewritten_is_not_believed() {
     assert_eq!(ids, [6]);
 }
 
-/// A log with an index in a key store, reopened so that nothing of it is in memory.
+/// A log with entries in an index store, reopened so that no index is in memory.
 fn with_kv(rt: &TestRuntime, change: impl FnOnce(&SimKv)) -> (TestLog, Vec<(u64, String)>) {
     let kv = rt.open_kv("index").expect("a new store");
     let config = LogConfig {
@@ -333,7 +334,7 @@ fn with_kv(rt: &TestRuntime, change: impl FnOnce(&SimKv)) -> (TestLog, Vec<(u64,
     };
     let value = "v".repeat(1000);
     let mut log =
-        Log::create(rt, Some(&kv), &name(), TOPIC, config.clone(), NOW_MS).expect("a new folder");
+        Log::create(rt, Some(&kv), &name(), TOPIC, config.clone(), NOW_MS).expect("a new log");
     for at in 0..900 {
         log.append(&mut batch_at(&[&value], at), LeaderEpoch(0), NOW_MS)
             .expect("space");
@@ -354,7 +355,7 @@ fn with_kv(rt: &TestRuntime, change: impl FnOnce(&SimKv)) -> (TestLog, Vec<(u64,
 }
 
 #[test]
-fn an_index_that_is_missing_or_wrong_changes_no_answer() {
+fn a_missing_or_wrong_index_does_not_change_results() {
     use highwater_runtime::KvOp;
     type Change = fn(&SimKv);
     let changes: [(&str, Change); 4] = [
@@ -412,7 +413,7 @@ fn an_index_that_is_missing_or_wrong_changes_no_answer() {
 }
 
 #[test]
-fn a_sealed_segment_whose_first_sector_cannot_be_read_keeps_no_log_offline() {
+fn an_unreadable_first_sector_of_a_sealed_segment_does_not_keep_the_log_offline() {
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
@@ -429,7 +430,7 @@ fn a_sealed_segment_whose_first_sector_cannot_be_read_keeps_no_log_offline() {
 }
 
 #[test]
-fn a_sector_that_cannot_be_read_hides_no_producer() {
+fn an_unreadable_sector_loses_no_producer_state() {
     let of_producer = || batch_of(5, 0, 0, &["some value of a usual length"]);
     let written = || {
         let rt = TestRuntime::new(1);
@@ -457,7 +458,7 @@ fn a_sector_that_cannot_be_read_hides_no_producer() {
 }
 
 #[test]
-fn an_idle_log_whose_end_cannot_be_read_knows_its_producers() {
+fn an_idle_log_with_an_unreadable_tail_keeps_its_producer_state() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     let last = || batch_of(5, 0, 0, &["the last one"]);
@@ -480,7 +481,7 @@ fn an_idle_log_whose_end_cannot_be_read_knows_its_producers() {
 }
 
 #[test]
-fn records_that_an_unclean_election_cut_do_not_come_back_with_a_damaged_header() {
+fn records_truncated_by_an_unclean_election_stay_truncated_with_a_corrupt_header() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     let write = |log: &mut TestLog, value: &str, epoch| {
@@ -509,7 +510,7 @@ fn records_that_an_unclean_election_cut_do_not_come_back_with_a_damaged_header()
 }
 
 #[test]
-fn a_log_is_tried_again_where_nothing_says_how_its_first_segment_begins() {
+fn open_fails_if_the_start_of_the_first_segment_is_unknown() {
     let rt = TestRuntime::new(1);
     let (_, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
@@ -517,12 +518,12 @@ fn a_log_is_tried_again_where_nothing_says_how_its_first_segment_begins() {
         assert!(rt.disk().spoil(&format!("orders-0/{file}"), 0, 512));
     }
     let refused = try_open(&rt, Some(checkpoint), false).map(drop);
-    let refused = refused.expect_err("the device may give the bytes later");
+    let refused = refused.expect_err("the I/O error may be transient");
     assert!(matches!(refused, crate::LogError::Disk(_)), "{refused}");
 }
 
 #[test]
-fn a_segment_whose_front_can_be_read_again_is_served() {
+fn a_segment_is_served_once_its_header_is_readable_again() {
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
@@ -534,28 +535,28 @@ fn a_segment_whose_front_can_be_read_again_is_served() {
     front.into_iter().for_each(flip);
     let second = log.segments().nth(1).expect("there are more");
     log.read(second.start, log.end(), 1, true)
-        .expect_err("nobody has looked again");
+        .expect_err("the segment has not been verified again");
     log.segment_verified(second.no);
     assert_eq!(records_below(&log, log.end()), before);
 }
 
 #[test]
-fn a_lost_active_segment_behind_one_with_a_damaged_header_costs_no_panic() {
+fn a_lost_active_segment_after_a_corrupt_header_does_not_panic() {
     let rt = TestRuntime::new(1);
     let (_, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
-    let entries = rt.disk().list("orders-0").expect("the folder");
+    let entries = rt.disk().list("orders-0").expect("the directory");
     let last = format!("{}.msg", checkpoint.segment);
     let before = format!("orders-0/{}.msg", checkpoint.segment.0 - 1);
     assert!(entries.iter().any(|entry| entry.name == last));
     rt.disk()
         .remove(&format!("orders-0/{last}"))
-        .expect("it is there");
+        .expect("the file exists");
     for len in [0, 60, 125, 300] {
-        let file = rt.disk().open(&before).expect("it is there");
-        let content = rt.disk().read(&before).expect("it is there");
+        let file = rt.disk().open(&before).expect("the file exists");
+        let content = rt.disk().read(&before).expect("the file exists");
         drop(file);
-        rt.disk().remove(&before).expect("it is there");
+        rt.disk().remove(&before).expect("the file exists");
         let file = rt.disk().create(&before).expect("removed above");
         let mut damaged = content[..len.min(content.len())].to_vec();
         damaged.iter_mut().for_each(|byte| *byte ^= 0x55);
@@ -566,8 +567,8 @@ fn a_lost_active_segment_behind_one_with_a_damaged_header_costs_no_panic() {
         assert!(report.missing.is_some(), "{len}: {report}");
         assert_eq!(append(&mut log, &["next"]).base, checkpoint.synced);
         drop(log);
-        // Back to what it was before this round.
-        let newest = rt.disk().list("orders-0").expect("the folder");
+        // Restore the state from before this round.
+        let newest = rt.disk().list("orders-0").expect("the directory");
         for entry in newest {
             let no = entry
                 .name
@@ -576,20 +577,20 @@ fn a_lost_active_segment_behind_one_with_a_damaged_header_costs_no_panic() {
             if no.is_some_and(|no| no > checkpoint.segment.0) {
                 rt.disk()
                     .remove(&format!("orders-0/{}", entry.name))
-                    .expect("it is there");
+                    .expect("the file exists");
             }
         }
-        let file = rt.disk().open(&before).expect("it is there");
+        let file = rt.disk().open(&before).expect("the file exists");
         drop(file);
-        rt.disk().remove(&before).expect("it is there");
+        rt.disk().remove(&before).expect("the file exists");
         let file = rt.disk().create(&before).expect("removed above");
         file.append(&[&content]).expect("space");
     }
 }
 
-/// A power loss may leave several files in a row without a byte, headers included.
+/// A power loss may leave several consecutive files empty, without even a header.
 #[test]
-fn sealed_segments_that_lost_everything_stand_in_a_row() {
+fn a_log_with_consecutive_empty_sealed_files_opens() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     while log.segments().count() < 5 {
@@ -611,12 +612,12 @@ fn sealed_segments_that_lost_everything_stand_in_a_row() {
     assert_eq!(report.broken_segments.len(), 3, "{report}");
     assert_eq!(log.end(), end);
     let first = log.read(Offset(0), end, 1 << 20, true).expect("in range");
-    assert!(!first.bytes.is_empty(), "others go on");
+    assert!(!first.bytes.is_empty(), "the other segments are served");
     assert_no_violations(&rt);
 }
 
 #[test]
-fn damage_to_bytes_that_were_written_and_read_before_is_not_served() {
+fn corruption_of_previously_verified_bytes_is_not_served() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 3);

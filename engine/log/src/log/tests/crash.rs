@@ -56,7 +56,7 @@ const SCRIPT: [(&str, Step); 14] = [
         log.append(&mut batch(&["x", "y"]), LeaderEpoch(1), NOW_MS)
             .expect("space");
         let to = Offset(log.end().0 - 1);
-        log.truncate_to(to, NOW_MS).expect("no fault is on");
+        log.truncate_to(to, NOW_MS).expect("no fault is injected");
     }),
     ("retain", |log| {
         let limit = log.synced();
@@ -96,7 +96,7 @@ fn crash_at(seed: u64, steps: usize, moment: Duration, tear: Tear, with_checkpoi
         };
         match rt.block_on(first(job.run(), rt.sleep(limit))) {
             Either::First(done) => {
-                log.finish_sync(done.expect("no fault is on"));
+                log.finish_sync(done.expect("no fault is injected"));
                 (synced, start) = (log.synced(), start_of_job);
                 checkpoint = Some(log.checkpoint());
             }
@@ -109,8 +109,8 @@ fn crash_at(seed: u64, steps: usize, moment: Duration, tear: Tear, with_checkpoi
     let violations = rt.disk().take_violations();
     assert!(violations.is_empty(), "{what}: {violations:?}");
     let rt = rt.power_loss(tear);
-    if !Log::exists(&rt, &name()).expect("no fault is on") {
-        assert_eq!(synced, Offset(0), "{what}: the folder is gone");
+    if !Log::exists(&rt, &name()).expect("no fault is injected") {
+        assert_eq!(synced, Offset(0), "{what}: the directory is gone");
         return;
     }
     let checkpoint = checkpoint.filter(|_| with_checkpoint);
@@ -122,7 +122,7 @@ fn crash_at(seed: u64, steps: usize, moment: Duration, tear: Tear, with_checkpoi
         log.start(),
         log.end()
     );
-    // A truncation that was not synced may be undone: `before` lacks the records that come back.
+    // An unsynced truncation may be undone, and `before` lacks the restored records.
     let got = records_below(&log, log.end().min(end));
     for record in got
         .iter()
@@ -160,7 +160,7 @@ fn power_loss_at_every_moment_of_a_sync_keeps_what_was_synced_before() {
     }
 }
 
-/// The killed run may have given `partition.meta` its new content, and not yet made that durable.
+/// The killed process may have written `partition.meta` without making it durable.
 #[test]
 fn a_log_start_that_counts_as_durable_after_a_kill_survives_a_power_loss() {
     for step in 0..40 {
@@ -177,7 +177,10 @@ fn a_log_start_that_counts_as_durable_after_a_kill_survives_a_power_loss() {
         let rt = rt.kill();
         let (mut log, _) = open(&rt, Some(checkpoint), false);
         let is_moved = log.durable_start() == Offset(2);
-        assert!(!is_moved, "{moment:?}: no sync of this run has shown that");
+        assert!(
+            !is_moved,
+            "{moment:?}: this run has not synced the new start"
+        );
         sync(&rt, &mut log);
         let (durable, checkpoint) = (log.durable_start(), log.checkpoint());
         drop(log);

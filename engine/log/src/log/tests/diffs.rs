@@ -4,7 +4,7 @@ use super::*;
 use crate::{Comparison, Difference, Differs, Side, diff};
 
 fn compared(left: &TestRuntime, right: &TestRuntime) -> Comparison {
-    diff(left.disk(), right.disk(), "orders-0").expect("the disks answer")
+    diff(left.disk(), right.disk(), "orders-0").expect("no I/O error")
 }
 
 /// A log of batches `(epoch, values)`, one segment each.
@@ -35,7 +35,7 @@ fn equal_logs_are_equal_up_to_the_shorter_ones_end() {
 }
 
 #[test]
-fn the_first_record_that_differs_is_told_with_how() {
+fn the_first_differing_record_is_reported_with_the_kind_of_difference() {
     let left = log_of(1, &[(0, &["a", "b"]), (1, &["c"])]);
     let other = log_of(2, &[(0, &["a", "x"]), (1, &["c"])]);
     assert_eq!(
@@ -61,7 +61,7 @@ fn a_record_that_one_log_cannot_read_is_missing_there() {
 }
 
 #[test]
-fn borders_that_only_one_log_has_are_told() {
+fn segment_boundaries_in_only_one_log_are_reported() {
     let left = log_of(1, &[(0, &["a"]), (0, &["b"]), (0, &["c"])]);
     let right = TestRuntime::new(2);
     let mut log = create(&right);
@@ -75,7 +75,7 @@ fn borders_that_only_one_log_has_are_told() {
 }
 
 #[test]
-fn deleted_and_cut_records_are_not_compared() {
+fn deleted_and_truncated_records_are_not_compared() {
     let left = log_of(1, &[(0, &["a", "b"]), (0, &["c"])]);
     let right = TestRuntime::new(2);
     let mut log = create(&right);

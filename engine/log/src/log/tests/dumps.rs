@@ -1,4 +1,4 @@
-//! Snapshots of dumped logs: what rolls, cuts, tears and recoveries leave in the folder.
+//! Snapshot tests of log dumps after rolls, truncations, torn writes and recovery.
 
 use highwater_runtime::{Disk, File};
 use highwater_sim_disk::Tear;
@@ -12,7 +12,7 @@ const NOTHING_KEPT: Tear = Tear {
 };
 
 fn dumped(rt: &TestRuntime) -> String {
-    dump(rt.disk(), "orders-0").expect("the disk answers")
+    dump(rt.disk(), "orders-0").expect("no I/O error")
 }
 
 /// Two segments of three batches, synced.
@@ -40,7 +40,8 @@ fn a_rolled_log() {
 fn a_log_truncated_in_its_active_segment() {
     let rt = TestRuntime::new(1);
     let mut log = two_segments(&rt);
-    log.truncate_to(Offset(4), NOW_MS).expect("the disk cuts");
+    log.truncate_to(Offset(4), NOW_MS)
+        .expect("the truncation succeeds");
     sync(&rt, &mut log);
     insta::assert_snapshot!(dumped(&rt));
 }
@@ -49,7 +50,8 @@ fn a_log_truncated_in_its_active_segment() {
 fn a_log_truncated_in_a_sealed_segment() {
     let rt = TestRuntime::new(1);
     let mut log = two_segments(&rt);
-    log.truncate_to(Offset(2), NOW_MS).expect("the disk cuts");
+    log.truncate_to(Offset(2), NOW_MS)
+        .expect("the truncation succeeds");
     sync(&rt, &mut log);
     insta::assert_snapshot!(dumped(&rt));
 }
@@ -67,10 +69,10 @@ fn a_torn_log_before_and_after_its_recovery() {
         .disk()
         .open("orders-0/1.msg")
         .expect("the active segment");
-    file.truncate(file.len() - 9).expect("a cut");
+    file.truncate(file.len() - 9).expect("no I/O error");
     drop(file);
     let before = dumped(&rt);
-    let findings = verify(rt.disk(), "orders-0").expect("the disk answers");
+    let findings = verify(rt.disk(), "orders-0").expect("no I/O error");
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     let opened = dumped(&rt);
     sync(&rt, &mut log);
@@ -110,7 +112,7 @@ fn a_log_with_a_zero_tail() {
 }
 
 #[test]
-fn a_log_with_damage_in_every_file() {
+fn a_log_with_corruption_in_every_file() {
     let rt = TestRuntime::new(1);
     drop(two_segments(&rt));
     for (file, at) in [
@@ -124,7 +126,7 @@ fn a_log_with_damage_in_every_file() {
             "{file}"
         );
     }
-    let findings = verify(rt.disk(), "orders-0").expect("the disk answers");
+    let findings = verify(rt.disk(), "orders-0").expect("no I/O error");
     insta::assert_snapshot!(format!("{}\n{findings:#?}", dumped(&rt)));
 }
 

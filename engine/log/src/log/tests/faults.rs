@@ -1,11 +1,11 @@
-//! Disks that refuse: every error path of the steps.
+//! I/O errors in every log operation.
 
 use super::*;
 use crate::{AppendError, LogError, ReadError};
 use highwater_runtime::{Disk, DiskErrorKind};
 
 #[test]
-fn a_full_disk_refuses_the_append_and_takes_it_again_later() {
+fn an_append_fails_on_a_full_disk_and_succeeds_later() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -36,7 +36,7 @@ fn a_failed_append_takes_the_log_offline_and_synced_records_stay_readable() {
     let again = log.append(&mut batch(&["c"]), LeaderEpoch(0), NOW_MS);
     assert!(
         matches!(again, Err(AppendError::Failed(_))),
-        "nothing is tried again"
+        "nothing is retried"
     );
     assert!(log.begin_sync().is_none() && log.failure().is_some() && log.due(NOW_MS).is_none());
     assert!(matches!(
@@ -48,7 +48,7 @@ fn a_failed_append_takes_the_log_offline_and_synced_records_stay_readable() {
     let unsynced = log.read(Offset(1), Offset(9), 100, true).expect("in range");
     assert!(
         unsynced.bytes.is_empty(),
-        "what is not on the platter is not served"
+        "records that are not durable are not served"
     );
     let checkpoint = log.checkpoint();
     assert!(!checkpoint.clean);
@@ -61,7 +61,7 @@ fn a_failed_append_takes_the_log_offline_and_synced_records_stay_readable() {
 }
 
 #[test]
-fn a_failed_sync_moves_nothing() {
+fn a_failed_sync_does_not_advance_synced() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -75,7 +75,7 @@ fn a_failed_sync_moves_nothing() {
 }
 
 #[test]
-fn what_a_page_cache_shows_after_a_failed_sync_is_no_damage() {
+fn page_cache_content_after_a_failed_sync_is_not_reported_as_corruption() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -94,7 +94,7 @@ fn what_a_page_cache_shows_after_a_failed_sync_is_no_damage() {
 }
 
 #[test]
-fn a_read_only_disk_refuses_everything_but_reads() {
+fn a_read_only_disk_allows_only_reads() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -114,7 +114,7 @@ fn a_read_only_disk_refuses_everything_but_reads() {
 }
 
 #[test]
-fn a_failed_read_is_told_and_the_next_one_may_succeed() {
+fn a_failed_read_is_reported_and_the_next_one_may_succeed() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a"]);
@@ -125,7 +125,7 @@ fn a_failed_read_is_told_and_the_next_one_may_succeed() {
 }
 
 #[test]
-fn a_failed_read_while_opening_is_told_and_changes_nothing() {
+fn a_failed_read_while_opening_is_reported_and_changes_nothing() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append_until_rolled(&mut log, 1);
@@ -146,22 +146,22 @@ fn a_failed_read_while_opening_is_told_and_changes_nothing() {
 }
 
 #[test]
-fn opening_a_missing_folder_says_so() {
+fn opening_a_missing_directory_returns_not_found() {
     let rt = TestRuntime::new(1);
     let error = try_open(&rt, None, false).err();
     let Some(LogError::Disk(error)) = error else {
         panic!("{error:?}")
     };
     assert_eq!(error.kind, DiskErrorKind::NotFound);
-    assert!(!Log::exists(&rt, &name()).expect("the disk answers"));
+    assert!(!Log::exists(&rt, &name()).expect("no I/O error"));
     rt.disk().create_dir("orders-0").expect("space");
-    assert!(!Log::exists(&rt, &name()).expect("the disk answers"));
+    assert!(!Log::exists(&rt, &name()).expect("no I/O error"));
     drop(create(&rt));
-    assert!(Log::exists(&rt, &name()).expect("the disk answers"));
+    assert!(Log::exists(&rt, &name()).expect("no I/O error"));
 }
 
 #[test]
-fn truncation_on_a_full_disk_is_refused_whole() {
+fn truncation_on_a_full_disk_fails_without_changes() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
@@ -176,15 +176,16 @@ fn truncation_on_a_full_disk_is_refused_whole() {
 }
 
 #[test]
-fn a_log_reopened_after_a_cut_on_a_full_disk_takes_nothing_before_a_sync() {
+fn a_log_reopened_after_a_truncation_on_a_full_disk_rejects_appends_until_synced() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
     rt.disk().set_free(0);
-    log.truncate_to(Offset(0), NOW_MS).expect("cut in place");
+    log.truncate_to(Offset(0), NOW_MS)
+        .expect("truncated in place");
     rt.disk().set_free(u64::MAX);
     rt.disk().fail_syncs(1);
-    let job = log.begin_sync().expect("the cut is not durable");
+    let job = log.begin_sync().expect("the truncation is not durable");
     log.fail(rt.block_on(job.run()).expect_err("it fails"));
     let (mut again, _) = open(&rt, Some(log.checkpoint()), false);
     again.replaces(&log);
@@ -209,7 +210,7 @@ fn with_stale_meta(rt: &TestRuntime) -> TestLog {
 }
 
 #[test]
-fn epochs_are_known_after_a_start_although_the_disk_was_too_full_to_note_them() {
+fn epochs_are_recovered_if_the_disk_was_too_full_to_persist_them() {
     for is_clean in [false, true] {
         let rt = TestRuntime::new(1);
         let mut log = with_stale_meta(&rt);
@@ -226,7 +227,7 @@ fn epochs_are_known_after_a_start_although_the_disk_was_too_full_to_note_them() 
 }
 
 #[test]
-fn a_clean_stop_notes_epochs_that_a_full_disk_refused() {
+fn a_clean_shutdown_persists_epochs_that_did_not_fit_on_a_full_disk() {
     let rt = TestRuntime::new(1);
     let mut log = with_stale_meta(&rt);
     rt.disk().set_free(u64::MAX);

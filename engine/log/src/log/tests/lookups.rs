@@ -12,7 +12,7 @@ fn append_at(log: &mut TestLog, value: &str, timestamp: i64) {
 fn by_time(log: &TestLog, timestamp: i64) -> Option<(u64, i64)> {
     let found = log
         .offset_for_time(timestamp, log.end())
-        .expect("the log is whole");
+        .expect("the log is intact");
     found.map(|(offset, timestamp, _)| (offset.0, timestamp))
 }
 
@@ -81,8 +81,10 @@ fn a_lookup_by_time_looks_at_records_not_at_batches() {
     assert_eq!(by_time(&log, 6), Some((1, 50)));
     assert_eq!(by_time(&log, 5), Some((0, 5)));
     assert_eq!(by_time(&log, 51), None);
-    let below = log.offset_for_time(6, Offset(1)).expect("the log is whole");
-    assert_eq!(below, None, "the answer is at the limit");
+    let below = log
+        .offset_for_time(6, Offset(1))
+        .expect("the log is intact");
+    assert_eq!(below, None, "the matching record is at the limit");
 }
 
 #[test]
@@ -93,7 +95,7 @@ fn lookups_by_time_are_clamped_to_the_log_start() {
     append_at(&mut log, "c", 10);
     log.delete_before(Offset(1)).expect("below the end");
     assert_eq!(by_time(&log, 0), Some((1, 20)));
-    let max = log.max_timestamp(log.end()).expect("the log is whole");
+    let max = log.max_timestamp(log.end()).expect("the log is intact");
     assert_eq!(max, Some((Offset(1), 20, LeaderEpoch(0))));
 }
 
@@ -105,14 +107,14 @@ fn the_largest_timestamp_is_the_first_of_several_and_below_the_limit() {
         let at = max.and_then(|max| stamps.iter().position(|stamp| stamp == max));
         let found = log
             .max_timestamp(Offset(limit as u64))
-            .expect("the log is whole");
+            .expect("the log is intact");
         assert_eq!(found.map(|found| found.0.0 as usize), at, "limit {limit}");
     }
     let mut log = create(&TestRuntime::new(1));
     for stamp in [5, 9, 9, 3] {
         append_at(&mut log, "v", stamp);
     }
-    let found = log.max_timestamp(log.end()).expect("the log is whole");
+    let found = log.max_timestamp(log.end()).expect("the log is intact");
     assert_eq!(found, Some((Offset(1), 9, LeaderEpoch(0))));
 }
 
@@ -125,7 +127,7 @@ fn records_without_timestamps_have_no_largest_one() {
 }
 
 #[test]
-fn epochs_answer_where_they_end_also_after_the_log_start_moved() {
+fn epoch_end_offsets_are_correct_after_the_log_start_advances() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     for (epoch, value) in [(0, "a"), (0, "b"), (2, "c"), (5, "d")] {

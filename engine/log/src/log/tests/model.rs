@@ -1,4 +1,4 @@
-//! What a log must hold: a list of batches, and what a crash may take of it.
+//! A reference model of the log: a list of batches, and the losses that a crash may cause.
 
 use std::collections::BTreeMap;
 
@@ -25,26 +25,26 @@ impl Batch {
     }
 }
 
-/// The batches of a log, and how far a crash may go back.
+/// The batches of a log, and the limits on what a crash may undo.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Model {
     pub batches: Vec<Batch>,
     pub start: u64,
     pub end: u64,
-    /// Everything below was acknowledged as durable.
+    /// All records below this offset were acknowledged as durable.
     pub synced: u64,
     /// The log start that was acknowledged as durable.
     pub start_synced: u64,
     /// The high watermark at which segments were last deleted. Only an unclean election truncates
     /// below it.
     pub limit: u64,
-    /// Something happened that may lose the state of producers whose records are deleted.
+    /// The state of producers whose records are deleted may have been lost.
     pub forgets: bool,
     /// With a truncation below `limit`: the same for records below this offset.
     pub forgotten: u64,
-    /// The log started over, and that is not durable: a crash may leave an empty log.
+    /// The log was reset, and the reset is not durable: a crash may leave an empty log.
     pub restarted: bool,
-    /// What the log was before truncations that are not durable: a power loss may bring it back.
+    /// The log's states before truncations that are not durable. A power loss may restore one.
     pub older: Vec<Model>,
 }
 
@@ -55,8 +55,8 @@ impl Model {
         self.batches.push(batch);
     }
 
-    /// The log ends at the last batch border at or before `to`; when the batch of the log start
-    /// goes too, it goes on empty at `to`.
+    /// Truncates to the last batch boundary at or before `to`. If that removes the batch that
+    /// contains the log start, the log is reset to `to`.
     pub fn truncate(&mut self, to: u64) {
         if to >= self.end {
             return;
@@ -79,7 +79,7 @@ impl Model {
         self.synced = self.synced.min(border);
     }
 
-    /// The log starts over, empty, at `start`.
+    /// Resets the model to an empty log at `start`.
     pub fn restart(&mut self, start: u64) {
         self.remember();
         self.batches.clear();
@@ -94,7 +94,7 @@ impl Model {
         self.older.push(before);
     }
 
-    /// A sync ended that began when `older` states could come back, at log start `start`.
+    /// Completes a sync that began with `older` restorable states and the log start `start`.
     pub fn synced(&mut self, log: &TestLog, older: usize, start: u64) {
         self.older.drain(..older);
         if self.older.is_empty() {
@@ -138,8 +138,8 @@ impl Model {
         all
     }
 
-    /// Checks that `log`, as recovered after a crash, has all that it must have, and continues with
-    /// what it has. Answers whether truncations were undone.
+    /// Checks that `log`, recovered after a crash, has all durable records, and adopts its state.
+    /// Returns whether truncations were undone.
     pub fn crashed(&mut self, log: &TestLog, what: &str) -> bool {
         let (start, end) = (log.start().0, log.end().0);
         assert!(
@@ -148,7 +148,7 @@ impl Model {
             self.synced
         );
         let (synced, restarted) = (self.synced, self.restarted);
-        // Newest first. Until a sync another crash may bring back any of them.
+        // Newest first. Until a sync, another crash may restore any of them.
         let mut states = std::mem::take(&mut self.older);
         states.push(self.clone());
         let fits = states
@@ -157,11 +157,11 @@ impl Model {
         let is_empty = restarted && start == end;
         let Some(fits) = fits.or(is_empty.then(|| states.len() - 1)) else {
             let why: Vec<_> = states.iter().map(|state| state.refuses(log)).collect();
-            panic!("{what}: the log is none that it ever was: {why:#?}");
+            panic!("{what}: the log matches no earlier state: {why:#?}");
         };
         let undone = fits + 1 < states.len();
         *self = states[fits].clone();
-        // What recovery cut from an older state may come back, too.
+        // Records that recovery truncated from an older state may also reappear.
         if states.len() == 1 || self.end == end {
             states.remove(fits);
         }
@@ -173,7 +173,7 @@ impl Model {
         undone
     }
 
-    /// Why `log` cannot be what a crash left of this state; `None` when it can.
+    /// The reason why `log` cannot result from a crash in this state, or `None` if it can.
     fn refuses(&self, log: &TestLog) -> Option<String> {
         let (start, end) = (log.start().0, log.end().0);
         if end > self.end {
@@ -242,7 +242,8 @@ impl Model {
             assert_eq!(got, self.producers(), "{what}: producers");
             return;
         }
-        // Batches that are in no segment any more may be forgotten; what is known must be right.
+        // Batches that are no longer in any segment may be missing, but retained state must be
+        // correct.
         for (id, (epoch, expected)) in self.producers() {
             let in_log = expected
                 .iter()
@@ -274,13 +275,13 @@ impl Model {
             let first = stamps.iter().find(|(_, stamp)| *stamp >= wanted);
             let found = log
                 .offset_for_time(wanted, log.end())
-                .expect("the log is whole");
+                .expect("the log is intact");
             let found = found.map(|(offset, stamp, _)| (offset.0, stamp));
             assert_eq!(found, first.copied(), "{what}: first at {wanted}");
         }
         let newest = stamps.iter().map(|(_, stamp)| *stamp).max();
         let first = stamps.iter().find(|(_, stamp)| Some(*stamp) == newest);
-        let found = log.max_timestamp(log.end()).expect("the log is whole");
+        let found = log.max_timestamp(log.end()).expect("the log is intact");
         let found = found.map(|(offset, stamp, _)| (offset.0, stamp));
         assert_eq!(found, first.copied(), "{what}: the newest");
     }

@@ -1,7 +1,7 @@
-//! Random steps, faults and crashes against the model.
+//! Random operations, faults and crashes, checked against the model.
 //!
-//! Whatever happens, the log holds the model's batches; a crash takes from the model only what
-//! was never acknowledged as durable, and a kill takes nothing at all.
+//! The log must always hold the model's batches. A power loss may drop only data that was never
+//! acknowledged as durable, and a kill drops nothing.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(super) struct Run {
     pub now_ms: i64,
     /// The next sequence number by producer.
     pub sequences: [(i16, i32); 3],
-    /// A sync failed and nothing was written again since: the platter may lack what it covered.
+    /// A sync failed and its data has not been rewritten since, so it may not be durable.
     sync_failed: bool,
     pub trace: Vec<String>,
     /// Makes every value unique.
@@ -155,7 +155,7 @@ impl Run {
 
     /// A retry of the batch that was just appended is recognised.
     fn append_again(&mut self, batch: &Batch) {
-        let (id, epoch, base_sequence) = batch.producer.expect("the caller looked");
+        let (id, epoch, base_sequence) = batch.producer.expect("checked by the caller");
         let producer = Producer {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
@@ -176,7 +176,7 @@ impl Run {
             return;
         };
         let (start, older) = (self.model.start, self.model.older.len());
-        let done = self.rt.block_on(job.run()).expect("no fault is on");
+        let done = self.rt.block_on(job.run()).expect("no fault is injected");
         self.log.finish_sync(done);
         self.trace.push(format!("sync {}", self.log.synced().0));
         assert_eq!(self.log.synced(), self.log.end(), "{}", self.what());
@@ -184,7 +184,7 @@ impl Run {
     }
 
     fn roll(&mut self) {
-        self.log.roll(self.now_ms).expect("no fault is on");
+        self.log.roll(self.now_ms).expect("no fault is injected");
         self.trace.push("roll".to_owned());
     }
 
@@ -249,7 +249,7 @@ impl Run {
             checkpoint: self.checkpoint,
             page_cache_trusted: !self.sync_failed,
         };
-        let exists = Log::exists(&self.rt, &name()).expect("no fault is on");
+        let exists = Log::exists(&self.rt, &name()).expect("no fault is injected");
         let opened = if exists {
             Log::open(&self.rt, self.kv.as_ref(), &name(), options, self.now_ms)
         } else {
@@ -269,7 +269,7 @@ impl Run {
         }
         let what = self.what();
         self.forget_sequences();
-        // A leader starts with a new epoch; cut records may have had the old one.
+        // A leader starts with a new epoch; truncated records may have had the old one.
         self.epoch += 1;
         self.model.check(&self.log, &what);
     }
@@ -312,7 +312,7 @@ impl Run {
         let moment = Duration::from_micros(1 + self.below(6000));
         let ended = self.rt.block_on(first(job.run(), self.rt.sleep(moment)));
         if let Either::First(done) = ended {
-            self.log.finish_sync(done.expect("no fault is on"));
+            self.log.finish_sync(done.expect("no fault is injected"));
             self.model.synced(&self.log, older, start);
         }
         self.trace.push("during sync".to_owned());
@@ -403,7 +403,7 @@ impl Run {
         }
         self.publish_checkpoint();
         if let Some(kv) = &self.kv {
-            self.rt.block_on(kv.sync()).expect("no fault is on");
+            self.rt.block_on(kv.sync()).expect("no fault is injected");
         }
         self.trace.push("clean stop".to_owned());
         let rt = match self.below(2) {
@@ -427,8 +427,8 @@ impl Drop for Run {
     }
 }
 
-/// Seeds that found faults: of producers that a truncation forgot (726, 946, 974), of old records
-/// in front of new ones (23, 12360), of segments that followed on a lost one (905, 10245, 10378).
+/// Seeds that found bugs: producer state lost in a truncation (726, 946, 974), old records before
+/// new ones (23, 12360), and segments that followed a lost one (905, 10245, 10378).
 const FOUND: [u64; 8] = [609, 726, 905, 946, 974, 10245, 10378, 12360];
 
 /// A number from the environment: `LOG_FIRST` and `LOG_SEEDS` replay and widen the search.
@@ -444,7 +444,7 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn whatever_happens_the_log_holds_what_the_model_holds() {
+fn the_log_matches_the_model_under_random_operations_and_faults() {
     let first = number("LOG_FIRST", 0);
     let found = FOUND.iter().copied().filter(|seed| *seed > first);
     for seed in (first..number("LOG_SEEDS", 80)).chain(found) {

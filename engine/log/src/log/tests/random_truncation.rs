@@ -1,4 +1,4 @@
-//! Random steps of a replica: a leader's batches, truncations, starting over, and steps during a
+//! Random follower operations: replicated appends, truncations, resets, and operations during a
 //! sync.
 
 use highwater_types::SegmentNo;
@@ -9,7 +9,7 @@ use crate::ReplicaError;
 use highwater_types::SegmentPlace;
 
 impl Run {
-    /// Some batches of a leader, in its next segment or in the one that is open.
+    /// Appends some batches from a leader, in the active segment or in the leader's next one.
     pub fn append_replicated(&mut self) {
         let (mut bytes, mut batches) = (Vec::new(), Vec::new());
         let end = self.log.end();
@@ -54,7 +54,7 @@ impl Run {
         assert_eq!(appended.end.0, self.model.end, "{}", self.what());
     }
 
-    /// Seeds divisible by three also cut below the high watermark, as after an unclean election.
+    /// Seeds divisible by three also truncate below the high watermark, as in an unclean election.
     fn is_wild(&self) -> bool {
         self.seed % 3 == 0
     }
@@ -93,7 +93,7 @@ impl Run {
         self.forget_sequences();
     }
 
-    /// Other steps while a sync is under way.
+    /// Runs other operations while a sync is in progress.
     pub fn sync_beside(&mut self) {
         let Some(job) = self.log.begin_sync() else {
             return;
@@ -108,7 +108,7 @@ impl Run {
                 _ => self.append(),
             }
         }
-        let done = self.rt.block_on(job.run()).expect("no fault is on");
+        let done = self.rt.block_on(job.run()).expect("no fault is injected");
         self.log.finish_sync(done);
         self.trace.push(format!("synced {}", self.log.synced()));
         self.model.synced(&self.log, older, start);

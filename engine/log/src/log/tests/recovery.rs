@@ -1,4 +1,4 @@
-//! Opening a log after a stop, a kill and a power loss.
+//! Opening a log after a clean shutdown, a kill and a power loss.
 
 use super::*;
 use highwater_runtime::{Disk, File};
@@ -19,7 +19,7 @@ fn clean_stop(rt: &TestRuntime, mut log: TestLog) -> LogCheckpoint {
 }
 
 #[test]
-fn after_a_clean_stop_nothing_is_scanned_and_everything_is_known() {
+fn a_clean_shutdown_restores_all_state_without_a_scan() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     for sequence in 0..7 {
@@ -40,7 +40,7 @@ fn after_a_clean_stop_nothing_is_scanned_and_everything_is_known() {
 }
 
 #[test]
-fn without_the_marker_only_what_lies_behind_the_checkpoint_is_scanned() {
+fn without_the_marker_only_data_after_the_checkpoint_is_scanned() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
@@ -102,7 +102,7 @@ fn a_power_loss_keeps_what_was_synced_and_whole_batches_of_the_rest() {
 }
 
 #[test]
-fn a_tail_of_zeros_and_a_torn_batch_are_cut_at_the_batch_start() {
+fn a_zero_tail_and_a_torn_batch_are_truncated_at_the_batch_start() {
     for tail in [&[0u8; 700][..], &[7u8; 3][..], &[0u8; 5][..]] {
         let rt = TestRuntime::new(1);
         let mut log = create(&rt);
@@ -120,7 +120,7 @@ fn a_tail_of_zeros_and_a_torn_batch_are_cut_at_the_batch_start() {
 }
 
 #[test]
-fn a_log_cut_at_every_byte_opens_with_the_whole_batches_before_the_cut() {
+fn a_log_truncated_at_any_byte_opens_with_its_complete_batches() {
     let whole = {
         let rt = TestRuntime::new(1);
         let mut log = create(&rt);
@@ -133,14 +133,21 @@ fn a_log_cut_at_every_byte_opens_with_the_whole_batches_before_the_cut() {
     for cut in 0..=whole.len() {
         let rt = TestRuntime::new(1);
         rt.disk().create_dir("orders-0").expect("an empty disk");
-        let file = rt.disk().create("orders-0/0.msg").expect("an empty folder");
+        let file = rt
+            .disk()
+            .create("orders-0/0.msg")
+            .expect("an empty directory");
         file.append(&[&whole[..cut]]).expect("space");
         drop(file);
         let (mut log, _) = open(&rt, None, false);
         ends.push(log.end().0);
         let next = log.end();
-        assert_eq!(append(&mut log, &["next"]).base, next, "cut at {cut}");
-        assert_eq!(records(&log).len() as u64, log.end().0, "cut at {cut}");
+        assert_eq!(append(&mut log, &["next"]).base, next, "truncated at {cut}");
+        assert_eq!(
+            records(&log).len() as u64,
+            log.end().0,
+            "truncated at {cut}"
+        );
         sync(&rt, &mut log);
     }
     assert!(ends.is_sorted());
@@ -151,7 +158,7 @@ fn a_log_cut_at_every_byte_opens_with_the_whole_batches_before_the_cut() {
 }
 
 #[test]
-fn a_lost_synced_tail_is_reported_and_its_offsets_are_not_given_again() {
+fn a_lost_synced_tail_is_reported_and_its_offsets_are_not_reused() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a", "b"]);
@@ -161,7 +168,7 @@ fn a_lost_synced_tail_is_reported_and_its_offsets_are_not_given_again() {
     drop(log);
     let rt = rt.kill();
     let file = rt.disk().open("orders-0/0.msg").expect("the segment");
-    file.truncate(file.len() - 3).expect("a cut");
+    file.truncate(file.len() - 3).expect("no I/O error");
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.missing, Some((Offset(2), Offset(3))));
     assert_eq!(append(&mut log, &["d"]).base, Offset(3));
@@ -178,7 +185,7 @@ fn a_lost_synced_tail_is_reported_and_its_offsets_are_not_given_again() {
             .end,
         Offset(4)
     );
-    // A checkpoint from before the first sync is all that the next start has.
+    // The next startup has only a checkpoint from before the first sync.
     let checkpoint = log.checkpoint();
     sync(&rt, &mut log);
     drop(log);
@@ -187,7 +194,7 @@ fn a_lost_synced_tail_is_reported_and_its_offsets_are_not_given_again() {
 }
 
 #[test]
-fn a_lost_front_is_found_again_until_it_is_settled() {
+fn a_lost_head_is_reported_again_until_the_loss_is_accepted() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 3);
@@ -217,7 +224,7 @@ fn a_lost_front_is_found_again_until_it_is_settled() {
 }
 
 #[test]
-fn a_damaged_header_of_the_newest_segment_costs_no_record_in_it() {
+fn a_corrupt_header_of_the_newest_segment_loses_no_record() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a", "b"]);
@@ -238,7 +245,7 @@ fn a_damaged_header_of_the_newest_segment_costs_no_record_in_it() {
 }
 
 #[test]
-fn an_empty_log_behind_its_start_goes_on_at_its_start() {
+fn a_log_that_ends_before_its_start_offset_is_reset_to_it() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a", "b"]);
@@ -253,7 +260,7 @@ fn an_empty_log_behind_its_start_goes_on_at_its_start() {
 }
 
 #[test]
-fn a_sync_that_failed_before_the_crash_costs_nothing_that_is_acknowledged_after_it() {
+fn a_failed_sync_before_a_crash_loses_no_record_acknowledged_afterwards() {
     let (mut kept, mut gone) = (0, 0);
     for seed in 0..50 {
         let rt = TestRuntime::new(seed);
@@ -269,7 +276,7 @@ fn a_sync_that_failed_before_the_crash_costs_nothing_that_is_acknowledged_after_
         drop(log);
         let rt = rt.kill();
         let (mut log, report) = open(&rt, Some(checkpoint), false);
-        // The page may have been evicted, and the platter never had the record.
+        // The page may have been evicted, and the record never reached the disk.
         let found = values(&log);
         (kept, gone) = match report.rewritten_bytes {
             0 => (kept, gone + 1),
@@ -314,7 +321,7 @@ fn a_kill_before_the_first_sync_keeps_what_was_appended_after_a_recovery() {
 }
 
 #[test]
-fn torn_bytes_that_come_back_are_not_taken_for_records() {
+fn restored_torn_bytes_are_not_mistaken_for_records() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -337,16 +344,16 @@ fn torn_bytes_that_come_back_are_not_taken_for_records() {
     assert_eq!((log.end(), report.no_space), (Offset(1), false));
     append(&mut log, &["b"]);
     drop(log);
-    // What was cut is whole again: a power loss may do that.
+    // Restore the truncated bytes intact, as a power loss may do.
     put(&whole);
     let (log, _) = open(&rt, None, false);
     assert_eq!(values(&log), ["a", "b"]);
 }
 
-/// A sync fails, the process restarts on a full disk, space is freed, and the power is lost. No
-/// record may be missing in front of those that the second process synced.
+/// An fsync fails, the process restarts on a full disk, space is freed, and power is lost. No
+/// record may be missing before those that the second process synced.
 #[test]
-fn a_start_on_a_full_disk_after_a_failed_sync_loses_nothing_to_a_power_loss() {
+fn startup_on_a_full_disk_after_a_failed_sync_loses_nothing_to_a_power_loss() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -358,7 +365,7 @@ fn a_start_on_a_full_disk_after_a_failed_sync_loses_nothing_to_a_power_loss() {
     let rt = rt.kill();
     rt.disk().set_free(0);
     let (mut log, report) = open(&rt, Some(checkpoint), false);
-    assert!(!report.no_space, "writing again takes no space");
+    assert!(!report.no_space, "rewriting needs no space");
     assert_eq!(values(&log), ["a"]);
     rt.disk().set_free(u64::MAX);
     append(&mut log, &["b"]);
@@ -373,7 +380,7 @@ fn a_start_on_a_full_disk_after_a_failed_sync_loses_nothing_to_a_power_loss() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_with_a_torn_log_serves_and_says_that_it_needs_space() {
+fn startup_on_a_full_disk_serves_a_torn_log_and_reports_no_space() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -389,7 +396,7 @@ fn a_start_on_a_full_disk_with_a_torn_log_serves_and_says_that_it_needs_space() 
 }
 
 #[test]
-fn a_cut_that_an_earlier_start_found_is_known_to_the_next_one() {
+fn a_truncation_found_by_one_startup_is_known_to_the_next() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     while log.end() < Offset(8) {
@@ -400,14 +407,14 @@ fn a_cut_that_an_earlier_start_found_is_known_to_the_next_one() {
     log.truncate_to(Offset(5), NOW_MS).expect("space");
     drop(log);
     let mut rt = rt.kill();
-    // Nothing is synced between these starts. Each leaves a new checkpoint to the next one.
+    // Nothing is synced between these startups. Each passes a new checkpoint to the next.
     for start in 0..3 {
         let (mut log, _) = open(&rt, Some(checkpoint), false);
         assert_eq!(log.end(), Offset(5 + start));
         append(&mut log, &["new"]);
         assert!(
             !log.may_roll(),
-            "start {start}: the cut records may come back"
+            "start {start}: the truncated records may come back"
         );
         checkpoint = log.checkpoint();
         drop(log);
@@ -416,7 +423,7 @@ fn a_cut_that_an_earlier_start_found_is_known_to_the_next_one() {
 }
 
 #[test]
-fn what_was_acknowledged_behind_lost_records_outlives_the_next_crash() {
+fn records_acknowledged_after_a_gap_survive_the_next_crash() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     while log.end() < Offset(8) {
@@ -426,8 +433,8 @@ fn what_was_acknowledged_behind_lost_records_outlives_the_next_crash() {
     let checkpoint = log.checkpoint();
     drop(log);
     let rt = rt.kill();
-    // Somebody shortened the file.
-    let file = rt.disk().open("orders-0/0.msg").expect("it is there");
+    // The file is shortened externally.
+    let file = rt.disk().open("orders-0/0.msg").expect("the file exists");
     file.truncate(file.len() - 20).expect("it is shorter");
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.missing, Some((Offset(7), Offset(8))));
@@ -438,6 +445,6 @@ fn what_was_acknowledged_behind_lost_records_outlives_the_next_crash() {
     assert_eq!((log.start(), log.end()), (Offset(0), Offset(9)));
     let last = log
         .read(Offset(8), log.end(), 1, true)
-        .expect("it is there");
+        .expect("the file exists");
     assert_eq!(records_of(&last.bytes, Offset(8)), [(8, "new".to_owned())]);
 }

@@ -1,4 +1,4 @@
-//! Repair of a damaged sealed segment: what readers see, and what a crash leaves.
+//! Repair of a corrupt sealed segment: concurrent readers, and crashes at each step.
 
 use highwater_runtime::{Disk, File};
 use highwater_sim_disk::Tear;
@@ -11,8 +11,8 @@ use crate::{DamageReason, ReadError, ReplaceError, Replaced, Replacement};
 const FILE: &str = "orders-0/1.msg";
 const DAMAGED_AT: u64 = 700;
 
-/// A synced log whose second segment is damaged: its records, its checkpoint, the record that the
-/// cluster has of the segment, and the segment's undamaged bytes.
+/// A synced log whose second segment is corrupt, with its records, its checkpoint, and the
+/// segment's cluster metadata and original bytes.
 struct Damaged {
     rt: TestRuntime,
     records: Vec<(u64, String)>,
@@ -26,7 +26,7 @@ fn damaged(seed: u64) -> Damaged {
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 3);
     sync(&rt, &mut log);
-    let good = rt.disk().read(FILE).expect("it is there").to_vec();
+    let good = rt.disk().read(FILE).expect("the file exists").to_vec();
     let second = log.segments().nth(1).expect("there are four");
     let wanted = SealedSegment {
         no: second.no,
@@ -48,7 +48,7 @@ fn damaged(seed: u64) -> Damaged {
     }
 }
 
-/// Reads every offset alone: a good record, or `None` where the read reports damage.
+/// Reads each offset separately. An element is `None` if its read reports corruption.
 fn readable(log: &TestLog) -> Vec<Option<(u64, String)>> {
     let read = |at| match log.read(Offset(at), log.end(), 1, true) {
         Ok(slice) => records_of(&slice.bytes, Offset(at)).into_iter().next(),
@@ -73,13 +73,13 @@ fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::Content, crate::Damag
 }
 
 #[test]
-fn a_replaced_segment_is_what_it_was_and_old_readers_keep_the_old_file() {
+fn a_replaced_segment_equals_the_original_and_old_readers_keep_the_old_file() {
     let it = damaged(1);
     let (mut log, _) = open(&it.rt, Some(it.checkpoint), false);
     let damage = check(&it.rt, &log).expect_err("a bit is wrong");
     assert!(matches!(damage.reason, DamageReason::Record(_)));
     assert!(readable(&log).contains(&None));
-    let old = it.rt.disk().open(FILE).expect("it is there");
+    let old = it.rt.disk().open(FILE).expect("the file exists");
     let view = old.view(0, it.good.len()).expect("it reads");
     let before = view.to_vec();
 
@@ -90,7 +90,7 @@ fn a_replaced_segment_is_what_it_was_and_old_readers_keep_the_old_file() {
     }
     assert!(new.is_whole());
     let new = it.rt.block_on(new.finish()).expect("it is the segment");
-    log.replace(new).expect("the disk is well");
+    log.replace(new).expect("no I/O error");
     sync(&it.rt, &mut log);
 
     let all: Vec<_> = it.records.iter().cloned().map(Some).collect();
@@ -106,7 +106,7 @@ fn a_replaced_segment_is_what_it_was_and_old_readers_keep_the_old_file() {
 }
 
 #[test]
-fn segments_that_are_replaced_one_after_the_other_bring_all_their_epochs() {
+fn consecutive_repairs_restore_all_epochs() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     for epochs in [[1, 1], [1, 3], [3, 5], [5, 5]] {
@@ -121,7 +121,7 @@ fn segments_that_are_replaced_one_after_the_other_bring_all_their_epochs() {
     let good = [1, 2].map(|at| {
         let segment = log.segments().nth(at).expect("there are more");
         let path = format!("orders-0/{}.msg", segment.no);
-        let bytes = rt.disk().read(&path).expect("it is there").to_vec();
+        let bytes = rt.disk().read(&path).expect("the file exists").to_vec();
         let wanted = SealedSegment {
             no: segment.no,
             start: segment.start,
@@ -135,7 +135,7 @@ fn segments_that_are_replaced_one_after_the_other_bring_all_their_epochs() {
     let rt = rt.kill();
     for order in [[0, 1], [1, 0]] {
         for (path, ..) in &good {
-            // With this damage in the first batch, nothing behind it is found.
+            // This corruption in the first batch hides all later batches.
             assert!(rt.disk().corrupt(path, FIRST_AT + 1, 3));
         }
         rt.disk().remove("orders-0/partition.meta").expect("there");
@@ -145,7 +145,7 @@ fn segments_that_are_replaced_one_after_the_other_bring_all_their_epochs() {
             let mut new = log.replacement(*wanted).expect("it is sealed");
             new.add(bytes).expect("good");
             let new = rt.block_on(new.finish()).expect("it is the segment");
-            log.replace(new).expect("the disk is well");
+            log.replace(new).expect("no I/O error");
         }
         sync(&rt, &mut log);
         assert_eq!(log.epochs, whole, "{order:?}");
@@ -153,14 +153,14 @@ fn segments_that_are_replaced_one_after_the_other_bring_all_their_epochs() {
 }
 
 #[test]
-fn a_copy_that_is_damaged_or_not_on_record_leaves_the_old_file() {
+fn a_corrupt_or_mismatched_copy_leaves_the_old_file() {
     let it = damaged(2);
     let (log, _) = open(&it.rt, Some(it.checkpoint), false);
-    let before = it.rt.disk().read(FILE).expect("it is there");
+    let before = it.rt.disk().read(FILE).expect("the file exists");
     let mut new = log.replacement(it.wanted).expect("it is sealed");
     assert!(matches!(new.add(&before), Err(ReplaceError::Damaged(_))));
     drop(new);
-    // The frames are good, but the segment on record has another checksum.
+    // The frames are valid, but the metadata has a different checksum.
     let wanted = SealedSegment {
         crc: it.wanted.crc ^ 1,
         ..it.wanted
@@ -172,8 +172,8 @@ fn a_copy_that_is_damaged_or_not_on_record_leaves_the_old_file() {
         matches!(refused, Err(ReplaceError::Other { .. })),
         "{refused:?}"
     );
-    assert_eq!(it.rt.disk().read(FILE).expect("it is there"), before);
-    let names = it.rt.disk().list("orders-0").expect("a folder");
+    assert_eq!(it.rt.disk().read(FILE).expect("the file exists"), before);
+    let names = it.rt.disk().list("orders-0").expect("a directory");
     assert!(names.iter().all(|entry| !entry.name.ends_with(".repair")));
     let active = SealedSegment {
         no: SegmentNo(3),
@@ -184,7 +184,7 @@ fn a_copy_that_is_damaged_or_not_on_record_leaves_the_old_file() {
 }
 
 #[test]
-fn replicas_get_no_damaged_bytes_of_a_segment_that_this_process_wrote() {
+fn replicas_get_no_corrupt_bytes_of_a_segment_that_this_process_wrote() {
     let rt = TestRuntime::new(3);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
@@ -201,10 +201,10 @@ fn replicas_get_no_damaged_bytes_of_a_segment_that_this_process_wrote() {
             Err(error) => panic!("{error}"),
         }
     }
-    assert_eq!(refused, 1, "one batch is damaged");
+    assert_eq!(refused, 1, "one batch is corrupt");
 }
 
-/// How far a replacement had come.
+/// The progress of a replacement.
 enum Progress {
     Nothing,
     Coming(Replacement<highwater_sim_disk::SimDisk>),
@@ -230,7 +230,7 @@ fn advance(it: &Damaged, log: &mut TestLog, progress: Progress, step: usize) -> 
             Progress::Whole(it.rt.block_on(new.finish()).expect("it is the segment"))
         }
         (4, Progress::Whole(new)) => {
-            log.replace(new).expect("the disk is well");
+            log.replace(new).expect("no I/O error");
             Progress::Published
         }
         (5, Progress::Published) => {
@@ -248,7 +248,7 @@ fn a_crash_after_any_step_leaves_the_old_file_or_the_new_one() {
     for seed in 0..40 {
         for (steps, tear) in (0..=6).flat_map(|steps| tears.map(|tear| (steps, tear))) {
             let it = damaged(seed);
-            let bad = it.rt.disk().read(FILE).expect("it is there");
+            let bad = it.rt.disk().read(FILE).expect("the file exists");
             let (mut log, _) = open(&it.rt, Some(it.checkpoint), false);
             let mut progress = Progress::Nothing;
             for step in 0..steps {
@@ -263,16 +263,16 @@ fn a_crash_after_any_step_leaves_the_old_file_or_the_new_one() {
             let (log, report) = open(&rt, Some(it.checkpoint), false);
             let place = format!("seed {seed}, {steps} steps, {tear:?}");
             assert!(report.missing.is_none(), "{place}: {report}");
-            let found = rt.disk().read(FILE).expect("it is there");
+            let found = rt.disk().read(FILE).expect("the file exists");
             assert!(
                 found == bad || found[..] == it.good,
-                "{place}: a third file"
+                "{place}: neither the old nor the new file"
             );
             let is_new = found[..] == it.good;
             assert!(steps < 6 || is_new, "{place}: it was synced");
-            assert!(steps > 4 || !is_new, "{place}: it had no name");
+            assert!(steps > 4 || !is_new, "{place}: it was not renamed yet");
             (old, new) = (old + u32::from(!is_new), new + u32::from(is_new));
-            let names = rt.disk().list("orders-0").expect("a folder");
+            let names = rt.disk().list("orders-0").expect("a directory");
             assert!(names.iter().all(|entry| !entry.name.ends_with(".repair")));
             let all = it.records.iter().cloned().map(Some);
             for (found, record) in readable(&log).into_iter().zip(all) {

@@ -1,4 +1,4 @@
-//! A follower's log beside its leader's.
+//! Tests of replication from a leader's log to a follower's log.
 
 use highwater_runtime::{Disk, DiskErrorKind};
 use highwater_sim_disk::stream;
@@ -12,12 +12,12 @@ use highwater_types::SegmentPlace;
 
 const FOLLOWER_MS: i64 = NOW_MS + 77;
 
-/// Takes over everything that `leader` has, at most `max_bytes` at a time.
+/// Replicates all of `leader`, at most `max_bytes` at a time.
 fn follow(leader: &TestLog, follower: &mut TestLog, max_bytes: usize) {
     loop {
         let slice = leader
             .replica_read(follower.end(), max_bytes)
-            .expect("the leader's log is whole");
+            .expect("the leader's log is intact");
         let epoch = leader.epoch_newest().unwrap_or_default();
         let appended = follower
             .append_replicated(&slice.bytes, slice.segment, epoch, FOLLOWER_MS)
@@ -29,7 +29,7 @@ fn follow(leader: &TestLog, follower: &mut TestLog, max_bytes: usize) {
     }
 }
 
-/// Does what a following partition does: takes records and log start, and deletes old segments.
+/// Acts as a follower partition: replicates records and the log start, and deletes old segments.
 fn keep_up(leader: &TestLog, follower: &mut TestLog, max_bytes: usize) {
     follow(leader, follower, max_bytes);
     let start = follower.follow_start(leader.start());
@@ -44,13 +44,13 @@ fn files(rt: &TestRuntime, log: &TestLog) -> Vec<(u64, Vec<u8>)> {
         .map(|segment| {
             (
                 segment.no.0,
-                read(segment.no).expect("it is there").to_vec(),
+                read(segment.no).expect("the file exists").to_vec(),
             )
         })
         .collect()
 }
 
-/// All that two replicas must agree about.
+/// Asserts that two replicas are equal in everything that is replicated.
 fn assert_equal(leader: (&TestRuntime, &TestLog), follower: (&TestRuntime, &TestLog), what: &str) {
     assert_eq!(
         files(leader.0, leader.1),
@@ -113,7 +113,7 @@ fn lead(log: &mut TestLog, replicated: Offset, rng: &mut ChaCha8Rng, sequences: 
 }
 
 #[test]
-fn a_history_replicated_in_any_pieces_gives_equal_files_and_answers() {
+fn replication_with_any_fetch_size_gives_equal_files_and_lookups() {
     for seed in 0..150 {
         let (left, right) = (TestRuntime::new(seed), TestRuntime::new(seed + 1000));
         let (mut leader, mut follower) = (create(&left), create(&right));
@@ -139,7 +139,7 @@ fn a_history_replicated_in_any_pieces_gives_equal_files_and_answers() {
     }
 }
 
-/// Three batches of a leader, the first of them with two records, and where they lie.
+/// Three leader batches, the first with two records, and their segment.
 fn leaders_batches() -> (Vec<u8>, SegmentPlace) {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
@@ -152,7 +152,7 @@ fn leaders_batches() -> (Vec<u8>, SegmentPlace) {
 }
 
 #[test]
-fn bytes_that_changed_or_end_early_append_nothing() {
+fn corrupt_or_incomplete_bytes_append_nothing() {
     let (bytes, place) = leaders_batches();
     let rt = TestRuntime::new(2);
     let mut log = create(&rt);
@@ -169,7 +169,7 @@ fn bytes_that_changed_or_end_early_append_nothing() {
         if !borders.contains(&at) && at < batch_len(&bytes) {
             assert!(
                 matches!(append(&bytes[..at]), ReplicaError::Torn { .. }),
-                "cut at {at}"
+                "truncated at {at}"
             );
         }
     }
@@ -207,7 +207,7 @@ fn batches_follow_the_log_end_and_epochs_never_go_back() {
 }
 
 #[test]
-fn a_segment_border_is_told_before_anything_lies_behind_it() {
+fn a_roll_is_replicated_before_the_new_segment_has_records() {
     let (left, right) = (TestRuntime::new(1), TestRuntime::new(2));
     let (mut leader, mut follower) = (create(&left), create(&right));
     append(&mut leader, &["a"]);
@@ -227,7 +227,7 @@ fn a_segment_border_is_told_before_anything_lies_behind_it() {
 }
 
 #[test]
-fn a_follower_rolls_for_no_setting_and_deletes_below_the_log_start_only() {
+fn a_follower_ignores_roll_settings_and_deletes_only_below_the_log_start() {
     let (left, right) = (TestRuntime::new(1), TestRuntime::new(2));
     let config = LogConfig {
         segment_bytes: 1 << 20,
@@ -257,7 +257,7 @@ fn a_follower_rolls_for_no_setting_and_deletes_below_the_log_start_only() {
 }
 
 #[test]
-fn a_follower_starts_over_where_the_leaders_log_begins() {
+fn a_follower_resets_its_log_to_the_leaders_log_start() {
     let (left, right) = (TestRuntime::new(1), TestRuntime::new(2));
     let (mut leader, mut follower) = (create(&left), create_synced(&right));
     append(&mut follower, &["of another life"]);
@@ -314,7 +314,10 @@ fn a_batch_that_holds_the_log_start_goes_into_an_empty_log_only() {
     assert!(matches!(refused, Err(ReplicaError::Full(_))), "{refused:?}");
     assert_eq!((follower.start(), follower.end()), (Offset(2), Offset(2)));
     right.disk().set_free(u64::MAX);
-    assert_eq!(append(&mut follower).expect("rule 38").end, Offset(4));
+    assert_eq!(
+        append(&mut follower).expect("an empty log accepts it").end,
+        Offset(4)
+    );
     assert_eq!(records(&follower), records(&leader));
     let again = append(&mut follower);
     assert!(
@@ -337,7 +340,7 @@ fn a_slice_for_a_follower_outlives_the_bytes_that_it_was_read_from() {
 }
 
 #[test]
-fn damage_is_not_handed_to_a_follower() {
+fn corrupt_data_is_not_sent_to_a_follower() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -359,7 +362,7 @@ fn damage_is_not_handed_to_a_follower() {
 }
 
 #[test]
-fn a_full_disk_refuses_the_leaders_records_and_takes_them_later() {
+fn a_follower_append_fails_on_a_full_disk_and_succeeds_later() {
     let (bytes, place) = leaders_batches();
     let rt = TestRuntime::new(2);
     let mut log = create_synced(&rt);
@@ -376,7 +379,7 @@ fn a_full_disk_refuses_the_leaders_records_and_takes_them_later() {
 }
 
 #[test]
-fn sealed_segments_of_replicas_have_one_checksum() {
+fn sealed_segments_of_replicas_have_the_same_checksum() {
     let (left, right) = (TestRuntime::new(1), TestRuntime::new(2));
     let (mut leader, mut follower) = (create(&left), create(&right));
     append_until_rolled(&mut leader, 2);

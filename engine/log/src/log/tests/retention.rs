@@ -4,7 +4,7 @@ use super::*;
 use highwater_runtime::Disk;
 
 fn files(rt: &TestRuntime) -> Vec<String> {
-    let entries = rt.disk().list("orders-0").expect("the folder is there");
+    let entries = rt.disk().list("orders-0").expect("the directory is there");
     entries
         .into_iter()
         .map(|entry| entry.name)
@@ -19,7 +19,7 @@ fn four_segments(rt: &TestRuntime, change: impl FnOnce(&mut LogConfig)) -> TestL
         ..config()
     };
     change(&mut config);
-    let mut log = Log::create(rt, None, &name(), TOPIC, config, NOW_MS).expect("a new folder");
+    let mut log = Log::create(rt, None, &name(), TOPIC, config, NOW_MS).expect("a new directory");
     for at in 0..4 {
         let mut batch = batch_at(&["a", "b"], NOW_MS + at * 100);
         log.append(&mut batch, LeaderEpoch(0), NOW_MS)
@@ -33,7 +33,7 @@ fn four_segments(rt: &TestRuntime, change: impl FnOnce(&mut LogConfig)) -> TestL
 }
 
 #[test]
-fn segments_go_when_their_newest_record_is_too_old_the_last_one_too() {
+fn expired_segments_are_deleted_including_the_active_one() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.retention_ms = Some(1000));
     assert_eq!(log.due(NOW_MS), Some(NOW_MS + 1000));
@@ -48,7 +48,7 @@ fn segments_go_when_their_newest_record_is_too_old_the_last_one_too() {
 }
 
 #[test]
-fn nothing_at_or_above_the_limit_goes() {
+fn nothing_at_or_above_the_limit_is_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.retention_ms = Some(1));
     assert_eq!(log.retain(Offset(3), NOW_MS + 9000).segments, 1);
@@ -62,7 +62,7 @@ fn a_future_timestamp_keeps_its_segment_and_all_after_it() {
         retention_ms: Some(10),
         ..config()
     };
-    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new folder");
+    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new directory");
     for stamp in [NOW_MS + 1_000_000, NOW_MS] {
         log.append(&mut batch_at(&["v"], stamp), LeaderEpoch(0), NOW_MS)
             .expect("space");
@@ -78,7 +78,7 @@ fn records_without_timestamps_count_from_when_their_segment_was_sealed() {
         retention_ms: Some(10),
         ..config()
     };
-    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new folder");
+    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new directory");
     log.append(&mut batch_at(&["v"], -1), LeaderEpoch(0), NOW_MS)
         .expect("space");
     log.roll(NOW_MS + 50).expect("space");
@@ -128,7 +128,7 @@ fn deleted_records_stay_deleted_after_a_power_loss_once_synced() {
 }
 
 #[test]
-fn files_go_only_after_the_new_log_start_is_durable_and_the_delay_is_over() {
+fn files_are_removed_only_after_the_delay_and_a_durable_log_start() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.file_delete_delay_ms = 500);
     log.delete_before(Offset(4)).expect("below the end");
@@ -148,7 +148,7 @@ fn files_go_only_after_the_new_log_start_is_durable_and_the_delay_is_over() {
 }
 
 #[test]
-fn a_slice_read_before_its_segment_went_stays_readable() {
+fn a_slice_stays_readable_after_its_segment_is_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |_| {});
     let slice = log
@@ -190,7 +190,7 @@ fn sync_without_space(rt: &TestRuntime, log: &mut TestLog) {
 }
 
 #[test]
-fn a_file_that_made_room_on_a_full_disk_takes_no_others_with_it() {
+fn removing_a_file_on_a_full_disk_loses_no_other_segment() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     // No newer checkpoint reaches the disk.
@@ -211,7 +211,7 @@ fn a_file_that_made_room_on_a_full_disk_takes_no_others_with_it() {
 }
 
 #[test]
-fn a_full_disk_removes_no_file_before_the_next_one_is_on_the_platter() {
+fn a_full_disk_removes_no_file_before_the_next_one_is_durable() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 1);
@@ -234,7 +234,7 @@ fn a_full_disk_removes_no_file_before_the_next_one_is_on_the_platter() {
 }
 
 #[test]
-fn epochs_for_which_there_was_no_space_are_looked_for_in_the_log() {
+fn epochs_not_persisted_on_a_full_disk_are_rebuilt_from_the_log() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     let write = |log: &mut TestLog, epoch| {
@@ -257,7 +257,7 @@ fn epochs_for_which_there_was_no_space_are_looked_for_in_the_log() {
 }
 
 #[test]
-fn idle_sealed_segments_give_back_their_files_and_indexes() {
+fn idle_sealed_segments_release_their_files_and_indexes() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |_| {});
     log.release_idle();

@@ -1,4 +1,4 @@
-//! When a segment is rolled, and what that leaves.
+//! Tests of the conditions for rolling a segment, and of the resulting segments.
 
 use super::*;
 use crate::AppendError;
@@ -39,7 +39,7 @@ fn a_nearly_full_segment_rolls_once_10_000_offsets_were_written() {
         segment_bytes: 1_000_000,
         ..config()
     };
-    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new folder");
+    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new directory");
     let values = vec!["a value of forty-five bytes, as long as this."; 2500];
     for _ in 0..4 {
         log.append(&mut batch(&values), LeaderEpoch(0), NOW_MS)
@@ -84,7 +84,7 @@ fn an_idle_log_rolls_by_the_clock_once_and_only_when_it_has_records() {
 }
 
 #[test]
-fn a_full_disk_refuses_the_roll_and_changes_nothing() {
+fn a_roll_on_a_full_disk_fails_without_changes() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a"]);
@@ -98,11 +98,12 @@ fn a_full_disk_refuses_the_roll_and_changes_nothing() {
 }
 
 #[test]
-fn numbers_of_segments_are_never_used_again() {
+fn segment_numbers_are_never_reused() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 3);
-    log.truncate_to(Offset(1), NOW_MS).expect("the disk cuts");
+    log.truncate_to(Offset(1), NOW_MS)
+        .expect("the truncation succeeds");
     assert_eq!(log.segments().last().expect("one").no.0, 4);
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();

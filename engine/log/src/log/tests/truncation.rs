@@ -1,4 +1,4 @@
-//! Truncation: what it leaves in memory, in the files, and after a crash at any moment.
+//! Tests of truncation: the state in memory, on disk, and after a crash at any point.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) fn append_branch(log: &mut TestLog, branch: &str, epoch: u32, to: u64
 
 const CUT: u64 = 7;
 const NEW_END: u64 = 14;
-/// The old records end in the segment that is cut, or in the next one.
+/// The old records end in the truncated segment, or in the next one.
 const OLD_ENDS: [u64; 2] = [11, 16];
 
 /// When the power is lost: before, during or after the sync of the new leader's records.
@@ -36,7 +36,7 @@ enum Lost {
     After,
 }
 
-/// Cuts a log, appends another leader's records and loses power.
+/// Truncates a log, appends another leader's records and loses power.
 fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) {
     let what = format!("seed {seed}, {tear:?}, {lost:?}, [0, {old_end}) synced: {is_synced}");
     let rt = TestRuntime::with_sync_time(seed, Duration::from_millis(1));
@@ -62,7 +62,7 @@ fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) 
         };
         let job = log.begin_sync().expect("nothing is durable");
         if let Either::First(done) = rt.block_on(first(job.run(), rt.sleep(moment))) {
-            log.finish_sync(done.expect("no fault is on"));
+            log.finish_sync(done.expect("no fault is injected"));
         }
     }
     let synced = log.synced();
@@ -121,7 +121,7 @@ fn power_loss_after_a_truncation_leaves_the_old_records_or_the_new_ones() {
 }
 
 #[test]
-fn a_checkpoint_from_before_the_truncation_costs_no_record() {
+fn a_checkpoint_from_before_the_truncation_loses_no_record() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_branch(&mut log, "old", 1, 16);
@@ -137,7 +137,7 @@ fn a_checkpoint_from_before_the_truncation_costs_no_record() {
 }
 
 #[test]
-fn a_retreat_leaves_what_readers_have_mapped() {
+fn truncate_keeping_files_preserves_bytes_that_readers_have_mapped() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a", "b"]);
@@ -156,12 +156,12 @@ fn a_retreat_leaves_what_readers_have_mapped() {
     let file = rt.disk().read("orders-0/0.msg").expect("the first");
     assert!(
         u64::from(content.bytes) < file.len() as u64,
-        "the cut records are not counted"
+        "the truncated records are not counted"
     );
 }
 
 #[test]
-fn an_older_epoch_of_a_producer_is_known_again_although_its_records_are_deleted() {
+fn truncation_restores_an_older_producer_epoch_whose_records_are_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     let write = |log: &mut TestLog, epoch, sequence| {
@@ -186,7 +186,7 @@ fn an_older_epoch_of_a_producer_is_known_again_although_its_records_are_deleted(
 }
 
 #[test]
-fn unsynced_records_are_taken_back_on_a_full_disk() {
+fn unsynced_records_can_be_truncated_on_a_full_disk() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
@@ -201,7 +201,7 @@ fn unsynced_records_are_taken_back_on_a_full_disk() {
 }
 
 #[test]
-fn a_log_cut_below_its_start_takes_records_when_that_is_durable() {
+fn a_log_truncated_below_its_start_accepts_appends_once_synced() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
@@ -242,8 +242,8 @@ fn an_offline_log_is_not_truncated() {
     ));
 }
 
-/// Cuts records on a full disk, dies, appends `new` in their place and loses power; answers how
-/// much of `new` the log has then.
+/// Truncates on a full disk, kills the process, appends `new` and loses power. Returns how many
+/// records of `new` survive.
 fn cut_in_place_and_killed(seed: u64, is_synced: bool, new: &[&str], epoch: u32) -> usize {
     let old = ["a", "b", "c", "d", "e"];
     let rt = TestRuntime::new(seed);
@@ -284,8 +284,9 @@ fn cut_in_place_and_killed(seed: u64, is_synced: bool, new: &[&str], epoch: u32)
 }
 
 #[test]
-fn records_cut_on_a_full_disk_never_follow_those_of_a_later_start() {
-    // As long as the two records that lay there: the next old batch starts where this one ends.
+fn records_truncated_on_a_full_disk_never_follow_those_of_a_later_run() {
+    // Match the length of the two old records, so that the next old batch starts where this one
+    // ends.
     let len = batch(&["b", "c"]).len() - batch(&[""]).len();
     let long = "x".repeat(len);
     let kept = |new: &[&str]| -> usize {
@@ -297,13 +298,13 @@ fn records_cut_on_a_full_disk_never_follow_those_of_a_later_start() {
 }
 
 #[test]
-fn the_first_sync_after_a_kill_makes_a_cut_on_a_full_disk_durable() {
+fn the_first_sync_after_a_kill_makes_a_truncation_on_a_full_disk_durable() {
     let kept = (0..400).map(|seed| cut_in_place_and_killed(seed, true, &["x", "y"], 0));
     assert!(kept.sum::<usize>() > 50);
 }
 
 #[test]
-fn replicas_that_are_cut_alike_go_on_in_equal_files() {
+fn replicas_truncated_at_the_same_offset_continue_with_identical_files() {
     let cut_at = |now_ms| {
         let rt = TestRuntime::new(1);
         let mut log = create_synced(&rt);

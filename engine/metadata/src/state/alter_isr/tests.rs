@@ -66,9 +66,9 @@ fn resign_from(
     Ok(state.topic_by_id(ID).expect("it is there").partitions[0].clone())
 }
 
-/// The heir lost power a moment ago, and comes back without what it had in memory.
+/// The successor has just lost power, and returns without its unsynced records.
 #[test]
-fn a_complete_leader_that_resigns_may_lead_again_when_its_heir_has_lost_records() {
+fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
     let mut state = state_of(PartitionState {
         in_sync: vec![ONE, TWO],
         ..PartitionState::new(vec![ONE, TWO, THREE], &[ONE, TWO, THREE])
@@ -105,7 +105,7 @@ fn a_complete_leader_that_resigns_may_lead_again_when_its_heir_has_lost_records(
 }
 
 #[test]
-fn who_resigns_is_neither_in_sync_nor_eligible() {
+fn a_resigning_leader_leaves_the_isr_and_elr() {
     let state = resign(&|_| Standing::Live).expect("others live");
     assert_eq!(
         (state.leader, state.leader_epoch),
@@ -116,12 +116,12 @@ fn who_resigns_is_neither_in_sync_nor_eligible() {
 }
 
 #[test]
-fn the_last_one_goes_on_in_a_new_epoch() {
+fn the_last_live_replica_continues_in_a_new_epoch() {
     let alone = |broker| match broker {
         ONE => Standing::Live,
         _ => Standing::Gone,
     };
-    let state = resign(&alone).expect("nobody else is there");
+    let state = resign(&alone).expect("no other broker is alive");
     assert_eq!(
         (state.leader, state.leader_epoch),
         (Some(ONE), LeaderEpoch(1))
@@ -129,7 +129,7 @@ fn the_last_one_goes_on_in_a_new_epoch() {
 }
 
 #[test]
-fn nobody_decides_before_it_is_known_who_lives() {
+fn a_resignation_is_rejected_while_the_other_brokers_are_silent() {
     let new = |broker| match broker {
         ONE => Standing::Live,
         _ => Standing::Silent,
@@ -145,7 +145,7 @@ fn only(there: &'static [BrokerId]) -> impl Fn(BrokerId) -> Standing {
 }
 
 #[test]
-fn an_eligible_one_that_lives_leads_instead_of_who_resigned() {
+fn a_live_elr_member_replaces_a_resigning_leader() {
     let state = resign_from(alone_in_sync(), &only(&[ONE, THREE]), false).expect("three lives");
     assert_eq!(
         (state.leader, state.leader_epoch),
@@ -155,11 +155,11 @@ fn an_eligible_one_that_lives_leads_instead_of_who_resigned() {
 }
 
 #[test]
-fn who_lost_what_was_acknowledged_from_memory_leaves_the_partition_to_those_that_have_it() {
+fn with_replicated_durability_a_resignation_waits_for_an_elr_member() {
     let state = resign_from(alone_in_sync(), &only(&[ONE]), true).expect("the leadership ended");
     assert_eq!((state.leader, state.leader_epoch), (None, LeaderEpoch(1)));
     let back = state.settled(&only(&[ONE, TWO]), (2, false), None);
-    let back = back.expect("a complete one is back");
+    let back = back.expect("an ELR member is back");
     assert_eq!((back.leader, back.in_sync), (Some(TWO), vec![TWO]));
     assert_eq!(back.eligible, [THREE]);
     let unclean = state.settled(&only(&[ONE]), (2, true), None);
@@ -167,7 +167,7 @@ fn who_lost_what_was_acknowledged_from_memory_leaves_the_partition_to_those_that
 }
 
 #[test]
-fn who_synced_all_that_was_acknowledged_goes_on_while_the_others_are_gone() {
+fn with_fsync_durability_a_resigning_leader_continues_while_the_others_are_down() {
     let state = resign_from(alone_in_sync(), &only(&[ONE]), false).expect("the leadership ended");
     assert_eq!(
         (state.leader, state.leader_epoch),
@@ -177,7 +177,7 @@ fn who_synced_all_that_was_acknowledged_goes_on_while_the_others_are_gone() {
 }
 
 #[test]
-fn who_lost_records_that_nobody_else_has_goes_on_with_the_rest() {
+fn a_resigning_leader_continues_if_the_isr_and_elr_have_no_other_member() {
     let alone = PartitionState {
         eligible: Vec::new(),
         ..alone_in_sync()

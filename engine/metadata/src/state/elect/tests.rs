@@ -1,4 +1,4 @@
-//! Elections against a model that knows which replicas hold everything committed.
+//! Checks elections, also against a model of which replicas have all committed records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,13 +26,13 @@ fn settled(state: &PartitionState, gone: &[BrokerId], min: usize) -> PartitionSt
 }
 
 #[test]
-fn an_eligible_replica_stays_so_while_the_leader_may_be_gone() {
+fn the_elr_is_kept_while_the_leader_is_silent() {
     let alone = settled(&partition(), &[TWO, THREE], 2);
     assert_eq!(
         (&alone.in_sync[..], &alone.eligible[..]),
         (&[ONE][..], &[TWO, THREE][..])
     );
-    // This controller knows a lower `min.insync.replicas`, and has not heard from the leader.
+    // This controller sees a lower `min.insync.replicas`, and has no heartbeat from the leader.
     let standing = |broker| match broker {
         ONE => Standing::Silent,
         TWO => Standing::Live,
@@ -60,7 +60,7 @@ fn the_replica_that_left_last_is_known() {
     };
     let unclean = all_gone
         .settled(&led, (1, true), None)
-        .expect("somebody leads");
+        .expect("a leader is elected");
     assert_eq!(unclean.leader, Some(TWO), "it has more than the first one");
     let back = all_gone
         .settled(&live, (1, false), None)
@@ -96,7 +96,7 @@ fn the_last_replica_standing_is_not_the_only_one_that_may_lead() {
 }
 
 #[test]
-fn an_eligible_replica_stays_so_when_fewer_are_needed_while_nobody_is_there() {
+fn the_elr_is_kept_if_min_isr_is_lowered_while_all_replicas_are_down() {
     let two_gone = settled(&settled(&partition(), &[ONE], 2), &[ONE, TWO], 2);
     let all_gone = settled(&two_gone, &[ONE, TWO, THREE], 2);
     let fewer = settled(&all_gone, &[ONE, TWO, THREE], 1);
@@ -105,7 +105,7 @@ fn an_eligible_replica_stays_so_when_fewer_are_needed_while_nobody_is_there() {
 }
 
 #[test]
-fn an_unclean_leader_is_no_newcomer_and_waits_for_who_may_be_complete() {
+fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
     let unclean = |state: &PartitionState, standing: &dyn Fn(BrokerId) -> Standing| {
         let next = state.settled(standing, (1, true), None);
         next.and_then(|state| state.leader)
@@ -143,7 +143,7 @@ fn an_unclean_leader_is_no_newcomer_and_waits_for_who_may_be_complete() {
 }
 
 #[test]
-fn a_leader_that_started_anew_leads_only_in_a_new_epoch() {
+fn a_restarted_leader_is_re_elected_only_in_a_new_epoch() {
     let alone = PartitionState::new(vec![ONE], &[ONE]);
     let standing = |_| Standing::Live;
     let next = alone.settled(&standing, (1, false), Some(ONE));
@@ -156,7 +156,7 @@ fn a_leader_that_started_anew_leads_only_in_a_new_epoch() {
 }
 
 #[test]
-fn a_move_ends_when_those_that_stay_are_in_sync() {
+fn a_reassignment_completes_when_the_target_replicas_are_in_the_isr() {
     let moving = PartitionState {
         replicas: vec![THREE, TWO, ONE],
         in_sync: vec![ONE, THREE],
@@ -193,7 +193,7 @@ fn a_silent_broker_keeps_what_it_leads_until_it_is_fenced() {
 }
 
 #[test]
-fn a_leaving_leader_gives_up_only_to_somebody_else() {
+fn a_leaving_leader_steps_down_only_if_another_replica_can_lead() {
     let standing = |broker| match broker {
         ONE => Standing::Leaving,
         _ => Standing::Live,
@@ -205,7 +205,7 @@ fn a_leaving_leader_gives_up_only_to_somebody_else() {
 }
 
 #[test]
-fn a_leaving_leader_that_is_alone_in_sync_gives_up_to_an_eligible_replica() {
+fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
     let alone = settled(&partition(), &[TWO, THREE], 2);
     let standing = |broker| match broker {
         ONE => Standing::Leaving,
@@ -219,13 +219,13 @@ fn a_leaving_leader_that_is_alone_in_sync_gives_up_to_an_eligible_replica() {
         (Some(THREE), &[THREE][..])
     );
     assert_eq!(next.eligible, [ONE, TWO]);
-    // Nobody else is complete, and the leader is still there.
+    // The ELR is empty, and the leader is still alive.
     let alone = settled(&partition(), &[TWO, THREE], 1);
     assert_eq!(alone.settled(&standing, (1, true), None), None);
 }
 
 #[test]
-fn a_drained_broker_stays_in_sync_and_leads_only_what_nobody_else_can() {
+fn a_drained_broker_stays_in_the_isr_and_leads_only_as_a_last_resort() {
     let standing = |broker| match broker {
         ONE => Standing::Drained,
         _ => Standing::Live,
@@ -247,7 +247,7 @@ fn a_drained_broker_stays_in_sync_and_leads_only_what_nobody_else_can() {
 }
 
 #[test]
-fn a_move_ends_when_the_new_replicas_are_in_sync() {
+fn a_reassignment_completes_when_the_added_replicas_are_in_the_isr() {
     let moving = PartitionState {
         replicas: vec![TWO, THREE, ONE],
         in_sync: vec![TWO, ONE],
@@ -269,8 +269,8 @@ fn a_move_ends_when_the_new_replicas_are_in_sync() {
     assert_eq!(next.leader_epoch, LeaderEpoch(1));
 }
 
-/// Brokers come, go, leave and fall silent in any order; replicas leave and join the in-sync set;
-/// commits happen when every member is there. Every elected leader holds everything committed.
+/// Brokers change status and replicas leave and join the ISR in any order. Records are committed
+/// when all ISR members are up. Every elected leader must have all committed records.
 #[test]
 fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
     let mut elections = 0;
@@ -305,7 +305,7 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                     }
                 }
                 _ => {
-                    // The leader adds a replica that caught up to the in-sync set, or removes one.
+                    // The leader adds a caught-up replica to the ISR, or removes one.
                     let leader = state.leader.filter(live);
                     if leader.is_some_and(|leader| leader != broker) {
                         if state.in_sync.contains(&broker) {

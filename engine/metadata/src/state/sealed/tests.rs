@@ -51,11 +51,13 @@ fn report(start: u64, segments: &[SealedSegment]) -> SealedReport {
 /// Applies a report that must change something.
 fn take(state: &mut MetadataState, report: &SealedReport) {
     let record = state.note_sealed(LEADER, report).expect("it leads");
-    state.apply(&record.expect("it is news")).expect("it fits");
+    state
+        .apply(&record.expect("it changes the state"))
+        .expect("it fits");
 }
 
 #[test]
-fn reports_add_segments_and_deleted_ones_leave() {
+fn reports_add_segments_and_drop_deleted_ones() {
     let mut state = state();
     let all = [
         segment(0, 0, 10, 1),
@@ -75,7 +77,7 @@ fn reports_add_segments_and_deleted_ones_leave() {
 }
 
 #[test]
-fn segments_of_a_lost_history_make_way_for_those_that_hold_their_offsets_now() {
+fn a_new_segment_replaces_those_that_overlap_it() {
     let mut state = state();
     let old = [
         segment(0, 0, 10, 1),
@@ -89,7 +91,7 @@ fn segments_of_a_lost_history_make_way_for_those_that_hold_their_offsets_now() {
 }
 
 #[test]
-fn only_the_leader_of_this_epoch_is_heard_and_no_segments_that_cannot_be() {
+fn reports_from_a_stale_leader_or_with_invalid_segments_are_rejected() {
     let state = state();
     let good = report(0, &[segment(0, 0, 10, 1)]);
     let told = |sender, report: &SealedReport| state.note_sealed(sender, report).map(|_| ());
@@ -110,7 +112,7 @@ fn only_the_leader_of_this_epoch_is_heard_and_no_segments_that_cannot_be() {
 }
 
 #[test]
-fn a_snapshot_has_them_and_a_deleted_topic_has_none() {
+fn sealed_segments_are_in_snapshots_and_are_dropped_with_their_topic() {
     let mut state = state();
     take(
         &mut state,
@@ -127,7 +129,7 @@ fn a_snapshot_has_them_and_a_deleted_topic_has_none() {
 }
 
 #[test]
-fn an_unclean_election_makes_the_next_leader_say_what_it_has() {
+fn an_unclean_election_clears_the_sealed_segments() {
     let mut state = state();
     take(&mut state, &report(0, &[segment(0, 0, 10, 1)]));
     let known = state.topic_by_id(TOPIC).expect("it is there");

@@ -1,11 +1,11 @@
-//! The codecs that producers may use.
+//! The compression codecs that producers may use.
 
 use std::fmt;
 
 /// How the records of a v2 batch are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     None,
     /// gzip members.
     Gzip,
@@ -18,10 +18,10 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Every codec, by wire number.
+    /// All codecs, indexed by wire id.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The number in the lowest three attribute bits.
+    /// Returns the codec's id, stored in the lowest three attribute bits.
     #[must_use]
     pub fn wire(self) -> u16 {
         match self {
@@ -33,13 +33,13 @@ impl Codec {
         }
     }
 
-    /// The codec with wire number `wire`; `None` for 5 and above.
+    /// Returns the codec with id `wire`; `None` for 5 and above.
     #[must_use]
     pub fn from_wire(wire: u16) -> Option<Self> {
         Self::ALL.get(usize::from(wire)).copied()
     }
 
-    /// Its name in Kafka's settings (`compression.type`).
+    /// Returns the codec's name, as used in `compression.type`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl Codec {
         }
     }
 
-    /// The codec called `name` in Kafka's settings.
+    /// Returns the codec whose `compression.type` name is `name`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|codec| codec.name() == name)

@@ -1,4 +1,5 @@
-//! From the wire into the log: one v2 batch becomes a staged batch of neutral frames.
+//! Validates a produced v2 batch and converts it to a staged batch of protocol-neutral frames.
+//! Kafka: LogValidator.
 
 use highwater_record::{BatchBuilder, Flags, NewRecord, Producer, StagedBatch, crc};
 use highwater_types::{ProducerEpoch, ProducerId};
@@ -9,16 +10,16 @@ use super::record::{RECORD_BYTES_MIN, RawRecord};
 use super::varint;
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, RecordError, RecordReason, Scratch};
 
-/// What a topic accepts.
+/// A topic's limits on produced batches.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of the batch as sent (`max.message.bytes`).
+    /// Maximum size of the batch as sent, in bytes (`max.message.bytes`).
     pub batch_bytes_max: usize,
-    /// Bytes of a compressed batch after unpacking, and of its frames.
+    /// Maximum size in bytes of a compressed batch after decompression, and of its frames.
     pub inflated_bytes_max: usize,
-    /// Which timestamps.
+    /// The accepted timestamps.
     pub timestamps: Timestamps,
-    /// Whether zstd may be used: from Produce version 7 on.
+    /// Whether zstd is allowed, which requires Produce version 7 or later.
     pub zstd: bool,
 }
 
@@ -30,20 +31,21 @@ impl Limits {
 /// Which timestamps a topic accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timestamps {
-    /// The producer's, -1 or in `[min, max]`. `message.timestamp.before.max.ms` and
-    /// `message.timestamp.after.max.ms` around the present give the two.
+    /// CreateTime: the producer's timestamp must be -1 or in `[min, max]`. The bounds derive from
+    /// the current time, `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.
     Create {
-        /// The smallest accepted.
+        /// The smallest accepted timestamp.
         min: i64,
-        /// The largest accepted.
+        /// The largest accepted timestamp.
         max: i64,
     },
-    /// Any: the log stamps its own (`message.timestamp.type=LogAppendTime`).
+    /// LogAppendTime: any timestamp is accepted, and the log overwrites it
+    /// (`message.timestamp.type`).
     Append,
 }
 
 impl Timestamps {
-    /// The bounds around `now_ms`; `i64::MAX` as a distance means none.
+    /// Returns CreateTime bounds around `now_ms`. A distance of `i64::MAX` means unbounded.
     #[must_use]
     pub fn create(now_ms: i64, before_max_ms: i64, after_max_ms: i64) -> Self {
         Self::Create {
@@ -67,18 +69,18 @@ impl Timestamps {
 /// "No timestamp", as old producers send it.
 const NONE: i64 = -1;
 
-/// A batch that was accepted.
+/// A validated batch.
 #[derive(Debug)]
 pub struct Decoded {
-    /// Its frames, ready for the log.
+    /// The batch's frames, ready to append.
     pub batch: StagedBatch,
-    /// How the producer compressed it.
+    /// The codec that the producer used.
     pub codec: Codec,
-    /// Bytes of the batch on the wire; more may follow, which is ignored as Kafka does.
+    /// Size of the batch on the wire, in bytes. Trailing bytes are ignored, as in Kafka.
     pub wire_len: usize,
-    /// Whether the producer's own bytes have the same content as the frames, so that they may be
-    /// served once [`super::original::patch`] has set their offset. `false` when the maximum
-    /// timestamp had to be corrected or the log stamps its own time.
+    /// Whether the producer's original bytes have the same content as the frames, and so can be
+    /// served once [`super::original::patch`] has set their offset. `false` if the maximum
+    /// timestamp had to be corrected, or with LogAppendTime.
     pub is_original: bool,
 }
 
@@ -90,13 +92,13 @@ impl Decoded {
     }
 }
 
-/// Checks the one batch that `wire` holds and turns it into frames.
+/// Validates the single batch in `wire` and converts it to frames.
 ///
 /// `wire` is the records field of a Produce request for one partition. Memory stays within a small
 /// multiple of `wire` or, for compressed batches, of `limits.inflated_bytes_max`.
 ///
 /// # Errors
-/// [`BatchError`]: the batch is refused as a whole.
+/// [`BatchError`]: the whole batch is rejected.
 pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Decoded, BatchError> {
     let header = BatchHeader::parse(wire)?;
     let wire_len = header.wire_len();
@@ -133,7 +135,7 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
     records.finish(&header, codec, wire_len)
 }
 
-/// Whether `rest` starts with a whole second batch. A part of one is ignored (kafka item 11).
+/// Whether `rest` starts with a complete second batch. A partial one is ignored (kafka item 11).
 fn is_whole_batch(rest: &[u8]) -> bool {
     matches!(
         BatchHeader::parse(rest),
@@ -151,7 +153,7 @@ fn check_crc(wire: &[u8], header: &BatchHeader) -> Result<(), BatchError> {
     }
 }
 
-/// Checks what the header says besides lengths and CRC.
+/// Validates the header fields other than the lengths and the CRC.
 fn check(header: &BatchHeader, payload_len: usize, limits: &Limits) -> Result<Codec, BatchError> {
     if header.attributes & attribute::CONTROL != 0 {
         return Err(BatchError::Control);
@@ -194,8 +196,8 @@ fn check(header: &BatchHeader, payload_len: usize, limits: &Limits) -> Result<Co
     Ok(codec)
 }
 
-/// For records of this size and more, combining the CRCs of their values is cheaper than computing
-/// the CRC of the whole batch, too.
+/// For records of at least this size, combining the CRCs of their values is cheaper than also
+/// computing the CRC of the whole batch.
 const LARGE_RECORD_BYTES: usize = 512;
 
 fn has_large_records(header: &BatchHeader, payload_len: usize) -> bool {
@@ -203,11 +205,11 @@ fn has_large_records(header: &BatchHeader, payload_len: usize) -> bool {
         .is_ok_and(|count| count.saturating_mul(LARGE_RECORD_BYTES) <= payload_len)
 }
 
-/// How many bytes a frame takes more than the record on the wire, rounded up.
+/// Size overhead of a frame over the record on the wire, in bytes, rounded up.
 const FRAME_EXTRA_BYTES: usize = 48;
 
-/// Bytes to reserve for the frames. The record count of a compressed batch may be false, so the
-/// compressed length bounds them.
+/// Returns the number of bytes to reserve for the frames. A compressed batch's record count is
+/// untrusted, so the result is bounded by the compressed length.
 fn reserve(header: &BatchHeader, payload_len: usize, codec: Codec) -> usize {
     let extra = (header.record_count as usize).saturating_mul(FRAME_EXTRA_BYTES);
     match codec {
@@ -218,7 +220,7 @@ fn reserve(header: &BatchHeader, payload_len: usize, codec: Codec) -> usize {
     }
 }
 
-/// An uncompressed batch of large records: its CRC is put together from those of the values.
+/// Decodes an uncompressed batch of large records, combining the batch CRC from the value CRCs.
 fn decode_large(wire: &[u8], header: &BatchHeader, limits: &Limits) -> Result<Decoded, BatchError> {
     let payload = &wire[HEADER_BYTES..];
     let codec = check(header, payload.len(), limits)?;
@@ -248,7 +250,7 @@ fn decode_large(wire: &[u8], header: &BatchHeader, limits: &Limits) -> Result<De
     records.finish(header, codec, wire.len())
 }
 
-/// The records of one batch on their way into frames.
+/// Converts the records of one batch to frames.
 struct Records {
     builder: BatchBuilder,
     base_timestamp: i64,
@@ -295,7 +297,7 @@ impl Records {
         })
     }
 
-    /// Takes the length and body of the next record off the front of `bytes`.
+    /// Consumes the next record's length and body from `bytes`, and returns the body.
     #[inline(always)]
     fn next_body<'a>(&self, bytes: &mut &'a [u8]) -> Result<&'a [u8], BatchError> {
         let mut rest = *bytes;
@@ -310,7 +312,7 @@ impl Records {
         Ok(body)
     }
 
-    /// Takes the next record off the front of `bytes`.
+    /// Consumes the next record from `bytes`.
     #[inline(always)]
     fn take<'a>(&self, bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, BatchError> {
         if let Some(record) = self.take_plain(bytes) {
@@ -320,7 +322,7 @@ impl Records {
         self.parse(body)
     }
 
-    /// As [`RawRecord::take_plain`]; also `None` when the offset delta is wrong.
+    /// Like [`RawRecord::take_plain`], but also returns `None` if the offset delta is wrong.
     #[inline(always)]
     fn take_plain<'a>(&self, bytes: &mut &'a [u8]) -> Option<RawRecord<'a>> {
         let mut rest = *bytes;
@@ -412,7 +414,7 @@ impl Records {
                 return Err(BatchError::InflatedTooLarge { max: inflate.max() });
             }
         }
-        // Reading on checks the stream's own checksum, too.
+        // Reading to the end also verifies the compressed stream's own checksum.
         while inflate.window().is_empty() {
             if !inflate.fill()? {
                 return Ok(());

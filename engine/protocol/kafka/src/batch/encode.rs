@@ -1,4 +1,4 @@
-//! From the log onto the wire: a stored batch becomes one or more uncompressed v2 batches.
+//! Encodes a stored batch as one or more uncompressed v2 batches for a Fetch response.
 
 use bytes::{BufMut, BytesMut};
 use highwater_record::{
@@ -9,33 +9,33 @@ use highwater_types::Offset;
 use super::header::{self, attribute};
 use super::{BatchHeader, HEADER_BYTES, varint};
 
-/// A stored batch that is larger than this is sent as several v2 batches, since a client must be
-/// able to receive each: a compressed batch of 500 KB can hold 120 MB of records.
+/// A larger stored batch is split into several v2 batches ("pieces"), so that a client can receive
+/// each: a compressed batch of 500 KB can hold 120 MB of records.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// What [`encode`] wrote.
+/// The result of [`encode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encoded {
-    /// The offset after the last batch written: where the next fetch goes on.
+    /// The offset after the last batch written, where the next fetch continues.
     pub end: Offset,
-    /// Whether that is the end of the stored batch.
+    /// Whether `end` is the end of the stored batch.
     pub is_whole: bool,
 }
 
-/// Appends the v2 batches of `batch` to `out`, from the piece that holds `from` on and until
-/// `bytes_max` bytes were written; at least one piece.
+/// Appends `batch` to `out` as v2 batches, starting with the piece that contains `from`, until
+/// `bytes_max` bytes have been written. Writes at least one piece.
 ///
-/// A batch larger than [`PIECE_BYTES_MAX`] is cut at the same records whenever it is read. Each
-/// piece has the sequence numbers of its own records. A placeholder becomes a batch without
-/// records, after which a consumer continues. A segment header writes nothing.
+/// A batch larger than [`PIECE_BYTES_MAX`] is split at the same records on every read. Each piece
+/// has the sequence numbers of its own records. A placeholder becomes an empty batch, which
+/// consumers skip. A segment header produces no output.
 ///
-/// Bytes that changed on disk never get a new, valid CRC. Every frame's own CRC is checked, and it
-/// covers the stored CRC of the value. The batch's CRC is combined from these stored CRCs, without
-/// reading the values for it. So a value that changed since the log verified it reaches the
-/// consumer in a batch whose CRC is wrong.
+/// Bytes corrupted on disk never get a new, valid CRC. Each frame's CRC is verified, and it covers
+/// the stored CRC of the value. The batch CRC is combined from these stored CRCs instead of being
+/// computed over the values. So a value corrupted since the log verified it reaches the consumer in
+/// a batch that fails its CRC check.
 ///
 /// # Errors
-/// [`Corrupt`]: the log may not be served from there on; `out` is as it was.
+/// [`Corrupt`]: the log must not be served from that position on. `out` is unchanged.
 pub fn encode(
     batch: &StoredBatch<'_>,
     from: Offset,
@@ -116,7 +116,7 @@ struct Extent {
     is_last: bool,
 }
 
-/// Passes over the frames of the next piece; `batch_end` is the end of the stored batch.
+/// Advances past the frames of the next piece. `batch_end` is the end offset of the stored batch.
 fn next_extent(frames: &mut VerifiedFrames<'_>, batch_end: Offset) -> Result<Extent, Corrupt> {
     let mut frame_count = 0;
     let mut frames_len = 0;
@@ -154,7 +154,7 @@ fn write_piece(
     out.reserve(batch.bytes.len().min(PIECE_BYTES_MAX) + HEADER_BYTES + 2 * FRONT_BYTES);
     let mut piece: Option<Piece> = None;
     for _ in 0..extent.frame_count {
-        let frame = frames.step(Check::Head).expect("the extent was seen")?;
+        let frame = frames.step(Check::Head).expect("the extent was scanned")?;
         let piece = piece.get_or_insert_with(|| {
             Piece::start(facts, batch.head.base_offset(), base, Some(&frame), out)
         });
@@ -167,24 +167,24 @@ fn write_piece(
     Ok(())
 }
 
-/// The numbers in front of a record's key and value, when each takes one or two bytes, as in nearly
-/// every record.
+/// The packed varints before a record's key and value, for the common case where each takes one or
+/// two bytes.
 struct Front {
-    /// The length, attributes, the two deltas and the key's length; with an empty key the value's
-    /// length, too.
+    /// The record length, attributes, the two deltas and the key length; if the key is empty, also
+    /// the value length.
     front: u128,
     front_len: usize,
-    /// The value's length, behind a key.
+    /// The value length, which follows the key.
     between: u64,
     between_len: usize,
 }
 
-/// All bytes of a front are copied, and the unused ones cut off again: a copy of constant length
-/// needs no function call.
+/// The full width of a [`Front`] is copied and the unused bytes are then truncated, because a
+/// constant-length copy needs no function call.
 const FRONT_BYTES: usize = size_of::<u128>();
 
 impl Front {
-    /// `None` when a number takes more than two bytes.
+    /// Returns `None` if any varint takes more than two bytes.
     #[inline(always)]
     fn pack(numbers: Numbers, key_len: usize, rest_len: usize) -> Option<Self> {
         let [timestamp_delta, offset_delta, stated_key_len, value_len] = numbers;
@@ -221,10 +221,10 @@ impl Front {
     }
 }
 
-/// The timestamp's and the offset's delta and the lengths of key and value, -1 for null.
+/// The timestamp delta, offset delta, key length and value length. A length of -1 means null.
 type Numbers = [i64; 4];
 
-/// One v2 batch while it is written.
+/// A v2 batch that is being written.
 struct Piece {
     header: BatchHeader,
     /// Where the batch starts in `out`.
@@ -235,8 +235,8 @@ struct Piece {
 }
 
 impl Piece {
-    /// Leaves room for the header. `batch_base` is the stored batch's base offset, `piece_base`
-    /// that of this piece.
+    /// Starts a batch, reserving space for its header. `batch_base` is the stored batch's base
+    /// offset, and `piece_base` that of this piece.
     fn start(
         facts: &BatchFacts,
         batch_base: Offset,
@@ -319,8 +319,8 @@ impl Piece {
         self.max_timestamp = self.max_timestamp.max(frame.timestamp);
     }
 
-    /// Writes the header. `last` is the last offset that the batch takes; `max_timestamp` is the
-    /// batch's own unless it is only a part of a stored batch.
+    /// Writes the header. `last` is the batch's last offset. `max_timestamp` is the stored batch's,
+    /// or `None` if this piece covers only part of it.
     fn seal(mut self, last: Offset, max_timestamp: Option<i64>, out: &mut BytesMut) {
         self.header.last_offset_delta = (last.wire() - self.header.base_offset) as i32;
         self.header.max_timestamp = max_timestamp.unwrap_or(self.max_timestamp);
@@ -328,7 +328,7 @@ impl Piece {
     }
 }
 
-/// Writes what stands before the value of any record, its key included.
+/// Writes everything before a record's value, including the key. Handles varints of any length.
 fn put_front(numbers: Numbers, key: &[u8], rest_len: usize, out: &mut BytesMut) {
     let [timestamp_delta, offset_delta, key_len, value_len] = numbers;
     let numbers_len: usize = numbers.map(varint::len).iter().sum();
@@ -343,7 +343,8 @@ fn put_front(numbers: Numbers, key: &[u8], rest_len: usize, out: &mut BytesMut) 
     varint::put(value_len, out);
 }
 
-/// The sequence number `count` records after the producer's base; markers have none.
+/// Returns the sequence number `count` records after the producer's base sequence. Markers have
+/// none.
 fn sequence_at(producer: Producer, count: u64) -> i32 {
     if producer.base_sequence < 0 {
         return producer.base_sequence;

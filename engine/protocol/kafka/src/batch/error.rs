@@ -1,103 +1,106 @@
-//! Why a batch from the wire is refused.
+//! Validation errors for v2 record batches.
 
 use super::Codec;
 
-/// Why a batch is refused as a whole; nothing of it is stored.
+/// The reason why a batch is rejected. None of its records is stored.
 ///
-/// Each variant names the wire error that `broker/error_code.rs` answers.
+/// Each variant names the Kafka error code that `broker/error_code.rs` maps it to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// No batch at all: INVALID_RECORD (kafka item 13).
-    #[error("no batch")]
+    /// The records field is empty: INVALID_RECORD (kafka item 13).
+    #[error("the records field is empty")]
     Empty,
-    /// The bytes end inside the batch: INVALID_RECORD (kafka item 13).
-    #[error("the batch claims {claimed} bytes and {present} are there")]
+    /// The input ends inside the batch: INVALID_RECORD (kafka item 13).
+    #[error("the batch is truncated: expected {claimed} bytes, got {present}")]
     Truncated {
-        /// Bytes that the batch claims, or a header's when it is shorter.
+        /// The batch's declared size, or the header size if the input is too short to hold a
+        /// length.
         claimed: usize,
-        /// Bytes that are there.
+        /// The number of bytes present.
         present: usize,
     },
-    /// A length that no batch has: CORRUPT_MESSAGE (kafka item 13).
+    /// The batch length is negative or shorter than a header: CORRUPT_MESSAGE (kafka item 13).
     #[error("a batch length of {0} is too short")]
     Length(i32),
     /// A message set of magic 0 or 1: INVALID_RECORD (kafka item 13).
-    #[error("magic {0} is no longer accepted")]
+    #[error("message format v{0} is not supported: use a client that produces v2 batches")]
     OldMagic(i8),
-    /// A magic that Kafka does not know: CORRUPT_MESSAGE (kafka item 12).
-    #[error("magic {0} is not known")]
+    /// An unknown magic byte: CORRUPT_MESSAGE (kafka item 12).
+    #[error("unknown magic byte {0}")]
     UnknownMagic(i8),
     /// A second batch for the same partition: INVALID_RECORD (kafka rule 1).
-    #[error("a produce request carries one batch a partition")]
+    #[error("a Produce request must contain exactly one batch per partition")]
     SecondBatch,
     /// A base offset other than 0: INVALID_RECORD (kafka rule 2, kafka item 12).
-    #[error("base offset {0} in a produced batch")]
+    #[error("the base offset of a produced batch must be 0, but is {0}")]
     BaseOffset(i64),
-    /// More bytes than `max.message.bytes`: MESSAGE_TOO_LARGE (kafka rule 3).
-    #[error("{bytes} bytes are more than max.message.bytes ({max})")]
+    /// The batch exceeds `max.message.bytes`: MESSAGE_TOO_LARGE (kafka rule 3).
+    #[error("a batch of {bytes} bytes exceeds max.message.bytes ({max})")]
     TooLarge {
-        /// Bytes of the batch.
+        /// The size of the batch, in bytes.
         bytes: usize,
         /// The topic's `max.message.bytes`.
         max: usize,
     },
-    /// The CRC differs: CORRUPT_MESSAGE (kafka rule 2).
-    #[error("the batch's CRC is {computed:08x}, not {claimed:08x}")]
+    /// CRC mismatch: CORRUPT_MESSAGE (kafka rule 2).
+    #[error("batch CRC mismatch: computed {computed:08x}, header has {claimed:08x}")]
     Crc {
-        /// As the batch says.
+        /// The CRC in the batch header.
         claimed: u32,
-        /// As its bytes say.
+        /// The CRC computed from the batch's bytes.
         computed: u32,
     },
     /// A control batch from a client: INVALID_RECORD (kafka rule 2).
     #[error("a client may not write control batches")]
     Control,
-    /// A client that sets the delete horizon: INVALID_RECORD (kafka item 11).
+    /// The client set the delete horizon flag: INVALID_RECORD (kafka item 11).
     #[error("a client may not set a delete horizon")]
     DeleteHorizon,
-    /// A client that claims append time: INVALID_TIMESTAMP (kafka rule 4, kafka item 11).
-    #[error("a client may not claim append time")]
+    /// The client set the timestamp type to LogAppendTime: INVALID_TIMESTAMP (kafka rule 4, kafka
+    /// item 11).
+    #[error("a client may not set the timestamp type to LogAppendTime")]
     ClaimsAppendTime,
-    /// No record, a negative count, or more records than the bytes can hold: INVALID_RECORD.
-    #[error("{count} records in {bytes} bytes")]
+    /// The record count is zero, negative, or more than the bytes can hold: INVALID_RECORD.
+    #[error("invalid record count {count} for {bytes} bytes of records")]
     RecordCount {
-        /// The count that the batch claims.
+        /// The declared record count.
         count: i32,
-        /// Bytes of its records.
+        /// The size of the batch's records, in bytes.
         bytes: usize,
     },
     /// The last offset delta is not the record count minus one: INVALID_RECORD (kafka rule 2).
-    #[error("last offset delta {last} with {count} records")]
+    #[error("last offset delta {last} does not match the record count {count}")]
     LastOffsetDelta {
-        /// The delta that the batch claims.
+        /// The declared last offset delta.
         last: i32,
-        /// Its record count.
+        /// The declared record count.
         count: i32,
     },
     /// A producer id without a sequence: INVALID_RECORD (kafka rule 2).
-    #[error("producer {producer_id} with base sequence {sequence}")]
+    #[error("invalid base sequence {sequence} for producer {producer_id}")]
     Sequence {
-        /// The producer.
+        /// The producer id.
         producer_id: i64,
-        /// Its negative base sequence.
+        /// The negative base sequence.
         sequence: i32,
     },
     /// Codecs 5 to 7: INVALID_RECORD (kafka item 9).
-    #[error("codec {0} is not known")]
+    #[error("unknown compression codec {0}")]
     UnknownCodec(u16),
-    /// zstd in a request version that has none: UNSUPPORTED_COMPRESSION_TYPE (kafka rule 1).
-    #[error("zstd needs Produce version 7")]
+    /// zstd in a request version that does not support it: UNSUPPORTED_COMPRESSION_TYPE (kafka rule
+    /// 1).
+    #[error("zstd requires Produce version 7 or later")]
     ZstdTooEarly,
-    /// The compressed bytes do not unpack: INVALID_RECORD (kafka item 9).
-    #[error("the {codec} content does not unpack: {why}")]
+    /// Decompression failed: INVALID_RECORD (kafka item 9).
+    #[error("cannot decompress the {codec} batch: {why}")]
     Inflate {
         /// The batch's codec.
         codec: Codec,
-        /// What its library says.
+        /// The error reported by the codec's library.
         why: InflateError,
     },
-    /// More bytes after unpacking than the limit: MESSAGE_TOO_LARGE (kafka item 10).
-    #[error("the batch unpacks to more than {max} bytes")]
+    /// The decompressed size exceeds the limit: MESSAGE_TOO_LARGE (kafka item 10).
+    #[error("the batch decompresses to more than {max} bytes: send smaller batches")]
     InflatedTooLarge {
         /// The limit.
         max: usize,
@@ -115,10 +118,10 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// How many records with bad timestamps are listed.
+    /// Maximum number of records with invalid timestamps that are listed.
     pub const TIMESTAMPS_MAX: usize = 100;
 
-    /// The records that are to blame, by index in the batch.
+    /// Returns the records that caused the rejection, by index in the batch.
     #[must_use]
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
@@ -129,56 +132,56 @@ impl BatchError {
     }
 }
 
-/// A record that makes its batch refused.
+/// An invalid record, which causes its whole batch to be rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("record {index}: {reason}")]
 pub struct RecordError {
-    /// Which record of the batch, from 0 on.
+    /// The record's zero-based index in the batch.
     pub index: u32,
-    /// What is wrong with it.
+    /// Why the record is invalid.
     pub reason: RecordReason,
 }
 
-/// What is wrong with a record.
+/// The reason why a record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordReason {
-    /// The bytes end inside the record.
-    #[error("the batch ends inside it")]
+    /// The input ends inside the record.
+    #[error("the record is truncated")]
     Truncated,
-    /// A variable-length number of more than 5 or 10 bytes.
-    #[error("a number is longer than its type allows")]
+    /// A varint longer than 5 bytes, or a varlong longer than 10.
+    #[error("a varint is too long for its type")]
     Varint,
     /// A length that does not fit into the record.
-    #[error("a length of {0} does not fit")]
+    #[error("invalid length {0}")]
     Length(i32),
     /// A header without a key.
     #[error("header {0} has a null key")]
     HeaderKey(u32),
     /// Bytes between the last header and the record's end.
-    #[error("{0} bytes after its headers")]
+    #[error("{0} trailing bytes after the headers")]
     AfterHeaders(usize),
     /// An offset delta other than the record's index (kafka item 5).
-    #[error("its offset delta is {0}")]
+    #[error("offset delta {0} does not match the record's index")]
     OffsetDelta(i32),
     /// A timestamp outside of the topic's bounds.
     #[error("timestamp {timestamp} is not within [{min}, {max}]")]
     Timestamp {
         /// The record's timestamp.
         timestamp: i64,
-        /// The smallest that is accepted.
+        /// The smallest accepted timestamp.
         min: i64,
-        /// The largest that is accepted.
+        /// The largest accepted timestamp.
         max: i64,
     },
 }
 
-/// Why compressed bytes do not unpack.
+/// A decompression error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InflateError {
-    /// The library found no valid content.
-    #[error("not valid")]
+    /// The codec's library rejected the data.
+    #[error("invalid data")]
     Invalid,
-    /// It ends too early.
-    #[error("ends too early")]
+    /// The compressed data is truncated.
+    #[error("truncated data")]
     Truncated,
 }

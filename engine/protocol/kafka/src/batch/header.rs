@@ -1,4 +1,4 @@
-//! The fixed front of a v2 batch.
+//! The fixed-size header of a v2 record batch.
 
 use bytes::{BufMut, BytesMut};
 use highwater_record::{Producer, crc};
@@ -6,28 +6,28 @@ use highwater_types::{ProducerEpoch, ProducerId};
 
 use super::{BatchError, Codec};
 
-/// Bytes of a batch before its records.
+/// Size of the batch header, in bytes.
 pub const HEADER_BYTES: usize = 61;
 
-/// Where fields stand in a batch.
+/// Byte positions of the header fields.
 pub(super) mod at {
-    /// Bytes before what `batch_len` counts.
+    /// The number of leading bytes that `batch_len` does not count.
     pub(in super::super) const LEN_END: usize = 12;
     pub(in super::super) const LEADER_EPOCH: usize = 12;
     pub(super) const MAGIC: usize = 16;
     pub(in super::super) const CRC: usize = 17;
-    /// What the CRC covers starts here.
+    /// The CRC covers the bytes from this position on.
     pub(in super::super) const ATTRIBUTES: usize = 21;
 }
 
-/// The magic of the only format that is accepted.
+/// The magic byte of v2, the only accepted format.
 const MAGIC: i8 = 2;
 
-/// Attribute bits. The lowest three are the codec's number.
+/// Attribute bits. The lowest three hold the codec id.
 pub(super) mod attribute {
     /// The codec's bits.
     pub(in super::super) const CODEC: u16 = 0b111;
-    /// The timestamp is the time of the append.
+    /// The timestamp type is LogAppendTime.
     pub(in super::super) const APPEND_TIME: u16 = 1 << 3;
     /// Part of a transaction.
     pub(in super::super) const TRANSACTIONAL: u16 = 1 << 4;
@@ -37,28 +37,28 @@ pub(super) mod attribute {
     pub(in super::super) const DELETE_HORIZON: u16 = 1 << 6;
 }
 
-/// The fixed front of a v2 batch, as on the wire.
+/// The header of a v2 record batch, as on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record.
     pub base_offset: i64,
     /// Bytes after this field.
     pub batch_len: i32,
-    /// The leader that appended the batch; -1 from producers.
+    /// The epoch of the leader that appended the batch; -1 from producers.
     pub leader_epoch: i32,
-    /// CRC-32C of everything behind it.
+    /// CRC-32C of everything after this field.
     pub crc: u32,
     /// Codec, timestamp type, transactional, control, delete horizon.
     pub attributes: u16,
     /// The last record's offset minus the base offset.
     pub last_offset_delta: i32,
-    /// What timestamp deltas count from.
+    /// The timestamp that record timestamp deltas are relative to.
     pub base_timestamp: i64,
     /// The largest timestamp.
     pub max_timestamp: i64,
-    /// The idempotent producer; negative for none.
+    /// The idempotent producer's id; negative for none.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
     /// The sequence number of the first record.
     pub base_sequence: i32,
@@ -67,16 +67,16 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads the header at the front of `wire` and checks length and magic, not the CRC.
+    /// Parses the header at the start of `wire`. Validates the length and magic, but not the CRC.
     ///
     /// # Errors
-    /// [`BatchError::Empty`], [`BatchError::Truncated`] also when the batch's end is missing,
-    /// [`BatchError::Length`] and the two magics.
+    /// [`BatchError::Empty`], [`BatchError::Truncated`] (also if the end of the batch is missing),
+    /// [`BatchError::Length`], [`BatchError::OldMagic`] and [`BatchError::UnknownMagic`].
     pub fn parse(wire: &[u8]) -> Result<Self, BatchError> {
         if wire.is_empty() {
             return Err(BatchError::Empty);
         }
-        // A short message set of an old magic is refused as such, not as truncated.
+        // A short message set in an old format is rejected for its magic, not as truncated.
         if let Some(&magic) = wire.get(at::MAGIC) {
             match magic as i8 {
                 MAGIC => {}
@@ -132,7 +132,7 @@ impl BatchHeader {
         })
     }
 
-    /// Bytes of the whole batch.
+    /// Returns the size of the whole batch, in bytes.
     #[must_use]
     pub fn wire_len(&self) -> usize {
         at::LEN_END + self.batch_len.max(0) as usize
@@ -147,7 +147,7 @@ impl BatchHeader {
         Codec::from_wire(wire).ok_or(BatchError::UnknownCodec(wire))
     }
 
-    /// The header's bytes; length and CRC as the fields say.
+    /// Serializes the header, using the length and CRC fields as they are.
     pub(super) fn encoded(&self) -> [u8; HEADER_BYTES] {
         let mut out = BytesMut::with_capacity(HEADER_BYTES);
         out.put_i64(self.base_offset);
@@ -167,8 +167,8 @@ impl BatchHeader {
     }
 }
 
-/// The idempotent producer and base sequence of the batch at the front of `wire`, even if the rest
-/// of the batch is invalid. `None` without an idempotent producer.
+/// Returns the producer id, epoch and base sequence of the batch at the start of `wire`, even if
+/// the rest of the batch is invalid. `None` if the producer is not idempotent.
 #[must_use]
 pub fn place(wire: &[u8]) -> Option<Producer> {
     let header = BatchHeader::fields(&mut &*wire)?;
@@ -179,7 +179,7 @@ pub fn place(wire: &[u8]) -> Option<Producer> {
     })
 }
 
-/// Writes the header in front of the records that `batch` already has; sets length and CRC.
+/// Writes the header before the records already in `batch`, and sets the length and CRC.
 /// `records_crc` is the CRC-32C of the records.
 pub(super) fn seal(header: &BatchHeader, records_crc: u32, batch: &mut [u8]) {
     let records_len = batch.len() - HEADER_BYTES;

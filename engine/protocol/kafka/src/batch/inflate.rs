@@ -1,4 +1,5 @@
-//! Compressed records as a stream: a bounded buffer that fills as records are read from it.
+//! Streaming decompression of a batch's records, through a bounded buffer that is refilled as
+//! records are consumed.
 
 use std::io::{self, Read};
 
@@ -8,13 +9,13 @@ use zstd::zstd_safe::DCtx;
 
 use super::{BatchError, Codec, InflateError};
 
-/// Bytes of the buffer until a record needs more.
+/// Initial buffer size. The buffer grows if a record needs more.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// What is kept of the buffer and of zstd's context from one batch to the next, at most.
+/// A buffer or zstd context larger than this is not reused for the next batch.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// What decoding reuses from batch to batch: a buffer and a zstd context.
+/// Decompression state that is reused across batches: a buffer and a zstd context.
 #[derive(Default)]
 pub struct Scratch {
     buffer: Vec<u8>,
@@ -30,13 +31,13 @@ impl std::fmt::Debug for Scratch {
 }
 
 impl Scratch {
-    /// An empty one; it costs nothing until the first compressed batch.
+    /// Creates an empty state, which allocates nothing until the first compressed batch.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The inflated bytes of `compressed`, at most `max` of them.
+    /// Returns a stream that decompresses `compressed` to at most `max` bytes.
     pub(super) fn inflate<'a>(
         &'a mut self,
         codec: Codec,
@@ -46,7 +47,7 @@ impl Scratch {
         if self.buffer.len() > KEPT_BYTES_MAX {
             self.buffer = Vec::new();
         }
-        // A context keeps the memory of a large window: a new one is made.
+        // A context retains the memory of a large window, so replace it.
         if self
             .zstd
             .as_ref()
@@ -61,7 +62,7 @@ impl Scratch {
             Codec::Lz4 => Source::Lz4(Box::new(FrameDecoder::new(compressed))),
             Codec::Zstd => {
                 let context = self.zstd.get_or_insert_with(DCtx::create);
-                // A batch that was cut off leaves the context in the middle of a frame.
+                // A truncated batch leaves the context in the middle of a frame.
                 let reset = context.reset(zstd::zstd_safe::ResetDirective::SessionOnly);
                 debug_assert!(reset.is_ok(), "a session can always be reset");
                 Source::Zstd(zstd::stream::read::Decoder::with_context(
@@ -89,25 +90,25 @@ enum Source<'a> {
     Zstd(zstd::stream::read::Decoder<'a, &'a [u8]>),
 }
 
-/// A stream of inflated bytes; [`Inflate::window`] is the part that is in memory.
+/// A stream of decompressed bytes. [`Inflate::window`] is the part that is in memory.
 pub(super) struct Inflate<'a> {
     codec: Codec,
     source: Source<'a>,
     buffer: &'a mut Vec<u8>,
     start: usize,
     end: usize,
-    /// Inflated so far.
+    /// Bytes decompressed so far.
     total: usize,
     max: usize,
 }
 
 impl Inflate<'_> {
-    /// The limit on inflated bytes.
+    /// Returns the limit on decompressed bytes.
     pub(super) fn max(&self) -> usize {
         self.max
     }
 
-    /// Inflated bytes that were not consumed yet.
+    /// Returns the decompressed bytes that have not been consumed yet.
     #[inline]
     pub(super) fn window(&self) -> &[u8] {
         &self.buffer[self.start..self.end]
@@ -118,12 +119,12 @@ impl Inflate<'_> {
     pub(super) fn consume(&mut self, len: usize) {
         assert!(
             len <= self.end - self.start,
-            "{len} bytes are more than the window has"
+            "cannot consume {len} bytes: the window is shorter"
         );
         self.start += len;
     }
 
-    /// Inflates more; `false` at the end of the stream.
+    /// Decompresses more bytes into the window. Returns `false` at the end of the stream.
     ///
     /// # Errors
     /// [`BatchError::Inflate`], [`BatchError::InflatedTooLarge`].
@@ -149,7 +150,8 @@ impl Inflate<'_> {
             self.start = 0;
         }
         if self.end == self.buffer.len() {
-            // Doubling, so that it grows with what was inflated, not with what a length claims.
+            // Double the buffer, so that it grows with the decompressed data, not with a declared
+            // length.
             self.buffer
                 .resize((self.buffer.len() * 2).max(BUFFER_BYTES), 0);
         }
@@ -180,23 +182,23 @@ impl Inflate<'_> {
     }
 }
 
-/// Snappy, raw or in the Java library's framing: a magic, two versions, then length and block.
+/// A Snappy stream, raw or in xerial framing: a magic, two versions, then length-prefixed blocks.
 struct Snappy<'a> {
     rest: &'a [u8],
     is_framed: bool,
 }
 
-/// How much may be inflated, and how much was.
+/// The limit on decompressed bytes, and how much of it is used.
 #[derive(Clone, Copy)]
 struct Limit {
     used: usize,
     max: usize,
 }
 
-/// The front of the Java library's framing; two 32-bit versions follow.
+/// The magic of the Java library's (xerial) framing. Two 32-bit versions follow.
 pub(super) const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 
-/// A copy of 64 bytes takes 3, so no block inflates to more than this many times its size.
+/// Maximum expansion ratio of a Snappy block: a 64-byte copy is encoded in 3 bytes.
 const SNAPPY_RATIO_MAX: usize = 22;
 
 impl<'a> Snappy<'a> {
@@ -216,7 +218,8 @@ impl<'a> Snappy<'a> {
         }
     }
 
-    /// Inflates one block into `buffer` from `end` on; `None` after the last.
+    /// Decompresses one block into `buffer` at `end`. Returns its length, or `None` after the last
+    /// block.
     fn next_block(
         &mut self,
         buffer: &mut Vec<u8>,

@@ -1,10 +1,9 @@
-//! Kafka's v2 record batches: from the wire into the log and back.
+//! Conversion between Kafka's v2 record batches and the log's format.
 //!
-//! A Produce request carries one batch for each partition. [`decode`] checks it and turns it into a
-//! staged batch of neutral frames in one pass, without an allocation for each record. A Fetch
-//! answer carries v2 batches again: [`encode`] makes them from stored batches. Where the producer's
-//! own batch is still in memory and has the same content, [`original`] patches and serves that
-//! instead.
+//! A Produce request carries one batch per partition. [`decode`] validates it and converts it to a
+//! staged batch of protocol-neutral frames in one pass, without per-record allocations. For a Fetch
+//! response, [`encode`] converts stored batches back to v2 batches. If the producer's original
+//! batch is still in memory and has the same content, [`original`] patches and serves that instead.
 //!
 //! ```text
 //! base_offset i64 | batch_len i32 | leader_epoch i32 | magic i8 (2) | crc u32
@@ -12,9 +11,9 @@
 //!   | producer_id i64 | producer_epoch i16 | base_sequence i32 | record_count i32 | records
 //! ```
 //!
-//! `batch_len` counts what follows it; the CRC covers everything from the attributes on.
-//! [`read`] and [`write()`] are the clients' side: our command line, simulations and tests.
-//! Source: Kafka's message format page; `docs/format/record.md` has our own side.
+//! `batch_len` counts the bytes after it; the CRC covers everything from the attributes on.
+//! [`read`] and [`write()`] are the client side, used by the command line, the simulator and tests.
+//! Source: Kafka's message format page; `docs/format/record.md` specifies the stored format.
 
 mod codec;
 mod decode;

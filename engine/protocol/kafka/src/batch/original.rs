@@ -1,14 +1,15 @@
-//! The producer's own batches, for consumers that read the end of the log.
+//! Serves producers' original batches to consumers that read the tail of the log.
 //!
-//! The CRC of a v2 batch covers neither base offset nor leader epoch, so the batch that a producer
-//! sent stays valid, compressed as it is, when those two are patched, and only those. Serving it
-//! costs one copy instead of decoding and framing, and gives consumers the producer's compression.
+//! The CRC of a v2 batch covers neither the base offset nor the leader epoch, so the batch that a
+//! producer sent stays valid, and compressed, if only those two fields are patched. Serving it
+//! costs one copy instead of decoding and re-encoding, and consumers benefit from the producer's
+//! compression.
 //!
-//! A batch qualifies when [`super::Decoded::is_original`] holds: the log keeps the producer's
-//! timestamps, the batch's own maximum timestamp was right, and no attribute was changed. A
-//! consumer that cannot read the batch's codec (zstd before Fetch version 10) must get the
-//! re-framed batch, and so must one whose range ends or starts inside a larger stored batch:
-//! what is cached is the batch as a whole.
+//! A batch qualifies if [`super::Decoded::is_original`] holds: the log keeps the producer's
+//! timestamps, the batch's maximum timestamp was correct, and no attribute was changed. A consumer
+//! that does not support the batch's codec (zstd before Fetch version 10) must get the re-encoded
+//! batch. So must one whose range starts or ends inside a larger stored batch, because batches are
+//! cached whole.
 
 use bytes::{Bytes, BytesMut};
 use highwater_types::{LeaderEpoch, Offset};
@@ -23,16 +24,18 @@ pub struct Original {
     pub base: Offset,
     /// Offset after its last record.
     pub end: Offset,
-    /// Consumers must know this codec.
+    /// The batch's codec, which the consumer must support.
     pub codec: Codec,
     /// The v2 batch.
     pub bytes: Bytes,
 }
 
-/// Copies the batch at the front of `wire` and sets its offset and epoch. `None` when its content
-/// differs from the frames: then the re-framed batch must be served.
+/// Copies the batch at the start of `wire` and sets its base offset and leader epoch. Returns
+/// `None` if its content differs from the frames, in which case the re-encoded batch must be
+/// served.
 ///
-/// `wire` and `decoded` belong together; `base` and `epoch` are what the log assigned.
+/// `decoded` must be the result of decoding `wire`; `base` and `epoch` are the values that the log
+/// assigned.
 #[must_use]
 pub fn keep(wire: &[u8], decoded: &Decoded, base: Offset, epoch: LeaderEpoch) -> Option<Original> {
     if !decoded.is_original {
@@ -49,8 +52,8 @@ pub fn keep(wire: &[u8], decoded: &Decoded, base: Offset, epoch: LeaderEpoch) ->
     })
 }
 
-/// Sets base offset and leader epoch of the v2 batch `batch`, whose CRC stays right. The header
-/// alone is enough.
+/// Sets the base offset and leader epoch of a v2 batch, which leaves its CRC valid. `batch` may be
+/// just the header.
 ///
 /// # Panics
 /// When `batch` is shorter than a batch's header.

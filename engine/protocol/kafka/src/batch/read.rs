@@ -1,4 +1,4 @@
-//! The client's side: v2 batches of a Fetch answer into records.
+//! Client-side decoding of the v2 batches in a Fetch response.
 
 use bytes::Bytes;
 use highwater_record::crc;
@@ -8,21 +8,21 @@ use super::record::{RawRecord, take_bytes};
 use super::varint;
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, RecordError, RecordReason, Scratch};
 
-/// One v2 batch with its records unpacked.
+/// A v2 batch with its records decompressed and decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireBatch {
-    /// The batch's fixed fields. [`super::write()`] sets length, CRC, codec bits and count itself.
+    /// The batch header. [`super::write()`] sets the length, CRC, codec bits and count itself.
     pub header: BatchHeader,
-    /// Its records.
+    /// The batch's records.
     pub records: Vec<WireRecord>,
 }
 
 /// One record as a client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireRecord {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its timestamp: its own, or the batch's under append time.
+    /// The record's timestamp, or the batch's with LogAppendTime.
     pub timestamp: i64,
     /// The key; `None` is null.
     pub key: Option<Bytes>,
@@ -32,7 +32,7 @@ pub struct WireRecord {
     pub headers: Vec<WireHeader>,
 }
 
-/// One header of a record. Its key may be anything, also not UTF-8.
+/// A record header. Its key is arbitrary bytes, not necessarily UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireHeader {
     /// The key.
@@ -42,7 +42,7 @@ pub struct WireHeader {
 }
 
 impl WireBatch {
-    /// A batch of plain records from a producer without identity; offsets count from 0.
+    /// Creates a batch from a non-idempotent producer, with offsets starting at 0.
     #[must_use]
     pub fn of(mut records: Vec<WireRecord>) -> Self {
         for (delta, record) in records.iter_mut().enumerate() {
@@ -70,7 +70,7 @@ impl WireBatch {
         Self { header, records }
     }
 
-    /// The same from an idempotent producer.
+    /// Sets the id, epoch and base sequence of an idempotent producer.
     #[must_use]
     pub fn with_producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = id;
@@ -79,13 +79,13 @@ impl WireBatch {
         self
     }
 
-    /// Whether it is a transaction marker and no application data.
+    /// Whether this is a control batch (a transaction marker) rather than application data.
     #[must_use]
     pub fn is_control(&self) -> bool {
         self.header.attributes & attribute::CONTROL != 0
     }
 
-    /// The offset after the batch, which counts offsets that compaction took.
+    /// Returns the offset after the batch, including offsets removed by compaction.
     #[must_use]
     pub fn end_offset(&self) -> i64 {
         self.header.base_offset + i64::from(self.header.last_offset_delta) + 1
@@ -106,14 +106,14 @@ impl WireRecord {
     }
 }
 
-/// Most bytes that one batch may unpack to on the client's side: 256 MiB.
+/// Maximum decompressed size of one batch on the client side: 256 MiB.
 const INFLATED_BYTES_MAX: usize = 256 << 20;
 
-/// The batches in `wire`, the records field of a Fetch answer for one partition. A batch that is
-/// cut off at the end is left out: the broker may cut by bytes.
+/// Decodes the batches in `wire`, the records field of one partition in a Fetch response. A partial
+/// batch at the end is ignored, because the broker may truncate at a byte limit.
 ///
 /// # Errors
-/// [`BatchError`]: the bytes are not what a broker sends.
+/// [`BatchError`]: the bytes are not valid v2 batches.
 pub fn read(wire: &[u8]) -> Result<Vec<WireBatch>, BatchError> {
     let mut scratch = Scratch::new();
     let mut batches = Vec::new();

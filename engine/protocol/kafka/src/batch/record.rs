@@ -6,11 +6,11 @@
 //! header: key_len varint | key | value_len varint | value
 //! ```
 //!
-//! A negative length of a key or value is null; Kafka writes -1 and accepts all.
+//! A negative key or value length means null. Kafka writes -1 and accepts any negative length.
 
 use super::{RecordReason, varint};
 
-/// Fewest bytes of a record: its length, attributes and five one-byte numbers.
+/// Minimum size of a record: its length, attributes and five one-byte varints.
 pub(super) const RECORD_BYTES_MIN: usize = 7;
 
 /// One record, borrowing the bytes of its batch.
@@ -20,16 +20,16 @@ pub(super) struct RawRecord<'a> {
     pub(super) offset_delta: i32,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
-    /// Bytes of the record behind its value.
+    /// The number of bytes in the record after its value.
     pub(super) tail_len: usize,
-    /// Count and entries; empty when the count is 0.
+    /// The header count and entries; empty if the count is 0.
     pub(super) headers: &'a [u8],
 }
 
 impl<'a> RawRecord<'a> {
-    /// Takes a record off the front of `bytes`, its length included, if all its numbers take one or
-    /// two bytes. That is nearly every record, and it needs no bounds check for each byte. `None`
-    /// does not mean that the bytes are bad: [`RawRecord::parse`] decides.
+    /// Fast path: consumes a record, including its length, from `bytes` if all its varints take one
+    /// or two bytes. This covers nearly every record and avoids per-byte bounds checks. `None` does
+    /// not mean that the record is invalid: fall back to [`RawRecord::parse`].
     #[inline(always)]
     pub(super) fn take_plain(bytes: &mut &'a [u8]) -> Option<Self> {
         let start: &[u8; START_BYTES] = bytes.first_chunk()?;
@@ -74,7 +74,7 @@ impl<'a> RawRecord<'a> {
         })
     }
 
-    /// Reads the record whose bytes behind its length are `body`.
+    /// Parses a record from `body`, the bytes after its length.
     #[inline(never)]
     pub(super) fn parse(body: &'a [u8]) -> Result<Self, RecordReason> {
         // Attributes are unused and may be anything.
@@ -96,8 +96,8 @@ impl<'a> RawRecord<'a> {
     }
 }
 
-/// The record's headers, if `tail`, the bytes after the value, has them and nothing else; empty
-/// when there are none.
+/// Validates that `tail`, the bytes after the value, holds exactly the record's headers, and
+/// returns them. Empty if there are none.
 #[inline(always)]
 fn headers(tail: &[u8]) -> Result<&[u8], RecordReason> {
     let mut rest = tail;
@@ -115,14 +115,14 @@ fn headers(tail: &[u8]) -> Result<&[u8], RecordReason> {
     Ok(headers)
 }
 
-/// Bytes at the front of a record that hold its attributes (one byte) and the numbers up to the
-/// value (ten), when the numbers are short and there is no key.
+/// The leading bytes of a record that hold its attributes (one byte) and the varints before the
+/// value (ten), if the varints are short and there is no key.
 const START_BYTES: usize = 11;
 
-/// Reads up to four numbers of one or two bytes each from one word.
+/// Reads up to four varints of one or two bytes each from one 64-bit word.
 struct Short {
     word: u64,
-    /// Bytes taken so far.
+    /// Bytes consumed so far.
     len: usize,
 }
 
@@ -134,7 +134,7 @@ impl Short {
         Self { word, len: 0 }
     }
 
-    /// `None` when the number takes more than two bytes.
+    /// Returns the next varint; `None` if it takes more than two bytes.
     #[inline(always)]
     fn next(&mut self) -> Option<i64> {
         let first = self.word & 0x7f;
@@ -153,14 +153,14 @@ impl Short {
     }
 }
 
-/// Takes a length and that many bytes off the front of `rest`; a negative length is null.
+/// Consumes a length-prefixed byte string from `rest`. A negative length means null.
 #[inline(always)]
 pub(super) fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordReason> {
     let len = varint::take_i32(rest)?;
     take(rest, len)
 }
 
-/// Takes `len` bytes off the front of `rest`; a negative length is null.
+/// Consumes `len` bytes from `rest`. A negative length means null.
 #[inline(always)]
 fn take<'a>(rest: &mut &'a [u8], len: i32) -> Result<Option<&'a [u8]>, RecordReason> {
     if len < 0 {
@@ -174,7 +174,7 @@ fn take<'a>(rest: &mut &'a [u8], len: i32) -> Result<Option<&'a [u8]>, RecordRea
 }
 
 fn skip_headers(rest: &mut &[u8], count: i32) -> Result<(), RecordReason> {
-    // Each header takes at least two bytes, so a false count fails at the end of the bytes.
+    // Each header takes at least two bytes, so a bogus count fails at the end of the input.
     for header_no in 0..count {
         take_bytes(rest)?.ok_or(RecordReason::HeaderKey(header_no as u32))?;
         take_bytes(rest)?;
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_every_length_are_read_at_the_front() {
+    fn varints_of_every_length_are_parsed_in_the_record_prefix() {
         let numbers = [
             0i64,
             -1,
@@ -225,7 +225,8 @@ mod tests {
         }
     }
 
-    /// The quick way gives what the slow one does, or nothing; answers whether it gave anything.
+    /// Checks that the fast path matches the slow path or declines. Returns whether it parsed a
+    /// record.
     fn check_plain(body: &[u8]) -> bool {
         let mut bytes = BytesMut::new();
         varint::put(body.len() as i64, &mut bytes);
@@ -234,17 +235,17 @@ mod tests {
         bytes.extend_from_slice(b"next");
         let mut rest = &bytes[..];
         let Some(plain) = RawRecord::take_plain(&mut rest) else {
-            assert_eq!(rest, bytes, "nothing was taken");
+            assert_eq!(rest, bytes, "nothing was consumed");
             return false;
         };
         assert_eq!(rest, &bytes[whole..]);
-        let slow = RawRecord::parse(body).expect("what the quick way takes is good");
+        let slow = RawRecord::parse(body).expect("the fast path accepts only valid records");
         assert_eq!(format!("{plain:?}"), format!("{slow:?}"));
         true
     }
 
     #[test]
-    fn the_quick_way_agrees_with_the_slow_one_on_any_bytes() {
+    fn the_fast_path_agrees_with_the_slow_path_on_any_bytes() {
         let mut random = ChaCha8Rng::seed_from_u64(11);
         let mut taken = 0;
         for _ in 0..200_000 {
@@ -262,7 +263,7 @@ mod tests {
             body.put_slice(
                 [&[0][..], &[2, 2, b'h', 1], &[2, 1, 1], &[1]][random.next_u32() as usize % 4],
             );
-            // Some are damaged.
+            // Corrupt some of the records.
             if random.next_u32() % 2 == 0 {
                 let at = random.next_u32() as usize % body.len();
                 body[at] = random.next_u32() as u8;
@@ -273,6 +274,6 @@ mod tests {
             }
             taken += usize::from(check_plain(&body));
         }
-        assert!(taken > 40_000, "only {taken} went the quick way");
+        assert!(taken > 40_000, "only {taken} took the fast path");
     }
 }

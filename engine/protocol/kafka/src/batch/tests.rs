@@ -1,4 +1,4 @@
-//! What holds for batches: round trips, refusals, cuts, flips and limits.
+//! Tests of batches: round trips, rejections, truncation, bit flips and limits.
 
 use bytes::{Bytes, BytesMut};
 use highwater_record::{BatchKind, StoredBatch, crc};
@@ -99,15 +99,15 @@ fn parsed(bytes: &[u8]) -> StoredBatch<'_> {
     batch
 }
 
-/// Everything that is served of `bytes`, one stored batch, to a reader from offset 0.
+/// Returns the v2 batches served for the stored batch `bytes` to a consumer at offset 0.
 fn served(bytes: &[u8]) -> Vec<WireBatch> {
     let mut out = BytesMut::new();
     let encoded = encode(&parsed(bytes), Offset(0), usize::MAX, &mut out).expect("not corrupt");
     assert!(encoded.is_whole);
-    read(&out).expect("what we write can be read")
+    read(&out).expect("encoded batches are readable")
 }
 
-/// What a consumer gets of `batch` once it stands at `base`.
+/// Returns the records that a consumer should get for `batch` appended at offset `base`.
 fn expected_at(batch: &WireBatch, base: i64) -> Vec<WireRecord> {
     let at = |(delta, record): (usize, &WireRecord)| WireRecord {
         offset: base + delta as i64,

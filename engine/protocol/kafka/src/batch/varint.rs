@@ -1,13 +1,13 @@
-//! Kafka's variable-length numbers: zigzag, then seven bits a byte, lowest first.
+//! Kafka's signed varints: zigzag encoding, then seven bits per byte, least significant first.
 
 use bytes::{BufMut, BytesMut};
 
 use super::RecordReason;
 
-/// Takes a 32-bit number off the front of `input`.
+/// Consumes a 32-bit varint from `input`.
 #[inline(always)]
 pub(super) fn take_i32(input: &mut &[u8]) -> Result<i32, RecordReason> {
-    // One and two bytes by hand: nearly every number in a batch.
+    // Fast paths for one and two bytes, which cover nearly every varint in a batch.
     match **input {
         [first, ref rest @ ..] if first < 0x80 => {
             *input = rest;
@@ -35,7 +35,7 @@ fn take_i32_slow(input: &mut &[u8]) -> Result<i32, RecordReason> {
     Err(RecordReason::Varint)
 }
 
-/// Takes a 64-bit number off the front of `input`.
+/// Consumes a 64-bit varint from `input`.
 #[inline(always)]
 pub(super) fn take_i64(input: &mut &[u8]) -> Result<i64, RecordReason> {
     match **input {
@@ -78,10 +78,10 @@ fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-/// Bytes that `value` takes.
+/// Returns the encoded size of `value`, in bytes.
 #[inline]
 pub(super) fn len(value: i64) -> usize {
-    // Seven bits a byte; zero takes one byte.
+    // Seven bits per byte; zero takes one byte.
     (70 - (zigzag(value) | 1).leading_zeros() as usize) / 7
 }
 
@@ -93,9 +93,9 @@ pub(super) fn put(value: i64, out: &mut BytesMut) {
     out.put_slice(&bytes[..len]);
 }
 
-/// The bytes of up to four numbers, one after the other, lowest byte first, and how many they are.
-/// `None` when one of them takes more than two bytes. There is no other branch on the numbers, so
-/// the CPU mispredicts none.
+/// Encodes up to four varints into one little-endian word, and returns it with its length in bytes.
+/// Returns `None` if any of them takes more than two bytes. There is no other data-dependent
+/// branch, which avoids branch mispredictions.
 #[inline(always)]
 pub(super) fn pack<const N: usize>(values: [i64; N]) -> Option<(u64, usize)> {
     const { assert!(N <= 4, "at most eight bytes") };
@@ -113,13 +113,13 @@ pub(super) fn pack<const N: usize>(values: [i64; N]) -> Option<(u64, usize)> {
     Some((bytes, bits as usize / 8))
 }
 
-/// Most bytes that a number takes.
+/// Maximum encoded size of a varint, in bytes.
 pub(super) const LEN_MAX: usize = 10;
 
-/// Writes `value` into `out` from `at` on; returns where it ends.
+/// Writes `value` into `out` at `at`. Returns the end position.
 ///
 /// # Panics
-/// When there is no room for it.
+/// If `out` is too short.
 #[inline(always)]
 pub(super) fn write(value: i64, out: &mut [u8], at: usize) -> usize {
     let mut rest = zigzag(value);
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_come_back_and_have_the_length_that_len_says() {
+    fn varints_round_trip_and_match_len() {
         let mut values = vec![0, i64::MAX, i64::MIN];
         for bits in 0..63 {
             for near in [-2, -1, 0, 1, 2] {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn packed_numbers_are_those_put_one_by_one() {
+    fn pack_matches_individual_puts() {
         let values = [
             0,
             -1,
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_never_ends_is_refused() {
+    fn an_unterminated_varint_is_rejected() {
         let endless = [0xff; 11];
         assert_eq!(take_i32(&mut &endless[..]), Err(RecordReason::Varint));
         assert_eq!(take_i64(&mut &endless[..]), Err(RecordReason::Varint));

@@ -1,4 +1,4 @@
-//! The client's side: records into the batch of a producer.
+//! Client-side encoding of records as a producer's v2 batch.
 
 use std::io::Write;
 
@@ -10,11 +10,11 @@ use super::header::{self, attribute};
 use super::inflate::XERIAL_MAGIC;
 use super::{BatchHeader, Codec, HEADER_BYTES, WireBatch, WireRecord, varint};
 
-/// Bytes of a block in the Java library's snappy framing.
+/// Block size of the Java library's (xerial) Snappy framing, in bytes.
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 
-/// `batch` as a v2 batch, compressed by `codec`. Length, CRC, codec bits and record count are set
-/// here; the other header fields are written as they are.
+/// Encodes `batch` as a v2 batch, compressed with `codec`. Sets the length, CRC, codec bits and
+/// record count; the other header fields are written unchanged.
 ///
 /// # Panics
 /// When a record's offset is more than 2^31 away from the base offset.
@@ -63,7 +63,7 @@ fn put_record(record: &WireRecord, header: &BatchHeader, out: &mut BytesMut) {
     out.put_slice(&headers);
 }
 
-/// `records` compressed as Kafka's own producer does; snappy in the Java library's framing.
+/// Compresses `records` as Kafka's Java producer does, with Snappy in xerial framing.
 pub(super) fn compress(records: &[u8], codec: Codec) -> Vec<u8> {
     const INTO_MEMORY: &str = "writing into memory cannot fail";
     match codec {
@@ -99,7 +99,7 @@ pub(super) fn compress(records: &[u8], codec: Codec) -> Vec<u8> {
     }
 }
 
-/// One raw snappy block, as librdkafka sends for a whole batch.
+/// Compresses one raw Snappy block, the form in which librdkafka sends a whole batch.
 pub(super) fn snappy_raw(block: &[u8]) -> Vec<u8> {
     let compressed = snap::raw::Encoder::new().compress_vec(block);
     compressed.expect("a block is below 4 GiB")

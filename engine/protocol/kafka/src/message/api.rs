@@ -1,13 +1,13 @@
-//! Every API that we serve: its key, its versions, and since when they are flexible.
+//! The supported Kafka APIs: their keys, version ranges and first flexible versions.
 //!
-//! The version ranges are those of Kafka 4.3, in full: both old and new clients connect.
+//! The version ranges are the full ranges of Kafka 4.3, so both old and new clients can connect.
 
 pub use kafka_protocol::messages::ApiKey;
 
 /// One API and its versions.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
-    /// Which API.
+    /// The API key.
     pub key: ApiKey,
     /// The lowest version that ApiVersions lists.
     pub advertised_min: i16,
@@ -34,14 +34,15 @@ impl Api {
 
     /// Whether the response to `version` has header v1, with tagged fields.
     ///
-    /// Source: KIP-511: the client of an ApiVersions answer does not know our version yet.
+    /// Source: KIP-511. ApiVersions is the exception, because its client does not know the broker's
+    /// versions yet.
     #[must_use]
     pub fn response_header_has_tags(&self, version: i16) -> bool {
         self.is_flexible(version) && self.key != ApiKey::ApiVersions
     }
 }
 
-/// `key`, served from `min` to `max`, flexible from `flexible_min` on.
+/// Describes API `key` with versions `min` to `max`, flexible since `flexible_min`.
 const fn api(key: ApiKey, min: i16, max: i16, flexible_min: i16) -> Api {
     Api {
         key,
@@ -54,10 +55,11 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_min: i16) -> Api {
 
 const NEVER: i16 = i16::MAX;
 
-/// Every API that we serve, by key.
+/// The supported APIs, sorted by key.
 ///
-/// Produce is listed from version 0 on but served from 3: older versions of librdkafka compress
-/// only if the lowest listed version is not above the one that the codec needs (kafka rule 127).
+/// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
+/// compress only if the lowest advertised version is not above the one that the codec needs (kafka
+/// rule 127).
 pub static APIS: [Api; 35] = [
     Api {
         advertised_min: 0,
@@ -99,19 +101,19 @@ pub static APIS: [Api; 35] = [
     api(ApiKey::RemoveRaftVoter, 0, 0, 0),
 ];
 
-/// The API with wire key `key`, if we serve it.
+/// Returns the API with wire key `key`, if it is supported.
 #[must_use]
 pub fn find(key: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key as i16 == key)
 }
 
-/// The entry of an API that we serve.
+/// Returns the entry of a supported API.
 ///
 /// # Panics
-/// When `key` is not in [`APIS`]: a handler cannot answer what was never decoded.
+/// If `key` is not in [`APIS`]. Such requests are never decoded, so no handler responds to them.
 #[must_use]
 pub fn of(key: ApiKey) -> &'static Api {
-    find(key as i16).expect("only served APIs are answered")
+    find(key as i16).expect("only supported APIs get a response")
 }
 
 #[cfg(test)]
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_agree_with_the_message_crate() {
+    fn header_versions_match_kafka_protocol() {
         for api in &APIS {
             for version in api.served_min..=api.served_max {
                 let request = if api.is_flexible(version) { 2 } else { 1 };

@@ -1,78 +1,83 @@
-//! What can be wrong with a frame, and what the connection must do about it.
+//! Errors in decoding requests and encoding responses, and how the connection must handle them.
 
 use super::ApiKey;
 
-/// A frame that is not a request we serve, or an answer that does not fit its version.
+/// A frame that is not a supported request, or a response that cannot be encoded in its version.
 ///
-/// Apart from [`MessageError::ApiVersionsTooNew`] there is no answer that the client could
+/// Except for [`MessageError::ApiVersionsTooNew`], there is no response that the client could
 /// parse: close the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// The length in front of a frame is 0, negative or over the limit. Close the connection.
-    #[error("a frame claims {size} bytes; allowed are 1 to {max}")]
+    /// A frame's length prefix is 0, negative or over the limit. Close the connection.
+    #[error("invalid frame size {size}: must be between 1 and {max} bytes")]
     FrameSize {
-        /// The claimed size.
+        /// The declared size.
         size: i32,
         /// The largest size allowed.
         max: usize,
     },
-    /// The frame's header is cut short or damaged. Close the connection.
-    #[error("the request header is damaged at byte {}: {}", .0.at, .0.reason)]
+    /// The request header is truncated or malformed. Close the connection.
+    #[error("the request header is malformed at byte {}: {}", .0.at, .0.reason)]
     Header(Malformed),
-    /// No such API here. Close the connection.
-    #[error("api key {key} is not served")]
+    /// The API key is not supported. Close the connection.
+    #[error("API key {key} is not supported")]
     UnknownApi {
-        /// The asked key.
+        /// The requested API key.
         key: i16,
     },
-    /// The API is served, this version of it is not. Close the connection.
-    #[error("{key:?} version {version} is not served")]
+    /// The API is supported, but not in this version. Close the connection.
+    #[error("{key:?} version {version} is not supported")]
     UnsupportedVersion {
-        /// The asked API.
+        /// The requested API.
         key: ApiKey,
-        /// The asked version.
+        /// The requested version.
         version: i16,
     },
-    /// ApiVersions newer than ours: answer with [`super::encode_api_versions_too_new`] and go on.
-    #[error("ApiVersions version {version} is newer than ours")]
+    /// An ApiVersions request newer than supported. Respond with
+    /// [`super::encode_api_versions_too_new`] and keep the connection open.
+    #[error("ApiVersions version {version} is newer than this broker supports")]
     ApiVersionsTooNew {
-        /// The asked version.
+        /// The requested version.
         version: i16,
-        /// The request's number, to be answered.
+        /// The correlation id for the response.
         correlation_id: i32,
     },
-    /// The body contradicts itself or asks for too much memory. Close the connection.
-    #[error("{key:?} version {version} is damaged at body byte {}: {}", .malformed.at, .malformed.reason)]
+    /// The body is malformed or would need too much memory. Close the connection.
+    #[error(
+        "{key:?} version {version} is malformed at body byte {}: {}",
+        .malformed.at,
+        .malformed.reason
+    )]
     Body {
-        /// The asked API.
+        /// The requested API.
         key: ApiKey,
-        /// The asked version.
+        /// The requested version.
         version: i16,
-        /// Where and why.
+        /// The position and cause.
         malformed: Malformed,
     },
-    /// A handler set a field that this version cannot carry. Close the connection; report it.
-    #[error("an answer to {key:?} version {version} does not encode: {why}")]
+    /// A handler set a field that this version does not have. Close the connection and log the bug.
+    #[error("cannot encode the response to {key:?} version {version}: {why}")]
     Unencodable {
-        /// The answered API.
+        /// The response's API.
         key: ApiKey,
-        /// The answered version.
+        /// The response's version.
         version: i16,
-        /// What the codec says.
+        /// The encoder's error message.
         why: String,
     },
 }
 
-/// The first byte that cannot be part of a message, and why.
+/// The position and cause of the first error in a malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// Byte offset in what was being read.
+    /// Byte offset in the header or body that was being read.
     pub at: usize,
-    /// What is wrong there.
+    /// The cause.
     pub reason: MalformedReason,
 }
 
-/// Why bytes are not a message.
+/// The reason why a message is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedReason {
     /// A field needs more bytes than are left.
@@ -84,18 +89,18 @@ pub enum MalformedReason {
         left: usize,
     },
     /// A length or count below -1.
-    #[error("a length of {0}")]
+    #[error("invalid length {0}")]
     NegativeLength(i32),
     /// A string longer than Kafka's 32,767 bytes.
-    #[error("a string of {0} bytes")]
+    #[error("a string of {0} bytes exceeds the limit of 32767")]
     StringTooLong(usize),
     /// A varint of more than 32 bits.
     #[error("a varint of more than 32 bits")]
     VarintTooLong,
-    /// More elements than bytes.
-    #[error("{count} elements in {left} bytes")]
+    /// An array has more elements than there are bytes left.
+    #[error("an array of {count} elements does not fit in {left} bytes")]
     CountTooLarge {
-        /// Claimed elements.
+        /// The declared element count.
         count: usize,
         /// Bytes left for them.
         left: usize,
@@ -109,15 +114,15 @@ pub enum MalformedReason {
         budget: usize,
     },
     /// More elements than any client needs.
-    #[error("{0} elements are more than a request may have")]
+    #[error("{0} elements exceed the limit for one request")]
     TooMany(usize),
     /// A tagged field whose content is not as long as its size says, or which this version lacks.
-    #[error("tagged field {0} does not fit its size or version")]
+    #[error("tagged field {0} has the wrong size or is not valid in this version")]
     BadTag(u32),
     /// A string that is not UTF-8.
     #[error("a string is not UTF-8")]
     NotUtf8,
-    /// A null where the message has none, or another breach that only the decoder sees.
-    #[error("the decoder refuses it")]
+    /// A null in a non-nullable field, or another violation that only the decoder detects.
+    #[error("a required field is null, or a field is otherwise invalid")]
     Refused,
 }

@@ -1,6 +1,7 @@
-//! Fetch answers as parts: the writer gets record bytes as they are, without a copy.
+//! Encodes a Fetch response as a list of buffers, so that record bytes reach the socket writer
+//! without a copy.
 //!
-//! The parts joined are, byte for byte, what the message crate would encode.
+//! The concatenated buffers are byte for byte what the `kafka-protocol` crate would encode.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::FetchResponse;
@@ -16,7 +17,7 @@ use super::{FRAME_LEN_BYTES, MessageError};
 /// Record bytes up to this length are copied: a separate part costs more.
 const COPY_BYTES_MAX: usize = 256;
 
-/// The parts of the frame that answers Fetch request `correlation_id` in `version`.
+/// Encodes the response frame for Fetch request `correlation_id` in `version`, as a list of parts.
 ///
 /// `records` holds the record bytes of each partition, in the order of the partitions in
 /// `response`; the records in `response` itself are ignored. No part is empty.
@@ -25,7 +26,7 @@ const COPY_BYTES_MAX: usize = 256;
 /// When `records` and the partitions differ in number.
 ///
 /// # Errors
-/// [`MessageError::Unencodable`] when the frame would pass 2 GiB or a topic's name its limit.
+/// [`MessageError::Unencodable`] if the frame would exceed 2 GiB, or a topic name its length limit.
 pub fn encode(
     correlation_id: i32,
     version: i16,
@@ -48,8 +49,8 @@ pub fn encode(
     out.into_parts()
 }
 
-/// A frame while it is built: its fixed bytes in one buffer, and where record bytes go between
-/// them.
+/// A frame under construction: its fixed bytes in one buffer, and the positions where record bytes
+/// are inserted.
 struct Out<'a> {
     version: i16,
     flexible: bool,
@@ -170,7 +171,8 @@ impl<'a> Out<'a> {
         }
     }
 
-    /// The response's tagged fields: the addresses of the leaders that its partitions name.
+    /// Writes the response's tagged fields: the endpoints of the leaders that its partitions refer
+    /// to.
     fn endpoints(&mut self, endpoints: &[NodeEndpoint]) {
         if self.version < 16 || endpoints.is_empty() {
             self.fixed.put_u8(0);
@@ -201,7 +203,7 @@ impl<'a> Out<'a> {
         }
     }
 
-    /// The count of an array or of bytes.
+    /// Writes the length of an array or byte field.
     fn count(&mut self, count: usize) {
         if self.flexible {
             put_uvarint(count + 1, &mut self.fixed);

@@ -14,14 +14,14 @@ use super::api::{self, ApiKey};
 use super::error::{Malformed, MessageError};
 use super::reader::Reader;
 
-/// The header of a request that we serve.
+/// The header of a supported request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The asked API, one that we serve.
+    /// The requested API, which is supported.
     pub key: ApiKey,
-    /// The asked version, one that we serve.
+    /// The requested version, which is supported.
     pub version: i16,
-    /// The request's number on its connection; its answer carries it.
+    /// The correlation id, which the response echoes.
     pub correlation_id: i32,
     /// The client id, at most 32,767 bytes. Bytes that are not UTF-8 were replaced.
     pub client_id: Option<StrBytes>,
@@ -34,7 +34,7 @@ impl RequestHeader {
     /// rule 128).
     ///
     /// # Errors
-    /// [`MessageError`], which says what to do.
+    /// [`MessageError`]; each variant documents how to handle it.
     pub fn decode(frame: &Bytes) -> Result<(Self, usize), MessageError> {
         let mut reader = Reader::new(frame);
         let key = reader.i16().map_err(MessageError::Header)?;
@@ -70,7 +70,7 @@ impl RequestHeader {
     }
 }
 
-/// The client id, which is not compact in header v2 either.
+/// Reads the client id, which is not a compact string even in header v2.
 fn client_id(reader: &mut Reader<'_>, frame: &Bytes) -> Result<Option<StrBytes>, Malformed> {
     let Some(len) = reader.skip_string(false)? else {
         return Ok(None);
@@ -82,8 +82,8 @@ fn client_id(reader: &mut Reader<'_>, frame: &Bytes) -> Result<Option<StrBytes>,
     }))
 }
 
-/// `id` as text of at most the same length. The character that replaces a bad byte takes three
-/// bytes, and callers rely on the length limit of strings.
+/// Converts `id` to UTF-8 of at most the same length. The replacement character for an invalid byte
+/// takes three bytes, and callers rely on the string length limit.
 fn readable(id: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(id).into_owned();
     text.truncate(text.floor_char_boundary(id.len()));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_id_of_bad_bytes_is_no_longer_than_a_string_may_be() {
+    fn a_non_utf8_client_id_stays_within_the_string_length_limit() {
         let mut rest = i16::MAX.to_be_bytes().to_vec();
         rest.resize(2 + i16::MAX as usize, 0xff);
         let (odd, _) = header(3, 0, &rest).unwrap();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_and_versions_are_named() {
+    fn unknown_keys_and_versions_are_reported() {
         let key = MessageError::UnknownApi { key: 4 };
         assert_eq!(header(4, 0, &[]), Err(key));
         let version = MessageError::UnsupportedVersion {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_api_versions_is_answered_only_with_a_whole_v2_header() {
+    fn a_newer_api_versions_gets_a_response_only_with_a_complete_v2_header() {
         let newer = MessageError::ApiVersionsTooNew {
             version: 99,
             correlation_id: 7,
@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_header_is_refused() {
+    fn every_truncated_header_is_rejected() {
         let whole = [0, 3, 0, 9, 0, 0, 0, 7, 0, 2, b'a', b'b', 1, 5, 2, 0, 0];
         for cut in 0..whole.len() {
             let got = RequestHeader::decode(&Bytes::copy_from_slice(&whole[..cut]));
             assert!(
                 matches!(got, Err(MessageError::Header(_))),
-                "cut at {cut}: {got:?}"
+                "truncated at {cut}: {got:?}"
             );
         }
     }

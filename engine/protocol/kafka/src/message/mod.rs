@@ -1,11 +1,11 @@
 //! Frames, headers and bodies of Kafka messages: bounded decoding, and encoding without copies.
 //!
-//! A request arrives as one frame: a 4-byte length that [`frame_len`] checks, then that many bytes,
-//! which [`decode_request`] turns into a header and a [`Request`]. An answer leaves as one frame
-//! from [`encode_response`], or as parts from [`fetch::encode`].
+//! A request arrives as one frame: a 4-byte length that [`frame_len`] validates, then that many
+//! bytes, which [`decode_request`] turns into a header and a [`Request`]. A response is encoded as
+//! one frame by [`encode_response`], or as parts by [`fetch::encode`].
 //!
-//! Bodies are decoded by the `kafka-protocol` crate, which allocates by the array lengths it reads.
-//! So the [`guard`] walks every body first and refuses lengths that go beyond the body's bytes.
+//! Bodies are decoded by the `kafka-protocol` crate, which allocates according to the array lengths
+//! it reads. So the [`guard`] first walks every body and rejects lengths that exceed its size.
 
 pub mod api;
 mod error;

@@ -1,4 +1,4 @@
-//! Version 10 of the OffsetCommit and OffsetFetch requests, which the message crate lacks.
+//! Decoders for OffsetCommit and OffsetFetch version 10, which `kafka-protocol` lacks.
 //!
 //! They are version 9 with the topic's id in place of its name. Source: KIP-848, KIP-1217.
 
@@ -73,7 +73,7 @@ pub(super) fn decode_fetch_v10(body: &Bytes) -> Result<OffsetFetchRequest, Malfo
     Ok(request)
 }
 
-/// A compact array; the guard has bounded its count.
+/// Reads a compact array. The guard has already bounded its count.
 fn array<'a, T>(
     reader: &mut Reader<'a>,
     mut element: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,

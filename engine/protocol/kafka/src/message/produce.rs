@@ -1,7 +1,7 @@
-//! The body of a Produce request, decoded in one pass; its records share the frame's memory.
+//! Decodes the body of a Produce request in one pass. Its records share the frame's memory.
 //!
-//! We decode it ourselves because it is the most frequent request, and because Kafka takes any
-//! negative length of records for null, which the message crate refuses.
+//! The decoder is hand-written because Produce is the most frequent request, and because Kafka
+//! treats any negative records length as null, which `kafka-protocol` rejects.
 
 use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -61,7 +61,7 @@ fn topic(
     Ok(topic)
 }
 
-/// The count of an array that is never null.
+/// Reads the count of a non-nullable array.
 fn count(reader: &mut Reader<'_>, compact: bool) -> Result<usize, Malformed> {
     let at = reader.at();
     reader.count(compact)?.ok_or(Malformed {

@@ -8,14 +8,14 @@ use super::error::{Malformed, MalformedReason};
 /// Longest string in a Kafka message, in bytes.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// A place in a message.
+/// A cursor over a message.
 pub(super) struct Reader<'a> {
     bytes: &'a Bytes,
     at: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// The start of `bytes`.
+    /// Creates a cursor at the start of `bytes`.
     pub(super) fn new(bytes: &'a Bytes) -> Self {
         Self { bytes, at: 0 }
     }
@@ -30,7 +30,7 @@ impl<'a> Reader<'a> {
         self.bytes.len() - self.at
     }
 
-    /// An error at the current place.
+    /// Creates an error at the current position.
     pub(super) fn refuse(&self, reason: MalformedReason) -> Malformed {
         Malformed {
             at: self.at,
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over `len` bytes.
+    /// Skips `len` bytes.
     #[inline]
     pub(super) fn skip(&mut self, len: usize) -> Result<(), Malformed> {
         if len > self.left() {
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over a string and returns its length; `None` is null.
+    /// Skips a string and returns its length; `None` is null.
     #[inline]
     pub(super) fn skip_string(&mut self, compact: bool) -> Result<Option<usize>, Malformed> {
         let Some(len) = self.len(compact, false)? else {
@@ -180,9 +180,9 @@ impl<'a> Reader<'a> {
         Ok(Some(self.bytes.slice(self.at - len..self.at)))
     }
 
-    /// Produced records: as [`Reader::bytes`], but every negative length is null.
+    /// Reads produced records: like [`Reader::bytes`], but any negative length is null.
     ///
-    /// Source: kafka item 6: such a request is answered, not dropped.
+    /// Source: Kafka responds to such a request instead of dropping it (kafka item 6).
     #[inline]
     pub(super) fn records(&mut self, compact: bool) -> Result<Option<Bytes>, Malformed> {
         if !compact && self.left() >= 4 && self.bytes[self.at] & 0x80 != 0 {
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
         Ok(Some(count))
     }
 
-    /// Passes over tagged fields, whatever they are; answers how many there were.
+    /// Skips all tagged fields and returns their number.
     #[inline]
     pub(super) fn skip_tags(&mut self) -> Result<usize, Malformed> {
         let count = self.uvarint()? as usize;
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uvarint_takes_32_bits_and_refuses_more() {
+    fn uvarint_accepts_32_bits_and_rejects_more() {
         let max = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]);
         assert_eq!(Reader::new(&max).uvarint(), Ok(u32::MAX));
         let over = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x1f]);

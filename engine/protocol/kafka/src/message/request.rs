@@ -1,4 +1,4 @@
-//! A request: one variant an API, decoded from one frame.
+//! Request decoding: one frame becomes a [`Request`], which has one variant per API.
 
 use bytes::Bytes;
 use kafka_protocol::messages as m;
@@ -10,7 +10,7 @@ use super::{RequestHeader, guard, offsets, produce};
 
 macro_rules! requests {
     ($($name:ident($body:ident)),* $(,)?) => {
-        /// What a client asks.
+        /// The body of a client request.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Request {
             $(
@@ -20,7 +20,7 @@ macro_rules! requests {
         }
 
         impl Request {
-            /// Which API this is.
+            /// Returns the request's API key.
             #[must_use]
             pub fn key(&self) -> ApiKey {
                 match self {
@@ -28,7 +28,7 @@ macro_rules! requests {
                 }
             }
 
-            /// Decodes by the message crate; the guard must have walked `body`.
+            /// Decodes with `kafka-protocol`. The guard must have validated `body`.
             pub(super) fn decode_guarded(key: ApiKey, version: i16, body: &mut Bytes) -> Option<Self> {
                 Some(match key {
                     $(ApiKey::$name => Self::$name(m::$body::decode(body, version).ok()?),)*
@@ -77,13 +77,13 @@ requests! {
     RemoveRaftVoter(RemoveRaftVoterRequest),
 }
 
-/// Decodes the frame of one request, without the length in front of it.
+/// Decodes one request frame, without its length prefix.
 ///
-/// Strings and records in the result share the frame's memory: copy what is kept for longer than
-/// the request. Bytes after the body are ignored (kafka item 43).
+/// Strings and records in the result share the frame's memory: copy anything that outlives the
+/// request. Bytes after the body are ignored (kafka item 43).
 ///
 /// # Errors
-/// [`MessageError`], which says what to do.
+/// [`MessageError`]; each variant documents how to handle it.
 pub fn decode_request(frame: &Bytes) -> Result<(RequestHeader, Request), MessageError> {
     let (header, header_len) = RequestHeader::decode(frame)?;
     let body = frame.slice(header_len..);

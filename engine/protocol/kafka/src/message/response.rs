@@ -1,4 +1,4 @@
-//! Answers as frames: length, header, body.
+//! Encodes responses as frames: length, header, body.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiVersionsResponse;
@@ -10,16 +10,16 @@ use super::{FRAME_LEN_BYTES, MessageError};
 
 /// The body of a response.
 pub trait Response {
-    /// Bytes of the body in `version`.
+    /// Returns the size of the body in `version`, in bytes.
     ///
     /// # Errors
-    /// Why it does not encode.
+    /// The encoder's error message.
     fn body_len(&self, version: i16) -> Result<usize, String>;
 
     /// Appends the body in `version`.
     ///
     /// # Errors
-    /// Why it does not encode.
+    /// The encoder's error message.
     fn put_body(&self, version: i16, out: &mut BytesMut) -> Result<(), String>;
 }
 
@@ -65,11 +65,11 @@ impl Response for kafka_protocol::messages::ListOffsetsResponse {
     }
 }
 
-/// The frame that answers request `correlation_id` of API `key` in `version`.
+/// Encodes the response frame for request `correlation_id` of API `key` in `version`.
 ///
 /// # Errors
-/// [`MessageError::Unencodable`] when a field is set that `version` cannot carry. Nothing can be
-/// answered then: close the connection and report the bug.
+/// [`MessageError::Unencodable`] if a field is set that `version` does not have. No response can be
+/// sent then: close the connection and log the bug.
 pub fn encode_response(
     correlation_id: i32,
     key: ApiKey,
@@ -102,10 +102,10 @@ pub(super) fn put_header(correlation_id: i32, has_tags: bool, out: &mut BytesMut
     }
 }
 
-/// The answer to an ApiVersions request that is newer than ours: it has the range that we serve,
-/// and the client asks again in a version of it.
+/// Encodes the response to an ApiVersions request that is newer than supported. It lists the
+/// supported range, and the client retries with a version in that range.
 ///
-/// Source: kafka rule 125: the v0 layout, error 35, and one entry.
+/// Source: Kafka uses the v0 layout, UNSUPPORTED_VERSION and one entry (kafka rule 125).
 #[must_use]
 pub fn encode_api_versions_too_new(correlation_id: i32) -> Bytes {
     let api = api::of(ApiKey::ApiVersions);

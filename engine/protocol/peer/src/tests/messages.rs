@@ -40,7 +40,7 @@ fn news(news: News) -> ReplicaNews {
     }
 }
 
-/// Every kind of frame, with every choice inside.
+/// One frame of every kind, covering every enum variant.
 pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     let node = BrokerId(2);
     let registration = Registration {
@@ -328,7 +328,7 @@ fn any_sealed(draw: &mut Draw) -> SealedReport {
     }
 }
 
-/// Some frame; those with lists and bytes come most often.
+/// A random frame, biased toward those with lists and byte strings.
 pub(super) fn any_frame(draw: &mut Draw) -> Frame {
     let id = draw.next();
     let reply = |reply| Frame::Reply { id, reply };

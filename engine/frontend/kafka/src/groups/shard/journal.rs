@@ -1,5 +1,5 @@
-//! The coordinator's records: appended, acknowledged in the order of the log, and read again after
-//! a failure.
+//! Appends the coordinator's records, processes acknowledgements in log order, and reloads after a
+//! log failure.
 
 use std::sync::Arc;
 
@@ -12,12 +12,11 @@ use highwater_types::Offset;
 
 use super::{Phase, Slot};
 
-/// Records of one append are cut into batches of about this size.
+/// The records of one append are split into batches of about this size.
 const BATCH_BYTES: usize = 1 << 20;
 
 impl<R: Runtime> Slot<R> {
-    /// Appends `records`, all or none; returns their first offset and the acknowledgement to wait
-    /// for.
+    /// Appends `records` atomically. Returns their first offset and the acknowledgement to await.
     pub(super) fn append(&self, records: &[Record]) -> Result<(Offset, Ack), ProduceError> {
         let now_ms = self.runtime.wall_ms();
         let mut batches = Vec::new();
@@ -41,8 +40,8 @@ impl<R: Runtime> Slot<R> {
         self.partition.append_all(&mut batches, now_ms)
     }
 
-    /// Waits for the acknowledgements of appends, in the order of the log: when one has failed,
-    /// later ones must not count as durable.
+    /// Awaits append acknowledgements in log order: after one append fails, later ones must not
+    /// count as durable.
     pub(super) async fn await_acks(self: Arc<Self>) {
         loop {
             let next = {
@@ -59,7 +58,7 @@ impl<R: Runtime> Slot<R> {
         }
     }
 
-    /// The log failed: forgets all groups, and reads them again when the log has recovered.
+    /// Handles a log failure: drops all groups, and reloads them once the log has recovered.
     pub(super) fn log_failed(self: &Arc<Self>) {
         {
             let mut state = self.lock();

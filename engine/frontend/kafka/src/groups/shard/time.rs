@@ -1,4 +1,4 @@
-//! The coordinator's deadlines.
+//! The timer task that fires the coordinator's deadlines.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use highwater_runtime::task::{first, oneshot};
 
 use super::{Phase, Slot, State};
 
-/// The longest sleep of the timer task, which then looks whether the partition is still served
-/// here.
+/// The longest that the timer task sleeps before checking whether this broker still serves the
+/// partition.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 impl<R: Runtime> Slot<R> {
-    /// Notes whether requests reach this coordinator. The members whose heartbeats were refused
-    /// are not silent.
+    /// Records whether the broker's lease has expired. Members must not time out because their
+    /// heartbeats were rejected during that time.
     pub(in crate::groups) fn cut_off(self: &Arc<Self>, is_cut_off: bool) {
         let mut state = self.lock();
         let was_cut_off = std::mem::replace(&mut state.is_cut_off, is_cut_off);
@@ -24,7 +24,8 @@ impl<R: Runtime> Slot<R> {
         }
     }
 
-    /// Wakes the coordinator at each of its deadlines until the partition is no longer served here.
+    /// Ticks the coordinator at each of its deadlines, until this broker no longer serves the
+    /// partition.
     pub(super) async fn keep_time(self: Arc<Self>) {
         loop {
             let now_ms = self.now().mono_ms;
@@ -53,7 +54,7 @@ impl<R: Runtime> Slot<R> {
 }
 
 impl State {
-    /// Wakes the timer task when it sleeps past the next deadline.
+    /// Wakes the timer task if it would sleep past the next deadline.
     pub(super) fn wake_timers(&mut self) {
         let Phase::Ready(coordinator) = &self.phase else {
             return;
@@ -62,7 +63,7 @@ impl State {
             .next_deadline()
             .is_some_and(|at_ms| at_ms < self.sleeps_until_ms)
         {
-            // Dropping the sender wakes it, too.
+            // Dropping the sender wakes the task.
             self.wake = None;
         }
     }

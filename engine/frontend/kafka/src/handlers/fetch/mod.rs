@@ -1,4 +1,4 @@
-//! Fetch: reads, long polls and incremental sessions (kafka rules 60 to 70).
+//! Fetch: reads, long polling and incremental fetch sessions (KIP-227; kafka rules 60 to 70).
 
 mod read;
 mod response;
@@ -21,7 +21,8 @@ use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
 use crate::fetch_session::{Asked, Begin, Key, SessionError};
 
-/// Answers when enough can be read, something is wrong, or the client's wait is over.
+/// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
+/// elapses.
 pub(crate) async fn handle<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
@@ -48,7 +49,7 @@ pub(crate) async fn handle<R: Runtime>(
         Err(error) => return refuse(broker, context, &request, error),
     };
     if matches!(begin, Begin::Continued { .. }) && runtime.buggify("bug.session-forgets-epoch") {
-        // Only the first fetch of a session is fenced (KAFKA-9338).
+        // Planted bug: only the first fetch of a session has its leader epoch checked (KAFKA-9338).
         plan.iter_mut()
             .for_each(|(_, asked)| asked.current_epoch = -1);
     }
@@ -67,7 +68,7 @@ pub(crate) async fn handle<R: Runtime>(
             1 => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         },
-        // An answer never has more: the fetch would wait in vain.
+        // Cap at the response size limit: a larger `min_bytes` could never be satisfied.
         bytes_min: usize::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(answer_bytes_max),
@@ -94,8 +95,8 @@ pub(crate) async fn handle<R: Runtime>(
     }
 }
 
-/// The live brokers in the consumer's `rack`; none when this broker is in it, or the consumer
-/// names none.
+/// Returns the live brokers in the consumer's `rack`. Empty if this broker is in that rack, or
+/// the consumer specified no rack.
 fn brokers_near<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
     if rack.is_empty() || broker.settings().rack.as_deref() == Some(rack) {
         return Vec::new();
@@ -107,7 +108,7 @@ fn brokers_near<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
     there.map(|broker| broker.id).collect()
 }
 
-/// The answer to a request whose session cannot be used.
+/// Builds the top-level error response for a fetch session error.
 fn refuse<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -121,8 +122,8 @@ fn refuse<R: Runtime>(
     crate::dispatch::encoded(broker, context.header, &response)
 }
 
-/// The keys of one topic's partitions. They share its name: a request may have a long name once,
-/// and very many partitions.
+/// Returns a constructor for the keys of one topic's partitions. The keys share the topic name,
+/// because a request may contain one long name and very many partitions.
 fn keys(version: i16, topic: &TopicName, id: uuid::Uuid) -> impl Fn(i32) -> Key {
     let (id, name) = if version >= 13 {
         (TopicId::from_uuid(id), Arc::from(""))
@@ -167,7 +168,8 @@ fn forgotten_of(request: &FetchRequest, version: i16) -> Vec<Key> {
         .collect()
 }
 
-/// What is to be read: the whole session, or what the request lists.
+/// Returns the partitions to read: all in the fetch session or, without a session, those in the
+/// request.
 fn plan<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     begin: Begin,
@@ -182,7 +184,8 @@ fn plan<R: Runtime>(
     }
 }
 
-/// Drops repeated partitions, as a session does: each entry costs a read and a parked waiter.
+/// Removes duplicate partitions, as a session does: each entry costs a read and a delayed fetch
+/// registration.
 fn each_once(mut asked: Vec<(Key, Asked)>) -> Vec<(Key, Asked)> {
     if asked.len() > 1 {
         let mut seen = BTreeSet::new();
@@ -218,14 +221,15 @@ impl<R: Runtime> Planned<R> {
         }
     }
 
-    /// Whether the client has read records of a newer leader epoch than this broker knows.
+    /// Whether the client's last fetched epoch is newer than this broker's leader epoch.
     fn knows_more(&self) -> bool {
         let last = LeaderEpoch::from_wire(self.asked.last_fetched_epoch);
         let here = self.partition.as_ref();
         last.is_some_and(|last| here.is_ok_and(|partition| partition.epoch() < last))
     }
 
-    /// Stored bytes could not be served: has their segment checked soon.
+    /// Schedules an early scrub of the segment at the fetch offset, after stored bytes could not be
+    /// served.
     fn suspect(&self) {
         let from = Offset::from_wire(self.asked.fetch_offset);
         if let (Ok(partition), Some(from)) = (&self.partition, from) {
@@ -233,9 +237,9 @@ impl<R: Runtime> Planned<R> {
         }
     }
 
-    /// The error for damaged records. If there are other replicas, the records are copied from
-    /// them, and the client retries. If not, the client must report that they are lost, not retry
-    /// for ever.
+    /// Returns the error code for corrupt records. With other replicas, the records are repaired
+    /// from them, so the error is retriable (KAFKA_STORAGE_ERROR). Otherwise it is CORRUPT_MESSAGE,
+    /// so that the client reports the loss instead of retrying forever.
     fn damaged(&self) -> ResponseError {
         match &self.partition {
             Ok(partition) if partition.has_others() => ResponseError::KafkaStorageError,
@@ -243,26 +247,27 @@ impl<R: Runtime> Planned<R> {
         }
     }
 
-    /// For the broker's log.
+    /// Names the partition in log messages.
     fn place(&self) -> String {
         format!("{} partition {}", self.key.name, self.key.partition)
     }
 }
 
-/// What reading one partition came to.
+/// The result of reading one partition. Kafka: LogReadResult.
 struct Found {
-    /// The watermarks that limited the read; `None` with an error.
+    /// The watermarks that limited the read; `None` if the read failed.
     offsets: Option<Offsets>,
-    /// The watermarks, when the error may pass: the client gets it only when its wait is over.
+    /// The watermarks, if the error may be transient. Such an error is returned only after
+    /// `max_wait_ms` has elapsed.
     unproven: Option<Offsets>,
     error: Option<ResponseError>,
     diverging: Option<(LeaderEpoch, Offset)>,
-    /// A replica that the consumer should read from instead.
+    /// The preferred read replica that the consumer should fetch from instead (KIP-392).
     preferred: Option<BrokerId>,
     readable: Option<Readable>,
-    /// Set when the bytes are not in memory: the fetch waits for them before it answers.
+    /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
     fetching: Option<Fetching>,
-    /// Bytes read, as they are stored.
+    /// Number of bytes read, in their stored format.
     len: usize,
 }
 
@@ -301,7 +306,7 @@ struct Fetch<'a, R: Runtime> {
     isolation: Isolation,
     bytes_min: usize,
     bytes_max: usize,
-    /// The live brokers in the consumer's rack, when this broker is not in it.
+    /// The live brokers in the consumer's rack; empty if this broker is in that rack.
     near: Vec<BrokerId>,
     is_follower: bool,
 }

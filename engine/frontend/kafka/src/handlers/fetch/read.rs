@@ -1,5 +1,5 @@
-//! Reads the partitions of a fetch: again when new records are committed, and again when bytes that
-//! were not in memory have been loaded.
+//! Reads the partitions of a Fetch request. The read is repeated when new records are committed,
+//! and after bytes missing from the page cache have been loaded.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use super::{Fetch, Found, Planned};
 use crate::error_code::ResponseError;
 use crate::fetch_session::Asked;
 
-/// The first Fetch version that followers answer, too (kafka rule 60).
+/// The first Fetch version that followers also serve (KIP-392; kafka rule 60).
 const ANY_REPLICA_SINCE: i16 = 11;
 
 impl<R: Runtime> Fetch<'_, R> {
-    /// Reads the partitions. Parks while there is too little to answer and `wait` is not over
-    /// (kafka rule 62).
+    /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
+    /// elapses (kafka rule 62). Kafka: DelayedFetch.
     pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<Found> {
         let runtime = self.broker.runtime();
         let knows_more = || self.plan.iter().any(Planned::knows_more);
@@ -33,8 +33,8 @@ impl<R: Runtime> Fetch<'_, R> {
                     || one.preferred.is_some()
             });
             let left = deadline.saturating_sub(runtime.mono());
-            // Simulates an answer that comes earlier than it must.
-            let is_early = runtime.buggify("fetch.early-answer");
+            // Simulates a response that is sent before `min_bytes` or the deadline is reached.
+            let is_early = runtime.buggify("fetch.early-response");
             let is_due = bytes >= self.bytes_min || left.is_zero() || is_early;
             if is_due || urgent || found.is_empty() {
                 if left.is_zero() {
@@ -55,14 +55,15 @@ impl<R: Runtime> Fetch<'_, R> {
                 })
                 .collect();
             drop(found);
-            // Woken or not, the next round reads what there is.
+            // After a wakeup or a timeout alike, the next iteration reads whatever is available.
             let _ = within(runtime, left, waiter.woken()).await;
             drop(parked);
         }
     }
 
-    /// Sends clients elsewhere that have waited in vain while this broker is cut off and another
-    /// one may lead. Otherwise they would wait here for ever.
+    /// For 5 s after the lease expires, an empty long poll returns NOT_LEADER_OR_FOLLOWER if
+    /// another replica can lead, so consumers refresh their metadata. Otherwise they would poll
+    /// this broker forever.
     fn send_away(&self, found: &mut [Found]) {
         if !self.broker.awaits_heirs() {
             return;
@@ -71,14 +72,15 @@ impl<R: Runtime> Fetch<'_, R> {
             let is_empty = found.error.is_none() && found.len == 0;
             let partition = planned.partition.as_ref();
             if is_empty && partition.is_ok_and(|partition| partition.has_heirs()) {
-                self.broker.runtime().mark("fetch.sent-away");
+                self.broker.runtime().mark("fetch.redirected");
                 *found = Found::failed(ResponseError::NotLeaderOrFollower);
             }
         }
     }
 
-    /// Reads every partition, within the request's budget (kafka rule 63). Bytes that are not in
-    /// memory are loaded for all partitions at the same time; then everything is read again.
+    /// Reads every partition, within the request's `max_bytes` (kafka rule 63). Bytes missing from
+    /// the page cache are loaded concurrently for all partitions; then all partitions are read
+    /// again.
     async fn read(&self) -> Vec<Found> {
         let mut found = self.read_once(None);
         let fetching: Vec<_> = found
@@ -156,8 +158,8 @@ impl<R: Runtime> Fetch<'_, R> {
                     len: 0,
                 };
             }
-            // This broker follows and may lag behind the consumer, which looks the same as a log
-            // that was cut.
+            // This broker is a follower and may lag behind the consumer, which is indistinguishable
+            // from log truncation.
             Err(OffsetError::NotLeader) if self.version >= ANY_REPLICA_SINCE => {}
             Err(error) => return self.refused(error),
         }
@@ -175,7 +177,8 @@ impl<R: Runtime> Fetch<'_, R> {
             };
         }
         let max_bytes = usize::try_from(asked.max_bytes).unwrap_or(0).min(left);
-        // Producers' own batches may have any codec: only clients that know every codec get them.
+        // Batches in the tail cache may use any codec, so they are served only to clients that
+        // support all codecs.
         let tail = self.version >= 10;
         let budget = ReadBudget {
             max_bytes,
@@ -193,8 +196,8 @@ impl<R: Runtime> Fetch<'_, R> {
                 preferred: None,
                 readable: None,
                 fetching: Some(fetching),
-                // About so many bytes will be read here. Other partitions get the rest of the
-                // budget.
+                // An estimate of the bytes this partition will return. The other partitions share
+                // the rest of the budget.
                 len: max_bytes.max(1),
             },
             Ok(Lookup::Done(readable)) => {
@@ -227,12 +230,12 @@ impl<R: Runtime> Fetch<'_, R> {
         }
     }
 
-    /// On OFFSET_OUT_OF_RANGE a client resets its position. A broker that may be deposed must not
-    /// answer that: the new leader may have the record.
+    /// Converts a read error to a result. OFFSET_OUT_OF_RANGE makes a client reset its position, so
+    /// a broker whose lease has expired must not return it: a new leader may have the record.
     fn refused(&self, error: OffsetError) -> Found {
         match error {
             OffsetError::OutOfRange { .. } if self.broker.may_be_deposed() => {
-                self.broker.runtime().mark("fetch.may-be-deposed");
+                self.broker.runtime().mark("fetch.lease-expired");
                 Found::refused(&OffsetError::NotLeader)
             }
             error => Found::refused(&error),
@@ -240,8 +243,8 @@ impl<R: Runtime> Fetch<'_, R> {
     }
 }
 
-/// Where the client's log and this one diverge, if the client says in which epoch its log ends
-/// (kafka rule 34).
+/// Returns the epoch and end offset at which the client's log diverges from this one, if it does.
+/// Requires the request's `last_fetched_epoch` (kafka rule 34).
 fn diverging<R: Runtime>(
     partition: &Partition<R>,
     asked: &Asked,

@@ -1,4 +1,4 @@
-//! What a fetch answers: watermarks, errors, and records as v2 batches.
+//! Builds the Fetch response: watermarks, errors, and records as v2 batches.
 
 use bytes::{Bytes, BytesMut};
 use highwater_partition::{Isolation, Readable, TailBatch};
@@ -16,7 +16,8 @@ use super::{Fetch, Found, Planned};
 use crate::fetch_session::{Begin, Key, Sent, SessionError};
 
 impl<R: Runtime> Fetch<'_, R> {
-    /// Builds the response; the session remembers what the client is told (kafka rule 68).
+    /// Builds the response, and records in the fetch session which offsets were sent (KIP-227;
+    /// kafka rule 68).
     pub(super) fn answer(
         &self,
         begin: Begin,
@@ -37,7 +38,8 @@ impl<R: Runtime> Fetch<'_, R> {
         Ok((response, records))
     }
 
-    /// Which partitions are in the response: all, or when a session continues only those with news.
+    /// Updates the fetch session and returns, for each partition, whether the response includes it.
+    /// A full fetch includes all partitions; an incremental fetch only those that changed.
     fn tell_session(&self, begin: Begin, found: &[Found]) -> Result<Vec<bool>, SessionError> {
         let mut sessions = self.frontend.sessions();
         let Some(session) = sessions.session(begin)? else {
@@ -107,7 +109,7 @@ impl<R: Runtime> Fetch<'_, R> {
         }
     }
 
-    /// The records as a client reads them: v2 batches.
+    /// Converts the records that were read to v2 batches.
     fn wire(
         &self,
         readable: Readable,
@@ -117,7 +119,7 @@ impl<R: Runtime> Fetch<'_, R> {
         match readable {
             Readable::Stored { bytes, .. } if bytes.is_empty() => Ok(Vec::new()),
             Readable::Stored { bytes, .. } => {
-                // A first batch that is larger than the answer may be is sent in part.
+                // If the first batch exceeds the response size limit, only part of it is sent.
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(0);
                 let max_bytes = max_bytes.min(self.broker.response_memory().room());
                 let len = bytes.len().min(max_bytes + batch::PIECE_BYTES_MAX);
@@ -130,7 +132,7 @@ impl<R: Runtime> Fetch<'_, R> {
     }
 }
 
-/// Writes stored batches as v2 batches, until `max_bytes` are written; at least one.
+/// Encodes stored batches as v2 batches until `max_bytes` are written. Writes at least one batch.
 fn reframe(
     stored: &[u8],
     from: Offset,
@@ -151,15 +153,15 @@ fn reframe(
     Ok(())
 }
 
-/// A producer's own batch: a copy of its header with the offset and epoch from the log, and the
-/// rest unchanged.
+/// Returns a batch from the tail cache in two parts: a copy of its header, patched with the base
+/// offset and leader epoch from the log, and the producer's unchanged records.
 fn original_parts(kept: &TailBatch) -> [Bytes; 2] {
     let mut header = BytesMut::from(&kept.wire[..HEADER_BYTES]);
     batch::original::patch(&mut header, kept.base_offset, kept.epoch);
     [header.freeze(), kept.wire.slice(HEADER_BYTES..)]
 }
 
-/// Adds a partition's answer under its topic, which may be the last one already.
+/// Adds a partition to the response, reusing the last topic entry if it is for the same topic.
 fn push(response: &mut FetchResponse, key: &Key, data: PartitionData) {
     let same = |topic: &FetchableTopicResponse| {
         *topic.topic.0 == *key.name && topic.topic_id == key.id.uuid()

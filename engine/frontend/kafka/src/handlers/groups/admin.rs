@@ -22,10 +22,10 @@ use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::authorized;
 
-/// The only type of group that this broker has.
+/// The only group type that this broker supports.
 const CLASSIC: &str = "classic";
 
-/// Every group, or those in the asked states and of the asked types.
+/// Handles ListGroups: returns the groups that match the state and type filters, if any.
 pub(crate) async fn list<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
@@ -36,7 +36,7 @@ pub(crate) async fn list<R: Runtime>(
     let fits = |filter: &[StrBytes], word: &str| {
         filter.is_empty() || filter.iter().any(|asked| asked.eq_ignore_ascii_case(word))
     };
-    // The filters are looked at once, not once a group.
+    // Evaluate the filters once, not once per group.
     let has_type = fits(&request.types_filter, CLASSIC);
     let states: Vec<GroupState> = GroupState::ALL
         .into_iter()
@@ -50,7 +50,7 @@ pub(crate) async fn list<R: Runtime>(
     for slot in slots {
         let listed = match slot.look(|coordinator| coordinator.list().collect::<Vec<_>>()) {
             Ok(listed) => listed,
-            // The client would take a part of the list for all of it.
+            // Fail the whole request: the client would mistake a partial list for a complete one.
             Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
         };
         for group in listed {
@@ -72,7 +72,7 @@ pub(crate) async fn list<R: Runtime>(
     ListGroupsResponse::default().with_groups(groups)
 }
 
-/// Groups with their members.
+/// Handles DescribeGroups: returns each group's state and members.
 pub(crate) async fn describe<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
@@ -80,7 +80,7 @@ pub(crate) async fn describe<R: Runtime>(
 ) -> DescribeGroupsResponse {
     let broker = &frontend.broker;
     let version = context.version();
-    // Each is answered once: a small request that repeats itself must not become a large answer.
+    // Deduplicate groups, so that a small, repetitive request cannot produce a large response.
     let mut seen = BTreeSet::new();
     let groups = request.groups.into_iter();
     let groups = groups.filter(|id| seen.insert(id.clone())).map(|id| {
@@ -138,7 +138,7 @@ fn described(
         .with_members(members.collect())
 }
 
-/// Deletes empty groups with their offsets.
+/// Handles DeleteGroups: deletes empty groups and their offsets.
 pub(crate) async fn delete<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     _context: &Context<'_>,

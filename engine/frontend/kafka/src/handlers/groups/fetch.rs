@@ -1,4 +1,4 @@
-//! OffsetFetch: what a group has committed.
+//! OffsetFetch: reads a group's committed offsets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
-/// Returns the offsets that groups have committed; -1 and no error where there is none (kafka rule
-/// 106).
+/// Handles OffsetFetch. A partition without a committed offset gets offset -1 and no error (kafka
+/// rule 106).
 pub(crate) async fn fetch<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
@@ -34,8 +34,7 @@ pub(crate) async fn fetch<R: Runtime>(
 ) -> OffsetFetchResponse {
     let version = context.version();
     if version >= 8 {
-        // Each is answered once: a small request that repeats itself must not become a large
-        // answer.
+        // Deduplicate groups, so that a small, repetitive request cannot produce a large response.
         let mut seen = BTreeSet::new();
         let groups = request.groups.into_iter();
         let groups = groups
@@ -43,7 +42,7 @@ pub(crate) async fn fetch<R: Runtime>(
             .map(|group| of_group(frontend, version, group));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
-    // Older versions have the layout of a single group.
+    // Versions before 8 carry a single group.
     let topics = request.topics.map(|topics| {
         let newer = topics.into_iter().map(|topic| {
             OffsetFetchRequestTopics::default()
@@ -59,7 +58,8 @@ pub(crate) async fn fetch<R: Runtime>(
     let code = found.error_code;
     let topics = found.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
-            // Before version 2 there was no other place for the group's error.
+            // Before version 2 there is no top-level error code, so partitions carry the group's
+            // error.
             let code = if version < 2 && code != 0 {
                 code
             } else {
@@ -92,7 +92,7 @@ fn of_group<R: Runtime>(
 ) -> OffsetFetchResponseGroup {
     let broker = &frontend.broker;
     let group = request.group_id.clone();
-    // Looks into the metadata, not the catalog: this broker may not serve a new topic yet.
+    // Use the metadata rather than the catalog: this broker may not serve a new topic yet.
     let state = broker.metadata().state();
     let view = View {
         state: &state,
@@ -108,8 +108,8 @@ fn of_group<R: Runtime>(
         Ok(None) => Ok(look(None)),
         Err(error) => Err(error),
     };
-    // Many versions of Java's consumer give up on COORDINATOR_NOT_AVAILABLE here. After
-    // NOT_COORDINATOR they look for the coordinator, too.
+    // Many versions of the Java consumer treat COORDINATOR_NOT_AVAILABLE as fatal here.
+    // NOT_COORDINATOR makes them rediscover the coordinator.
     let found = found.map_err(|error| match error {
         ResponseError::CoordinatorNotAvailable => ResponseError::NotCoordinator,
         error => error,
@@ -118,14 +118,14 @@ fn of_group<R: Runtime>(
     match found {
         Ok(topics) => answer.with_topics(topics),
         Err(error) if version < 2 => {
-            // The asked partitions carry the error.
+            // The requested partitions carry the error.
             answer.with_topics(look(None)).with_error_code(error.code())
         }
         Err(error) => answer.with_error_code(error.code()),
     }
 }
 
-/// Builds one group's part of the answer for one version.
+/// Builds one group's part of the response, for one request version.
 struct View<'a> {
     state: &'a MetadataState,
     version: i16,
@@ -139,7 +139,7 @@ impl View<'_> {
         topics: &[OffsetFetchRequestTopics],
     ) -> Vec<OffsetFetchResponseTopics> {
         let by_id = self.version >= 10;
-        // Each is answered once, with up to 4 KiB of metadata: see `fetch`.
+        // Deduplicate partitions, as `fetch` does groups: each returns up to 4 KiB of metadata.
         let mut seen = BTreeSet::new();
         let topics = topics.iter().map(|asked| {
             let entry = if by_id {
@@ -162,7 +162,7 @@ impl View<'_> {
         topics.collect()
     }
 
-    /// Every offset of the group whose topic is still there.
+    /// Returns all of the group's offsets for topics that still exist.
     fn all(&self, coordinator: Option<&Coordinator>) -> Vec<OffsetFetchResponseTopics> {
         let Some(coordinator) = coordinator else {
             return Vec::new();

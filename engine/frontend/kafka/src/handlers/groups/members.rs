@@ -20,7 +20,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
-/// Answers when the rebalance is over.
+/// Handles JoinGroup. Responds when the join phase of the rebalance completes.
 pub(crate) async fn join<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
@@ -52,7 +52,8 @@ pub(crate) async fn join<R: Runtime>(
         may_skip_assignment: version >= 9,
         draw: u128::from(high) << 64 | u128::from(low),
     };
-    // The fields of an answer without a coordinator; the error code is set separately.
+    // The response fields for a request that reaches no coordinator. The error code is set
+    // separately.
     let unseen = JoinAnswer::refused(GroupError::Moved, own(&request.member_id));
     let refused = |error: ResponseError| joined(version, error.code(), &unseen);
     let slot = match frontend
@@ -74,7 +75,7 @@ pub(crate) async fn join<R: Runtime>(
 }
 
 fn joined(version: i16, code: i16, answer: &JoinAnswer) -> JoinGroupResponse {
-    // Before version 7 the name could not be null.
+    // Before version 7 the protocol name is not nullable.
     let no_name = (version < 7).then(StrBytes::new);
     let members = answer.members.iter().map(|member| {
         JoinGroupResponseMember::default()
@@ -93,7 +94,7 @@ fn joined(version: i16, code: i16, answer: &JoinAnswer) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-/// Answers when the leader's assignment is durable.
+/// Handles SyncGroup. Responds once the group leader's assignment is durable.
 pub(crate) async fn sync<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     _context: &Context<'_>,
@@ -142,9 +143,9 @@ pub(crate) async fn sync<R: Runtime>(
     }
 }
 
-/// The code for `error`, or `instead` while the group is being loaded. Clients do not expect error
-/// 14 (COORDINATOR_LOAD_IN_PROGRESS) after SyncGroup and Heartbeat, and give up. Kafka answers the
-/// same.
+/// Returns the code for `error`, or `instead` while the group is loading. Clients treat
+/// COORDINATOR_LOAD_IN_PROGRESS as fatal in SyncGroup and Heartbeat responses. Kafka makes the same
+/// substitution.
 fn while_loading(error: ResponseError, instead: i16) -> i16 {
     match error {
         ResponseError::CoordinatorLoadInProgress => instead,
@@ -152,7 +153,7 @@ fn while_loading(error: ResponseError, instead: i16) -> i16 {
     }
 }
 
-/// Keeps a member's session alive.
+/// Handles Heartbeat: keeps a member's session alive.
 pub(crate) async fn heartbeat<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     _context: &Context<'_>,
@@ -185,7 +186,7 @@ pub(crate) async fn heartbeat<R: Runtime>(
     }
 }
 
-/// Removes members from a group; before version 3 only the one that asks.
+/// Handles LeaveGroup: removes the listed members or, before version 3, the requesting member.
 pub(crate) async fn leave<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,

@@ -1,6 +1,6 @@
-//! Requests about groups: their coordinators, members and committed offsets.
+//! Consumer group requests: FindCoordinator, group membership and committed offsets.
 //!
-//! Source: kafka rules 100 to 106, kafka items 39 and 40.
+//! Source: rules 100 to 106 and items 39 and 40 of `docs/kafka.md`.
 
 pub(crate) mod admin;
 pub(crate) mod fetch;
@@ -22,12 +22,13 @@ use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::groups::coordinator_of;
 
-/// The key is a group's name.
+/// FindCoordinator key type: the key is a group id.
 const GROUP: i8 = 0;
-/// The key is a transactional id.
+/// FindCoordinator key type: the key is a transactional id.
 const TRANSACTION: i8 = 1;
 
-/// Answers which broker coordinates each group: the leader of the group's partition.
+/// Handles FindCoordinator. A group's coordinator is the leader of its `__consumer_offsets`
+/// partition.
 pub(crate) async fn find<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
@@ -69,11 +70,11 @@ pub(crate) async fn find<R: Runtime>(
     }
 }
 
-/// The error for a producer with a transactional id: the only one after which every client stops
-/// looking for a coordinator. After any other librdkafka searches until it times out.
+/// The error for a producer with a transactional id. It is the only error that stops every client
+/// from retrying FindCoordinator; after any other, librdkafka retries until it times out.
 pub(crate) const NO_TRANSACTIONS: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 
-/// Where the coordinator of `key` is.
+/// Returns the id, host and port of the coordinator for `key`.
 async fn coordinator<R: Runtime>(
     broker: &Arc<Broker<R>>,
     key_type: i8,
@@ -81,17 +82,17 @@ async fn coordinator<R: Runtime>(
 ) -> Result<(BrokerId, String, i32), (ResponseError, &'static str)> {
     match key_type {
         GROUP => {}
-        TRANSACTION => return Err((NO_TRANSACTIONS, "this broker has no transactions")),
+        TRANSACTION => return Err((NO_TRANSACTIONS, "this broker does not support transactions")),
         _ => {
             return Err((
                 ResponseError::InvalidRequest,
-                "this broker coordinates groups only",
+                "unsupported key type: this broker only coordinates consumer groups",
             ));
         }
     }
-    let not_served = "the topic of committed offsets is not served";
-    // This makes the topic if it is missing. The member's next request needs it, and need not be
-    // retried then.
+    let not_served = "the __consumer_offsets topic is not available; retry later";
+    // This creates `__consumer_offsets` if it is missing, so that the member's next request
+    // succeeds without a retry.
     match coordinator_of(broker, key).await {
         Ok(id) => {
             let endpoint = broker.endpoint(id);
@@ -103,17 +104,17 @@ async fn coordinator<R: Runtime>(
     }
 }
 
-/// An engine's text for a message.
+/// Copies an engine string into a protocol message.
 pub(crate) fn wire(text: &Arc<str>) -> StrBytes {
     StrBytes::from_string(text.to_string())
 }
 
-/// A message's text for the engine, which keeps it for longer than the message.
+/// Copies a string out of a protocol message, so that the engine can keep it beyond the request.
 pub(crate) fn own(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())
 }
 
-/// Who a member says it is.
+/// Builds a member's identity from the ids in its request.
 fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
     Identity {
         member_id: own(member_id),
@@ -121,8 +122,8 @@ fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
     }
 }
 
-/// An answer of another kind than was asked for is a bug of the coordinator.
+/// Panics on a response of the wrong type for its request, which is a bug in the coordinator.
 #[track_caller]
 fn wrong(answer: &Answer) -> ! {
-    panic!("a coordinator answered {answer:?} to another request")
+    panic!("the coordinator returned a response of the wrong type: {answer:?}")
 }

@@ -26,19 +26,19 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
-/// Commits offsets; answers when they are durable.
+/// Handles OffsetCommit. Responds once the offsets are durable.
 pub(crate) async fn commit<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let broker = &frontend.broker;
-    // Looks into the metadata, as OffsetFetch does, not the catalog: this broker may not serve a
-    // new topic yet.
+    // Like OffsetFetch, use the metadata rather than the catalog: this broker may not serve a new
+    // topic yet.
     let state = broker.metadata().state();
     let by_id = context.version() >= 10;
     let mut offsets = Vec::new();
-    // Topics are checked first: an unknown topic is reported before any error of the group (kafka
+    // Topics are validated first: an unknown topic takes precedence over any group error (kafka
     // item 39).
     let topics: Vec<_> = request
         .topics
@@ -82,8 +82,8 @@ pub(crate) async fn commit<R: Runtime>(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// Adds the offsets of existing partitions to `offsets`; returns why the others are refused, in the
-/// order of the request.
+/// Adds the offsets of existing partitions to `offsets`. Returns each partition's error, if any, in
+/// request order.
 fn committed_topic(
     state: &MetadataState,
     topic: &OffsetCommitRequestTopic,
@@ -120,7 +120,7 @@ fn committed_topic(
     refusals.collect()
 }
 
-/// Hands the offsets to the coordinator; one code an offset.
+/// Commits the offsets through the coordinator. Returns one error code per offset.
 async fn keep<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     request: &OffsetCommitRequest,
@@ -128,7 +128,7 @@ async fn keep<R: Runtime>(
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
     if broker.disk_is_full() {
-        // Retriable: the client's next commit works once space was freed.
+        // Retriable: the client's next commit succeeds once disk space has been freed.
         return Err(ResponseError::CoordinatorNotAvailable);
     }
     let slot = frontend
@@ -154,13 +154,13 @@ async fn keep<R: Runtime>(
     }
 }
 
-/// The partition's number, if a topic of `count` partitions has it.
+/// Returns `index` if it is a valid partition of a topic with `count` partitions.
 fn existing(count: usize, index: i32) -> Option<u32> {
     let index = u32::try_from(index).ok()?;
     ((index as usize) < count).then_some(index)
 }
 
-/// Deletes offsets of topics that the group does not read.
+/// Handles OffsetDelete: deletes offsets of topics that the group is not subscribed to.
 pub(crate) async fn delete<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     _context: &Context<'_>,
@@ -226,7 +226,7 @@ async fn forget<R: Runtime>(
     }
 }
 
-/// A committed offset as OffsetFetch shows it, whatever its version calls the struct.
+/// One partition's entry in an OffsetFetch response, independent of the response version.
 pub(super) struct Shown {
     pub(super) partition: i32,
     pub(super) offset: i64,
@@ -236,7 +236,7 @@ pub(super) struct Shown {
 }
 
 impl Shown {
-    /// No offset was committed, or `code` says why it cannot be shown.
+    /// An entry without an offset: none was committed, or `code` is the error.
     pub(super) fn nothing(partition: i32, code: i16) -> Self {
         Self {
             partition,
@@ -257,8 +257,8 @@ impl Shown {
         }
     }
 
-    /// The group's offset for a partition of `topic`. An offset that was committed for an earlier
-    /// topic of the same name does not count.
+    /// Looks up the group's offset for a partition of `topic`. Ignores an offset that was committed
+    /// for an earlier topic of the same name.
     pub(super) fn find(
         coordinator: Option<&Coordinator>,
         group: &str,

@@ -1,4 +1,4 @@
-//! The answers to a Produce that are not final when its batches are appended.
+//! Completes Produce responses that are not yet final after the append. Kafka: DelayedProduce.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,30 +16,30 @@ use super::refused;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::{Refused, ResponseError, WireCode};
 
-/// A partition's answer that waits for an acknowledgement, and its place in the response.
+/// A partition response that awaits an acknowledgement, with its position in the Produce response.
 pub(super) struct Open {
     pub(super) topic: usize,
     pub(super) partition: usize,
     pub(super) ack: oneshot::Receiver<Result<(), AckError>>,
 }
 
-/// A batch that was refused as out of order. If another broker leads by now, it may have the batch
-/// before.
+/// An OUT_OF_ORDER_SEQUENCE_NUMBER error that is not confirmed yet: if another broker is the leader
+/// by now, that broker may have the preceding batch.
 pub(super) struct Doubt {
     pub(super) topic: usize,
     pub(super) partition: usize,
     pub(super) key: PartitionKey,
 }
 
-/// Answers that are not final when everything is appended.
+/// The partition responses that are not yet final after all batches have been appended.
 #[derive(Default)]
 pub(super) struct Undecided {
     pub(super) open: Vec<Open>,
     pub(super) doubts: Vec<Doubt>,
 }
 
-/// Waits until every open answer is decided or the client's time is over, at `deadline` (kafka rule
-/// 50).
+/// Waits until every pending partition response is final or the request times out at `deadline`
+/// (kafka rule 50).
 pub(super) async fn settle<R: Runtime>(
     broker: &Arc<Broker<R>>,
     header: &RequestHeader,
@@ -49,9 +49,9 @@ pub(super) async fn settle<R: Runtime>(
 ) -> Reply {
     let runtime = broker.runtime();
     for doubt in undecided.doubts {
-        // Producers give up at this error: only a broker that certainly leads may send it.
+        // Producers treat this error as fatal, so return it only after confirming leadership.
         if !broker.certainly_leads(doubt.key).await {
-            runtime.mark("produce.leads-no-more");
+            runtime.mark("produce.leadership-unconfirmed");
             let answer = &mut response.responses[doubt.topic].partition_responses[doubt.partition];
             *answer = refused(
                 header.version,
@@ -73,7 +73,7 @@ pub(super) async fn settle<R: Runtime>(
         let (error, message) = match ack {
             Some(Ok(Ok(()))) => continue,
             Some(Ok(Err(error))) => (error.wire(), error.to_string()),
-            // The broker stops: the producer retries elsewhere or later.
+            // The broker is shutting down: the producer retries later or on another broker.
             Some(Err(oneshot::Canceled)) => (
                 ResponseError::NotLeaderOrFollower,
                 "the broker is stopping".to_owned(),
@@ -82,7 +82,7 @@ pub(super) async fn settle<R: Runtime>(
                 Some(error) => (error.wire(), error.to_string()),
                 None => (
                     ResponseError::RequestTimedOut,
-                    "no acknowledgement in time".to_owned(),
+                    "timed out waiting for the acknowledgement".to_owned(),
                 ),
             },
         };
@@ -93,7 +93,8 @@ pub(super) async fn settle<R: Runtime>(
     encoded(broker, header, &response)
 }
 
-/// The error for a batch that waited in vain because too few replicas are in sync (kafka rule 50).
+/// Returns the error for a batch that timed out, if the ISR is smaller than `min.insync.replicas`
+/// (kafka rule 50).
 fn shortage<R: Runtime>(
     broker: &Broker<R>,
     topic: &TopicProduceResponse,

@@ -15,14 +15,15 @@ use crate::KafkaFrontend;
 use crate::error_code::{Refused, ResponseError};
 use crate::handlers::groups::NO_TRANSACTIONS;
 
-/// A batch of up to this size is copied for the tail, and so is one that is less than half of its
-/// request: otherwise it would keep the whole request's buffer in memory.
+/// A batch is copied for the tail cache if it is at most this size, or less than half of its
+/// request. Otherwise it would pin the whole request buffer in memory.
 const COPY_BYTES_MAX: usize = 16 << 10;
 
-/// The largest stored batch. Followers get a batch whole, in one message with other records.
+/// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
+/// records.
 const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
 
-/// What all batches of a request have in common.
+/// State shared by all batches of one Produce request.
 pub(super) struct Shared<'a, R: Runtime> {
     pub(super) frontend: &'a KafkaFrontend<R>,
     pub(super) broker: &'a Arc<Broker<R>>,
@@ -30,13 +31,13 @@ pub(super) struct Shared<'a, R: Runtime> {
     pub(super) version: i16,
     pub(super) acks: Result<Acks, ResponseError>,
     pub(super) transactional: bool,
-    /// Bytes of all batches of the request.
+    /// Total size of the request's batches, in bytes.
     pub(super) bytes: usize,
 }
 
 impl<R: Runtime> Shared<'_, R> {
-    /// Decodes one batch outside the partition's lock and appends it. Adds to `work` how many bytes
-    /// of records that took.
+    /// Decodes one batch outside the partition lock and appends it. Adds the number of record bytes
+    /// processed to `work`.
     pub(super) fn append(
         &self,
         topic: &TopicEntry<R>,
@@ -81,7 +82,7 @@ impl<R: Runtime> Shared<'_, R> {
         let wire = records.ok_or_else(|| {
             Refused::new(
                 ResponseError::InvalidRecord,
-                "the request has no batch".to_owned(),
+                "the request has no record batch for this partition".to_owned(),
             )
         })?;
         let appended = self.append_to(partition, topic, wire, acks, work);
@@ -110,25 +111,26 @@ impl<R: Runtime> Shared<'_, R> {
         let mut scratch = self.frontend.scratch.take();
         let decoded = batch::decode(wire, &limits, &mut scratch);
         self.frontend.scratch.put(scratch);
-        // How far a bad batch was unpacked is not known: it may have been the whole.
+        // It is unknown how much of an invalid batch was decompressed, so assume the maximum.
         *work += match &decoded {
             Ok(decoded) => decoded.batch.len(),
             Err(_) => limits.inflated_bytes_max,
         };
         let mut decoded = decoded?;
         if decoded.is_transactional() {
-            // Readers would see it as committed, though its transaction is never decided (kafka
-            // item 12).
+            // Consumers would see the batch as committed, although its transaction never completes
+            // (kafka item 12).
             return Err(NO_TRANSACTIONS.into());
         }
         let (bytes, segment_bytes) = (decoded.wire_len, topic.settings.segment_bytes);
         if bytes as u64 > segment_bytes {
-            let why = format!("{bytes} bytes are more than segment.bytes ({segment_bytes})");
+            let why = format!("a batch of {bytes} bytes exceeds segment.bytes ({segment_bytes})");
             return Err(Refused::new(ResponseError::RecordListTooLarge, why));
         }
         if decoded.batch.len() > STORED_BYTES_MAX {
             let why = format!(
-                "its records take {} bytes here, and {STORED_BYTES_MAX} is the most: send fewer at once",
+                "the batch takes {} bytes when stored, over the limit of {STORED_BYTES_MAX}: send \
+                 smaller batches",
                 decoded.batch.len()
             );
             return Err(Refused::new(ResponseError::MessageTooLarge, why));
@@ -145,10 +147,10 @@ impl<R: Runtime> Shared<'_, R> {
             }
         });
         match partition.append(&mut decoded.batch, original, acks, now_ms) {
-            // Another broker may lead by now and have the producer's earlier batches. Producers
-            // give up at this error, so it must not be sent.
+            // Another broker may be the leader by now and have the producer's earlier batches.
+            // Producers treat this error as fatal, so it must not be returned.
             Err(ProduceError::Log(AppendError::Producer(_))) if self.broker.may_be_deposed() => {
-                self.broker.runtime().mark("produce.may-be-deposed");
+                self.broker.runtime().mark("produce.lease-expired");
                 Err(ResponseError::NotLeaderOrFollower.into())
             }
             Err(error) => Err(self.refusal(partition, wire, error)),
@@ -156,8 +158,8 @@ impl<R: Runtime> Shared<'_, R> {
         }
     }
 
-    /// What the producer is told of `error`: to send the batch again, if one that was postponed
-    /// here is missing before it.
+    /// Maps `error` to a wire error. A sequence gap caused by an earlier retriable rejection gets
+    /// that error again, not OUT_OF_ORDER_SEQUENCE_NUMBER.
     fn refusal(&self, partition: &Partition<R>, wire: &Bytes, error: ProduceError) -> Refused {
         let (topic, index) = partition.key();
         if let ProduceError::Log(AppendError::Producer(refusal)) = &error
@@ -166,8 +168,8 @@ impl<R: Runtime> Shared<'_, R> {
             && let named = (topic, index.cast_signed())
             && let Some(later) = self.frontend.postponed.in_gap(named, expected, &place)
         {
-            self.broker.runtime().mark("produce.postponed");
-            return Refused::new(later, "an earlier batch has to be sent again".to_owned());
+            self.broker.runtime().mark("produce.retriable-gap");
+            return Refused::new(later, "an earlier batch must be retried first".to_owned());
         }
         error.into()
     }

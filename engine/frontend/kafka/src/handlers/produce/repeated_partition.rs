@@ -1,7 +1,7 @@
-//! Refuses a Produce request that names a partition twice.
+//! Rejects a Produce request that lists a partition more than once.
 //!
-//! Kafka appends the last of such batches and drops the others without a word (kafka item 7). Here
-//! none is appended, so that a request does no more work than there are partitions.
+//! Kafka appends the last such batch and silently drops the others (kafka item 7). This broker
+//! appends none, so that the work per request is bounded by the number of partitions.
 
 use std::sync::Arc;
 
@@ -32,14 +32,14 @@ pub(crate) fn names_twice(request: &ProduceRequest) -> bool {
     named.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Refuses every batch of `request`, which [`names_twice`].
+/// Rejects every batch of a `request` for which [`names_twice`] is true.
 pub(crate) fn refuse_twice<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
     request: &ProduceRequest,
 ) -> Reply {
     if request.acks == 0 {
-        // A closed connection is the only sign of an error (kafka rule 48).
+        // With acks=0, closing the connection is the only way to signal an error (kafka rule 48).
         return Reply::Close;
     }
     let version = context.version();

@@ -1,16 +1,16 @@
-//! What is refused, and with which error.
+//! Tests of which batches are rejected, and with which error.
 
 use super::*;
 
 fn refused(wire: &[u8]) -> BatchError {
-    decoded(wire).expect_err("refused")
+    decoded(wire).expect_err("rejected")
 }
 
 fn two_records() -> WireBatch {
     WireBatch::of(vec![plain(b"one"), plain(b"two")])
 }
 
-/// The batch with `change` made to its header.
+/// Encodes a batch with `change` applied to its header.
 fn with_header(change: impl Fn(&mut BatchHeader)) -> BytesMut {
     let mut batch = two_records();
     change(&mut batch.header);
@@ -18,7 +18,7 @@ fn with_header(change: impl Fn(&mut BatchHeader)) -> BytesMut {
 }
 
 #[test]
-fn a_cut_at_every_byte_is_truncated() {
+fn every_strict_prefix_is_rejected_as_truncated() {
     for codec in Codec::ALL {
         let wire = write(&two_records(), codec);
         assert_eq!(refused(&[]), BatchError::Empty);
@@ -33,7 +33,7 @@ fn a_cut_at_every_byte_is_truncated() {
 }
 
 #[test]
-fn every_flipped_bit_under_the_crc_is_refused() {
+fn every_flipped_bit_under_the_crc_is_rejected() {
     for (codec, value_len) in [(Codec::None, 10), (Codec::None, 900), (Codec::Lz4, 100)] {
         let value = Bytes::from(vec![7; value_len]);
         let record = WireRecord::new(5, Some(Bytes::from_static(b"k")), Some(value));
@@ -100,7 +100,7 @@ fn header_fields_are_checked() {
 }
 
 #[test]
-fn lengths_that_no_batch_has_are_refused() {
+fn invalid_batch_lengths_are_rejected() {
     for batch_len in [-1, 0, 48, i32::MIN] {
         let mut wire = write(&two_records(), Codec::None);
         wire[8..12].copy_from_slice(&i32::to_be_bytes(batch_len));
@@ -112,7 +112,7 @@ fn lengths_that_no_batch_has_are_refused() {
 }
 
 #[test]
-fn what_kafka_accepts_is_accepted() {
+fn unusual_batches_that_kafka_accepts_are_accepted() {
     // Kafka items 11, 14 and 16.
     for wire in [
         with_header(|h| h.producer_id = -5),
@@ -141,7 +141,7 @@ fn a_wrong_maximum_timestamp_is_corrected() {
 }
 
 #[test]
-fn a_second_batch_is_refused() {
+fn a_second_batch_is_rejected() {
     let mut wire = write(&two_records(), Codec::None);
     let second = wire.clone();
     wire.extend_from_slice(&second);
@@ -149,7 +149,7 @@ fn a_second_batch_is_refused() {
 }
 
 #[test]
-fn record_counts_are_not_believed() {
+fn record_counts_are_validated() {
     for codec in Codec::ALL {
         for count in [0, -1, i32::MIN, i32::MAX, 1 << 24] {
             let mut wire = write(&two_records(), codec);
@@ -173,7 +173,7 @@ fn record_counts_are_not_believed() {
                 );
             }
         }
-        // One record fewer than there are.
+        // A count that is one too low.
         let mut wire = write(&two_records(), codec);
         wire[57..61].copy_from_slice(&1i32.to_be_bytes());
         wire[23..27].copy_from_slice(&0i32.to_be_bytes());
@@ -184,7 +184,7 @@ fn record_counts_are_not_believed() {
     }
 }
 
-/// A batch of `count` whose records are `payload`.
+/// Builds a batch with record count `count` and records `payload`.
 fn of_payload(count: i32, payload: &[u8]) -> BytesMut {
     let mut header = two_records().header;
     header.record_count = count;
@@ -195,7 +195,7 @@ fn of_payload(count: i32, payload: &[u8]) -> BytesMut {
 }
 
 #[test]
-fn malformed_records_are_named_by_index() {
+fn malformed_records_are_reported_by_index() {
     // Length 6 (12 as zigzag), attributes, timestamp 0, offset 0, null key, null value, no headers.
     let good = [12, 0, 0, 0, 1, 1, 0];
     assert!(decoded(&of_payload(1, &good)).is_ok());
@@ -254,7 +254,10 @@ fn timestamps_out_of_bounds_are_listed() {
         ..LIMITS
     };
     let got = decode(&write(&batch, Codec::None), &limits, &mut Scratch::new());
-    assert!(!got.expect("append time takes all").is_original);
+    assert!(
+        !got.expect("LogAppendTime accepts any timestamp")
+            .is_original
+    );
 }
 
 #[test]
@@ -264,7 +267,7 @@ fn the_two_size_limits_hold() {
         inflated_bytes_max: 4 << 20,
         ..LIMITS
     };
-    let refused = |wire: &[u8]| decode(wire, &limits, &mut Scratch::new()).expect_err("refused");
+    let refused = |wire: &[u8]| decode(wire, &limits, &mut Scratch::new()).expect_err("rejected");
     let value = Bytes::from(vec![0; 1 << 20]);
     let records: Vec<_> = (0..5)
         .map(|_| WireRecord::new(1, None, Some(value.clone())))
@@ -286,7 +289,7 @@ fn the_two_size_limits_hold() {
             max: 4 << 20
         }
     );
-    // Small records: what counts is also what they take in the log.
+    // Small records: the limit also applies to their size in the log.
     let records = vec![WireRecord::new(1, None, None); 100_000];
     for codec in &Codec::ALL[1..] {
         let got = refused(&write(&WireBatch::of(records.clone()), *codec));
@@ -305,11 +308,11 @@ fn the_two_size_limits_hold() {
         &limits,
         &mut Scratch::new(),
     );
-    assert_eq!(got.expect_err("refused"), BatchError::ZstdTooEarly);
+    assert_eq!(got.expect_err("rejected"), BatchError::ZstdTooEarly);
 }
 
 #[test]
-fn content_that_does_not_unpack_is_refused() {
+fn content_that_does_not_decompress_is_rejected() {
     for codec in &Codec::ALL[1..] {
         for content in [&[][..], &[0], &[1, 2, 3, 4, 5, 6, 7, 8, 9], &[255; 40]] {
             let mut wire = of_payload(2, content);

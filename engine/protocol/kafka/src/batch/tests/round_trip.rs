@@ -1,9 +1,9 @@
-//! What goes in comes out: from a producer into frames and to a consumer.
+//! Round-trip tests: from a producer to frames, and back to a consumer.
 
 use super::*;
 
 #[test]
-fn everything_that_a_client_sets_comes_back_with_every_codec() {
+fn every_client_field_round_trips_with_every_codec() {
     for seed in 0..400 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let batch = any_batch(&mut random);
@@ -79,7 +79,7 @@ fn concatenated_gzip_members_and_zstd_frames_are_read_to_the_end() {
 }
 
 #[test]
-fn scratch_survives_a_batch_that_was_refused_half_way() {
+fn scratch_is_reusable_after_a_batch_is_rejected_midway() {
     let records: Vec<_> = (0..2_000)
         .map(|_| plain(b"a value that repeats a bit"))
         .collect();
@@ -101,7 +101,7 @@ fn scratch_survives_a_batch_that_was_refused_half_way() {
 }
 
 #[test]
-fn the_message_crate_reads_what_we_serve() {
+fn kafka_protocol_decodes_served_batches() {
     use kafka_protocol::records::RecordBatchDecoder;
     for seed in 0..100 {
         let batch = any_batch(&mut ChaCha8Rng::seed_from_u64(seed));
@@ -113,7 +113,7 @@ fn the_message_crate_reads_what_we_serve() {
         let mut out = BytesMut::new();
         encode(&parsed(&bytes), Offset(0), usize::MAX, &mut out).expect("not corrupt");
         let Ok(set) = RecordBatchDecoder::decode(&mut out.freeze()) else {
-            // The crate refuses what is legal: deltas of more than 32 bits, keys that are no text.
+            // The crate rejects some legal input: deltas over 32 bits, and non-UTF-8 keys.
             continue;
         };
         for ((got, expected), offset) in set.records.iter().zip(&batch.records).zip(base..) {

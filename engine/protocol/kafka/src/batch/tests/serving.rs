@@ -1,10 +1,10 @@
-//! From the log to consumers: pieces, gaps, append time, originals, corruption.
+//! Tests of serving stored batches: splitting, gaps, LogAppendTime, original batches, corruption.
 
 use highwater_record::StagedBatch;
 
 use super::*;
 
-/// A stored batch of 3 MiB and what a consumer must get of it.
+/// Returns a stored batch of 3 MiB and the records that a consumer should get from it.
 fn large() -> (BytesMut, Vec<WireRecord>) {
     let mut random = ChaCha8Rng::seed_from_u64(8);
     let records = (0..1_500).map(|_| {
@@ -46,7 +46,7 @@ fn a_large_batch_is_served_in_pieces_with_their_own_sequences() {
 }
 
 #[test]
-fn a_reader_of_pieces_goes_on_where_it_stopped() {
+fn reading_a_split_batch_resumes_at_the_returned_offset() {
     let (bytes, expected) = large();
     let batch = parsed(&bytes);
     let mut from = Offset(5_000);
@@ -72,7 +72,7 @@ fn a_reader_of_pieces_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn append_time_is_what_a_consumer_reads() {
+fn consumers_see_the_log_append_time() {
     let batch = any_batch(&mut ChaCha8Rng::seed_from_u64(4));
     let limits = Limits {
         timestamps: Timestamps::Append,
@@ -94,7 +94,7 @@ fn append_time_is_what_a_consumer_reads() {
 }
 
 #[test]
-fn the_original_says_the_same_as_the_frames() {
+fn the_original_batch_has_the_same_records_as_the_frames() {
     for seed in 0..50 {
         let batch = any_batch(&mut ChaCha8Rng::seed_from_u64(seed));
         for codec in Codec::ALL {
@@ -153,7 +153,7 @@ fn a_placeholder_is_served_as_a_batch_without_records() {
 }
 
 #[test]
-fn no_changed_byte_gets_a_fresh_crc() {
+fn no_corrupt_byte_gets_a_valid_crc() {
     let mut random = ChaCha8Rng::seed_from_u64(21);
     let mut big = any_record(&mut random, 100);
     big.value = Some(Bytes::from(vec![1; 700]));
@@ -170,7 +170,7 @@ fn no_changed_byte_gets_a_fresh_crc() {
         let mut out = BytesMut::new();
         let got = encode(&batch, Offset(0), usize::MAX, &mut out);
         if values.iter().any(|value| value.contains(&(bit / 8))) {
-            assert!(got.is_ok(), "bit {bit}: values are the log's to verify");
+            assert!(got.is_ok(), "bit {bit}: the log verifies values");
             let seen = read(&out).unwrap_err();
             assert!(matches!(seen, BatchError::Crc { .. }), "bit {bit}: {seen}");
             consumers_saw += 1;
@@ -181,7 +181,7 @@ fn no_changed_byte_gets_a_fresh_crc() {
     assert!(consumers_saw > 1_400 * 8, "two large values at least");
 }
 
-/// Where the values of a stored batch are in its bytes.
+/// Returns the byte ranges of the values in a stored batch.
 fn values_in(bytes: &[u8]) -> impl Iterator<Item = std::ops::Range<usize>> {
     let mut end = 0;
     parsed(bytes).frames().map(move |frame| {

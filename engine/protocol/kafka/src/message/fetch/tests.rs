@@ -1,4 +1,4 @@
-//! The hand-written Fetch encoder against the message crate's, over all versions.
+//! Compares the hand-written Fetch encoder with that of `kafka-protocol`, in all versions.
 
 use super::*;
 use crate::message::encode_response;
@@ -86,7 +86,7 @@ fn answer(draw: &mut Draw, version: i16) -> (FetchResponse, Vec<Vec<Bytes>>) {
 }
 
 #[test]
-fn the_parts_joined_are_what_the_message_crate_encodes() {
+fn the_concatenated_parts_match_kafka_protocol() {
     for version in 4..=18 {
         for seed in 0..200 {
             let mut draw = Draw::new(seed);
@@ -100,7 +100,7 @@ fn the_parts_joined_are_what_the_message_crate_encodes() {
 }
 
 #[test]
-fn large_records_are_handed_out_without_a_copy() {
+fn large_records_are_not_copied() {
     let bytes = Bytes::from(vec![7; 10_000]);
     let mut topic = FetchableTopicResponse::default();
     topic.partitions.push(PartitionData::default());

@@ -1,13 +1,13 @@
-//! Walks a request's body before the message crate decodes it, and refuses what would take too much
-//! memory or work.
+//! Validates a request body before `kafka-protocol` decodes it, and rejects bodies that would take
+//! too much memory or work.
 //!
-//! The crate's decoders reserve memory by the array lengths they read: a 4-byte Metadata body asks
-//! for 155 GB and aborts the process. The walk follows the same layout, described by the tables in
-//! [`schemas`], and checks every length and count against the bytes that are there. It also adds up
-//! the memory that the decoded structs will take, because elements of 2 bytes on the wire can take
-//! 90 in memory: a body may become [`COST_FACTOR`] times its length, and always a few MiB
-//! ([`COST_FREE_BYTES`]). And it limits the number of elements ([`ELEMENTS_MAX`]): each costs work,
-//! and most get an answer of their own.
+//! The crate's decoders allocate according to the array lengths they read: a 4-byte Metadata body
+//! can request 155 GB and abort the process. The guard walks the same layout, described by the
+//! tables in [`schemas`], and checks every length and count against the remaining bytes. It also
+//! estimates the memory of the decoded structs, because a 2-byte element on the wire can take 90
+//! bytes in memory: a body may use [`COST_FACTOR`] times its length, plus a few MiB
+//! ([`COST_FREE_BYTES`]). Finally it limits the number of elements ([`ELEMENTS_MAX`]), since each
+//! costs work and most get their own response entry.
 
 pub mod sample;
 mod schema;
@@ -26,23 +26,23 @@ pub const COST_FACTOR: usize = 8;
 /// Memory that every body may take, however short it is.
 pub const COST_FREE_BYTES: usize = 4 << 20;
 
-/// Elements that a body may have, all arrays and unknown tags together. A cluster holds 100,000
-/// partitions: no client has so much to ask.
+/// Maximum number of elements in a body, over all arrays and unknown tags. A cluster holds 100,000
+/// partitions, so no legitimate request needs this many.
 pub const ELEMENTS_MAX: usize = 500_000;
 
 /// The memory of one unknown tagged field, which the decoder keeps in a map.
 const TAG_COST: usize = 96;
 
-/// The memory that the allocation of one array takes besides its elements.
+/// The memory overhead of one array allocation, excluding its elements.
 const ARRAY_COST: usize = 16;
 
-/// Walks the body of a request of a served version; returns the body's length.
+/// Validates the body of a request in a supported version, and returns the body's length.
 ///
-/// Bytes after the body are allowed.
+/// Trailing bytes are allowed.
 ///
 /// # Errors
-/// [`Malformed`] for a body that ends early, contradicts itself, or would take far more memory
-/// than it has bytes: it must not be decoded.
+/// [`Malformed`] if the body is truncated, is inconsistent, or would take far more memory than its
+/// size. It must not be decoded.
 pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
     let flexible = api::of(key).is_flexible(version);
     let budget = COST_FREE_BYTES + body.len().saturating_mul(COST_FACTOR);
@@ -59,7 +59,7 @@ pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed
     Ok(walk.reader.at())
 }
 
-/// A walk in progress.
+/// The state of one pass over a request body.
 struct Walk<'a> {
     reader: Reader<'a>,
     version: i16,

@@ -1,5 +1,5 @@
-//! Random well-formed requests, made by the tables of the guard: for tests of this crate and of a
-//! whole broker. Production code does not use them.
+//! Generates random well-formed requests from the guard's schemas, for tests of this crate and of a
+//! whole broker. Not used in production.
 
 use std::fmt;
 
@@ -10,13 +10,13 @@ use super::schemas;
 use crate::message::api::{self, ApiKey};
 use crate::message::fetch::put_uvarint;
 
-/// What random requests are made of.
+/// A generator of random request bodies.
 pub struct Sample<'a> {
-    /// The next random number.
+    /// The source of random numbers.
     draw: &'a mut dyn FnMut() -> u64,
-    /// Strings to choose from; of random length when there are none.
+    /// Strings to choose from. If empty, strings of random length are used.
     pub words: &'a [String],
-    /// Content of byte fields, likewise.
+    /// Contents of byte fields to choose from, with the same fallback.
     pub contents: &'a [Bytes],
     /// Topic ids to choose from, beside random ones.
     pub ids: &'a [[u8; 16]],
@@ -25,7 +25,7 @@ pub struct Sample<'a> {
 }
 
 impl<'a> Sample<'a> {
-    /// Requests of random content by the numbers of `draw`.
+    /// Creates a generator that takes its random numbers from `draw`.
     pub fn new(draw: &'a mut dyn FnMut() -> u64) -> Self {
         Self {
             draw,
@@ -36,7 +36,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// The body of a request of a served version.
+    /// Generates the body of a request in a supported version.
     pub fn body(&mut self, key: ApiKey, version: i16) -> Bytes {
         let mut writer = Writer {
             out: BytesMut::new(),
@@ -75,7 +75,7 @@ pub fn put_header(key: ApiKey, version: i16, client_id: Option<&[u8]>, out: &mut
     }
 }
 
-/// Encodes one body by its table.
+/// Encodes one body according to its schema.
 struct Writer<'s, 'a> {
     out: BytesMut,
     version: i16,
@@ -114,8 +114,8 @@ impl Writer<'_, '_> {
                 self.out.put_slice(&known.unwrap_or(random));
             }
             Kind::Fixed(len) => {
-                // Random numbers rarely mean anything, so most numbers are from this list. 60,000
-                // is a possible session timeout, and more partitions than a topic may have.
+                // Random numbers are rarely meaningful, so most come from this list. 60,000 is a
+                // valid session timeout, and more partitions than a topic may have.
                 let random = (self.sample.draw)();
                 let number = [0, 1, 2, u64::MAX, 60_000, random][self.sample.below(6)];
                 self.out.put_slice(&number.to_be_bytes()[8 - len..]);

@@ -1,4 +1,4 @@
-//! How a request's body is laid out, as constant data.
+//! Types that describe the layout of a request body as constant data.
 
 /// A sequence of fields; in flexible versions tagged fields follow it.
 pub(crate) struct Struct {
@@ -10,11 +10,11 @@ pub(crate) struct Struct {
 
 /// One field and the versions that have it.
 pub(crate) struct Field {
-    /// The first version with it.
+    /// The first version that has the field.
     pub(crate) since: i16,
-    /// The last version with it.
+    /// The last version that has the field.
     pub(crate) until: i16,
-    /// What it is.
+    /// The field's type.
     pub(crate) kind: Kind,
 }
 
@@ -24,30 +24,30 @@ pub(crate) struct Tag {
     pub(crate) number: u32,
     /// The first version that may carry it.
     pub(crate) since: i16,
-    /// What it is.
+    /// The field's type.
     pub(crate) kind: Kind,
 }
 
-/// What a field is. Strings, bytes and arrays are compact in flexible versions.
+/// The type of a field. Strings, bytes and arrays are compact in flexible versions.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
-    /// A number, flag or id of so many bytes.
+    /// An integer, boolean or UUID of this many bytes.
     Fixed(usize),
-    /// A string, perhaps null.
+    /// A nullable string.
     String,
-    /// Bytes, perhaps null.
+    /// Nullable bytes.
     Bytes,
-    /// Produced records: bytes of which every negative length is null.
+    /// Produced records: bytes for which any negative length means null.
     Records,
     /// A struct.
     Struct(&'static Struct),
-    /// A struct behind one byte: 1 when it is there.
+    /// A nullable struct, preceded by a byte that is 1 if it is present.
     Optional(&'static Struct),
-    /// An array, perhaps null.
+    /// A nullable array.
     Array {
-        /// What an element is.
+        /// The element type.
         of: &'static Kind,
-        /// What a decoded element takes in memory.
+        /// The size of a decoded element in memory.
         element_bytes: usize,
     },
 }
@@ -97,7 +97,7 @@ pub(crate) const fn array<T>(of: &'static Kind) -> Kind {
     }
 }
 
-/// A flag.
+/// A boolean.
 pub(crate) const BOOL: Kind = Kind::Fixed(1);
 /// An 8-bit number.
 pub(crate) const I8: Kind = Kind::Fixed(1);
@@ -107,7 +107,7 @@ pub(crate) const I16: Kind = Kind::Fixed(2);
 pub(crate) const I32: Kind = Kind::Fixed(4);
 /// A 64-bit number.
 pub(crate) const I64: Kind = Kind::Fixed(8);
-/// A 16-byte id.
+/// A 16-byte UUID.
 pub(crate) const ID: Kind = Kind::Fixed(16);
 /// An array of 32-bit numbers.
 pub(crate) const I32S: Kind = array::<i32>(&I32);

@@ -1,5 +1,5 @@
-//! The tables against the message crate: random bodies end at the same byte for both, and damaged
-//! ones neither panic nor take more memory than the guard allows.
+//! Compares the schemas with `kafka-protocol`: random bodies end at the same byte for both, and
+//! corrupt bodies neither panic nor take more memory than the guard allows.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -37,7 +37,7 @@ fn the_guard_and_the_decoder_end_at_the_same_byte() {
             let body = body(&mut Draw::new(seed), key, version, seed % 3 == 0);
             let place = format!("{key:?} version {version} seed {seed}");
             assert_eq!(check(key, version, &body), Ok(body.len()), "{place}");
-            // The crate has no version 10 of these; of ListOffsets 10 and 11 are one layout.
+            // The crate lacks version 10 of these two. ListOffsets 10 and 11 share a layout.
             if version == 10 && matches!(key, ApiKey::OffsetCommit | ApiKey::OffsetFetch) {
                 continue;
             }
@@ -48,14 +48,14 @@ fn the_guard_and_the_decoder_end_at_the_same_byte() {
             };
             let mut rest = body.clone();
             let request = Request::decode_guarded(key, layout, &mut rest);
-            assert!(request.is_some(), "{place}: the crate refuses it");
+            assert!(request.is_some(), "{place}: the crate rejects it");
             assert_eq!(rest.len(), 0, "{place}: the crate leaves bytes");
         }
     }
 }
 
 #[test]
-fn a_request_decodes_with_bytes_behind_it_and_not_one_byte_short() {
+fn a_request_decodes_with_trailing_bytes_but_not_when_truncated() {
     for (key, version) in versions() {
         for seed in 0..10 {
             let body = body(&mut Draw::new(seed), key, version, true);
@@ -73,14 +73,18 @@ fn a_request_decodes_with_bytes_behind_it_and_not_one_byte_short() {
             for cut in 0..body.len().min(400) {
                 let cut_body = &body[..cut];
                 let got = decode_request(&frame(key, version, cut_body));
-                assert!(got.is_err(), "{place}: cut at {cut} of {}", body.len());
+                assert!(
+                    got.is_err(),
+                    "{place}: truncated at {cut} of {}",
+                    body.len()
+                );
             }
         }
     }
 }
 
 #[test]
-fn the_own_produce_decoder_agrees_with_the_message_crate() {
+fn the_custom_produce_decoder_matches_kafka_protocol() {
     for version in 3..=13 {
         for seed in 0..200 {
             let body = body(&mut Draw::new(seed), ApiKey::Produce, version, false);
@@ -96,7 +100,7 @@ fn the_own_produce_decoder_agrees_with_the_message_crate() {
 }
 
 #[test]
-fn damage_neither_panics_nor_takes_much_memory() {
+fn corrupt_bodies_neither_panic_nor_take_much_memory() {
     for (key, version) in versions() {
         for seed in 0..150 {
             let mut draw = Draw::new(seed);
@@ -125,7 +129,7 @@ fn damage_neither_panics_nor_takes_much_memory() {
 }
 
 #[test]
-fn a_four_byte_metadata_body_that_asks_for_155_gb_is_refused() {
+fn a_four_byte_metadata_body_that_would_allocate_155_gb_is_rejected() {
     let body = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
     let count = i32::MAX as usize;
     let refused = MalformedReason::CountTooLarge { count, left: 0 };
@@ -139,7 +143,7 @@ fn a_four_byte_metadata_body_that_asks_for_155_gb_is_refused() {
 }
 
 #[test]
-fn a_body_of_tiny_elements_is_refused_when_they_grow_too_much() {
+fn a_body_of_tiny_elements_is_rejected_over_the_memory_budget() {
     let count: usize = 1_000_000;
     let mut body = BytesMut::new();
     body.put_i32(count as i32);
@@ -155,7 +159,7 @@ fn a_body_of_tiny_elements_is_refused_when_they_grow_too_much() {
 }
 
 #[test]
-fn more_elements_than_a_cluster_has_partitions_are_refused() {
+fn more_elements_than_a_cluster_has_partitions_are_rejected() {
     let names = |count: usize| {
         let mut body = BytesMut::new();
         body.put_i32(count as i32);
@@ -168,7 +172,7 @@ fn more_elements_than_a_cluster_has_partitions_are_refused() {
 }
 
 #[test]
-fn a_megabyte_of_unknown_tags_is_refused() {
+fn a_megabyte_of_unknown_tags_is_rejected() {
     let count: usize = 500_000;
     let mut body = BytesMut::new();
     body.put_slice(&[1, 1, 0, 0]);
@@ -179,7 +183,7 @@ fn a_megabyte_of_unknown_tags_is_refused() {
 }
 
 #[test]
-fn a_count_is_never_allocated_before_its_elements_are_there() {
+fn a_declared_count_alone_allocates_no_memory() {
     for (key, version) in versions() {
         for at in 0..40 {
             // 0x7f bytes read as huge counts in both layouts, wherever the counts are.

@@ -1,4 +1,4 @@
-//! Layouts of the requests that make, change and describe topics, configs and the cluster.
+//! Layouts of the requests that create, alter and describe topics, configs and the cluster.
 
 use kafka_protocol::messages::alter_configs_request as alter;
 use kafka_protocol::messages::create_partitions_request::{

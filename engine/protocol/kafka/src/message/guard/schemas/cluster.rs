@@ -1,4 +1,4 @@
-//! Layouts of the requests that move leaders and replicas, and change the quorum.
+//! Layouts of the requests for leader election, partition reassignment and the metadata quorum.
 
 use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::alter_partition_reassignments_request::{

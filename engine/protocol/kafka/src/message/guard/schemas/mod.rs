@@ -1,6 +1,6 @@
-//! The layout of every request that we serve, read off the message crate's decoders.
+//! The layout of every supported request, derived from the decoders of `kafka-protocol`.
 //!
-//! A test encodes random bodies by these tables and decodes them by the crate: both must end at
+//! A test encodes random bodies from these tables and decodes them with the crate: both must end at
 //! the same byte.
 
 mod admin;
@@ -14,7 +14,7 @@ use crate::message::api::ApiKey;
 /// The layout of API `key`, over all its versions.
 ///
 /// # Panics
-/// When `key` is not served: its header was refused before.
+/// If `key` is not supported. Header decoding rejects such requests first.
 pub(super) fn of(key: ApiKey) -> &'static Struct {
     match key {
         ApiKey::Produce => &data::PRODUCE,
