@@ -49,21 +49,21 @@ pub enum LogsError {
     Disk(#[from] DiskError),
     /// The directory contains no segment.
     #[error("no segment file (NUMBER.msg) found in {} or its subdirectories. Specify a data \
-        directory, or a partition directory such as highwater-data/orders-0.", folder.display())]
+        directory, or a partition directory such as highwater-data/orders-0.", directory.display())]
     NoLog {
         /// The directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
 }
 
 impl Logs {
-    /// Lists the logs in `folder`, which is a data directory or a partition directory.
+    /// Lists the logs in `dir`, which is a data directory or a partition directory.
     ///
     /// # Errors
     /// See [`LogsError`].
-    pub fn open(folder: &Path) -> Result<Self, LogsError> {
-        let disk = RealDisk::open_read_only(folder)?;
-        let own = fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
+    pub fn open(dir: &Path) -> Result<Self, LogsError> {
+        let disk = RealDisk::open_read_only(dir)?;
+        let own = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
         let own = own
             .file_name()
             .map(|name| name.to_string_lossy().into_owned());
@@ -76,9 +76,9 @@ impl Logs {
             }
         }
         // A new data directory has no partition yet.
-        if segments.is_empty() && !folder.join(META_FILE).is_file() {
+        if segments.is_empty() && !dir.join(META_FILE).is_file() {
             return Err(LogsError::NoLog {
-                folder: folder.to_owned(),
+                directory: dir.to_owned(),
             });
         }
         Ok(Self { disk, segments })
@@ -120,34 +120,30 @@ impl Logs {
     }
 }
 
-/// Returns the first data directory (by name) directly inside `folder`, unless `folder` is one
+/// Returns the first data directory (by name) directly inside `dir`, unless `dir` is one
 /// itself. The directory of a `--nodes` cluster contains one per broker.
 #[must_use]
-pub fn data_folder_in(folder: &Path) -> Option<PathBuf> {
-    let is_data = |folder: &Path| folder.join(META_FILE).is_file();
-    if is_data(folder) {
+pub fn data_directory_in(dir: &Path) -> Option<PathBuf> {
+    let is_data = |dir: &Path| dir.join(META_FILE).is_file();
+    if is_data(dir) {
         return None;
     }
-    let entries = fs::read_dir(folder).ok()?.flatten();
-    let folders = entries.map(|entry| folder.join(entry.file_name()));
-    folders.filter(|inner| is_data(inner)).min()
+    let entries = fs::read_dir(dir).ok()?.flatten();
+    let dirs = entries.map(|entry| dir.join(entry.file_name()));
+    dirs.filter(|inner| is_data(inner)).min()
 }
 
 /// The segments in one directory, by number.
-fn segments_of(
-    disk: &RealDisk,
-    folder: &str,
-    partition: &str,
-) -> Result<Vec<SegmentFile>, DiskError> {
+fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<SegmentFile>, DiskError> {
     let mut numbers = Vec::new();
-    for entry in disk.list(folder)? {
+    for entry in disk.list(dir)? {
         let number = entry
             .name
             .strip_suffix(SEGMENT_SUFFIX)
             .map(str::parse::<u64>);
         if let Some(Ok(number)) = number {
-            let slash = if folder.is_empty() { "" } else { "/" };
-            numbers.push((number, format!("{folder}{slash}{}", entry.name)));
+            let slash = if dir.is_empty() { "" } else { "/" };
+            numbers.push((number, format!("{dir}{slash}{}", entry.name)));
         }
     }
     numbers.sort();
@@ -176,7 +172,7 @@ pub enum Part<'a> {
         len: u64,
     },
     /// No valid header or batch starts here; the rest of the segment cannot be read.
-    Damage(Corrupt),
+    Corruption(Corrupt),
 }
 
 /// The parts of a segment's `bytes`, in order.
@@ -193,7 +189,7 @@ pub fn parts(bytes: &[u8]) -> impl Iterator<Item = Part<'_>> {
             match SegmentHeader::decode(rest) {
                 Ok(Some(header)) => (Part::Header(header), SegmentHeader::LEN),
                 Ok(None) => (tail, rest.len()),
-                Err(corrupt) => (Part::Damage(corrupt), rest.len()),
+                Err(corrupt) => (Part::Corruption(corrupt), rest.len()),
             }
         } else {
             match StoredBatch::parse(rest, here) {
@@ -202,7 +198,7 @@ pub fn parts(bytes: &[u8]) -> impl Iterator<Item = Part<'_>> {
                     (Part::Batch(batch), len)
                 }
                 Ok(None) => (tail, rest.len()),
-                Err(corrupt) => (Part::Damage(corrupt), rest.len()),
+                Err(corrupt) => (Part::Corruption(corrupt), rest.len()),
             }
         };
         at += len;
@@ -223,7 +219,7 @@ pub struct Verdict {
     /// removed at the next startup or never read.
     pub torn_bytes: u64,
     /// One sentence for each corruption found.
-    pub damage: Vec<String>,
+    pub corruption: Vec<String>,
     /// The offset at which the next segment must start.
     pub end: Option<Offset>,
 }
@@ -248,7 +244,7 @@ pub fn verify(
         match part {
             Part::Batch(StoredBatch { at, .. })
             | Part::Tail { at, .. }
-            | Part::Damage(Corrupt { at, .. })
+            | Part::Corruption(Corrupt { at, .. })
                 if is_past(verdict.end) =>
             {
                 verdict.torn_bytes = bytes.len() as u64 - at.0;
@@ -262,7 +258,7 @@ pub fn verify(
                 let wrong = verdict.end.filter(|end| *end != header.start_offset);
                 if let Some(end) = wrong {
                     let start = header.start_offset;
-                    verdict.damage.push(match end < start {
+                    verdict.corruption.push(match end < start {
                         true => format!(
                             "the records [{end}, {start}) before this file are missing: an earlier \
                              segment is missing or too short"
@@ -274,7 +270,7 @@ pub fn verify(
                     });
                 }
                 if header.segment_no.0 != segment.number {
-                    verdict.damage.push(format!(
+                    verdict.corruption.push(format!(
                         "the header has segment number {}",
                         header.segment_no
                     ));
@@ -284,14 +280,14 @@ pub fn verify(
             Part::Batch(batch) => {
                 let base = batch.head.base_offset();
                 if let Some(end) = verdict.end.filter(|end| *end != base) {
-                    verdict.damage.push(format!(
+                    verdict.corruption.push(format!(
                         "the batch at byte {} starts at offset {base}, but the previous one ends \
                          at {end}",
                         batch.at
                     ));
                 }
                 if let Err(corrupt) = batch.verify() {
-                    verdict.damage.push(corrupt.to_string());
+                    verdict.corruption.push(corrupt.to_string());
                 }
                 verdict.batches += 1;
                 verdict.records += u64::from(batch.head.facts.record_count);
@@ -299,15 +295,15 @@ pub fn verify(
             }
             Part::Tail { at, len } if segment.is_sealed => {
                 verdict
-                    .damage
+                    .corruption
                     .push(format!("incomplete batch of {len} bytes at byte {at}"));
             }
             Part::Tail { len, .. } => verdict.torn_bytes = len,
-            Part::Damage(corrupt) => verdict.damage.push(corrupt.to_string()),
+            Part::Corruption(corrupt) => verdict.corruption.push(corrupt.to_string()),
         }
     }
     if bytes.is_empty() && segment.is_sealed {
-        verdict.damage.push("the file is empty".to_owned());
+        verdict.corruption.push("the file is empty".to_owned());
     }
     verdict
 }

@@ -17,10 +17,10 @@ use crate::command::{BOOTSTRAP, Cli};
 
 fn main() -> ExitCode {
     panic::set_hook(Box::new(report_bug));
-    forget_empty_variables();
+    unset_empty_variables();
     let cli = Cli::parse();
     if !cli.is_start() {
-        end_quietly_with_a_closed_pipe();
+        restore_default_sigpipe();
     }
     let done = command::run(cli);
     log::flush();
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
 }
 
 /// Treats an empty `HIGHWATER_BOOTSTRAP` as unset, as most shell scripts do.
-fn forget_empty_variables() {
+fn unset_empty_variables() {
     if env::var_os(BOOTSTRAP).is_some_and(|value| value.is_empty()) {
         // SAFETY: no other thread runs yet.
         unsafe { env::remove_var(BOOTSTRAP) };
@@ -68,7 +68,7 @@ fn report_bug(facts: &panic::PanicHookInfo<'_>) {
 
 /// Restores the default SIGPIPE action, so that `highwater consume t | head` exits silently when
 /// `head` does. Not for the broker, where a write to a closed connection must remain an error.
-fn end_quietly_with_a_closed_pipe() {
+fn restore_default_sigpipe() {
     // SAFETY: no other thread runs yet, and the default action needs no handler.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
 }

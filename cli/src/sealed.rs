@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highwater_log::{
-    Content, ContentCheck, Damage, DamageReason, LogCheckpoint, ReplaceError, Replacement,
-    read_checkpoints, stored_start,
+    Corruption, CorruptionKind, LogCheckpoint, ReplaceError, Replacement, SegmentDigest,
+    SegmentVerifier, read_checkpoints, stored_start,
 };
 use highwater_metadata::{MetadataState, read_state};
 use highwater_record::SegmentHeader;
@@ -46,7 +46,7 @@ pub struct Compared {
     /// The partition's number.
     pub partition: u32,
     /// The partition's directory, such as `orders-0`.
-    pub folder: String,
+    pub directory: String,
     /// The segment number. `None` if the records are missing and their segment is unknown.
     pub no: Option<SegmentNo>,
     /// The segment's start offset.
@@ -59,7 +59,7 @@ pub struct Compared {
     /// may come from another broker's metadata.
     pub record: Option<SealedSegment>,
     /// `None` if the segment is intact.
-    pub damage: Option<Damage>,
+    pub corruption: Option<Corruption>,
 }
 
 /// A directory whose segments cannot be compared.
@@ -80,21 +80,21 @@ pub enum SealedError {
 }
 
 impl Sealed {
-    /// Opens the data directory `folder` for reading; a broker may be running on it.
+    /// Opens the data directory `dir` for reading; a broker may be running on it.
     ///
     /// # Errors
     /// See [`SealedError`].
-    pub fn open(folder: &Path) -> Result<Self, SealedError> {
-        Self::over(RealDisk::open_read_only(folder)?, folder)
+    pub fn open(dir: &Path) -> Result<Self, SealedError> {
+        Self::over(RealDisk::open_read_only(dir)?, dir)
     }
 
-    /// Reads the metadata of the already opened data directory `disk`, whose path is `folder`.
+    /// Reads the metadata of the already opened data directory `disk`, whose path is `dir`.
     ///
     /// # Errors
     /// See [`SealedError`].
-    pub fn over(disk: RealDisk, folder: &Path) -> Result<Self, SealedError> {
+    pub fn over(disk: RealDisk, dir: &Path) -> Result<Self, SealedError> {
         let state = read_state(&disk)?;
-        let state = state.ok_or_else(|| SealedError::NoMetadata(folder.to_owned()))?;
+        let state = state.ok_or_else(|| SealedError::NoMetadata(dir.to_owned()))?;
         Ok(Self {
             log_starts: LogStarts::read(&disk),
             disk,
@@ -129,8 +129,8 @@ impl Sealed {
         let mut all = Vec::new();
         for topic in self.state.topics() {
             for number in 0..u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX) {
-                let folder = format!("{}-{number}", topic.name);
-                match self.compare_log(&folder, (topic.id, number)) {
+                let dir = format!("{}-{number}", topic.name);
+                match self.compare_log(&dir, (topic.id, number)) {
                     Err(error) if error.kind == DiskErrorKind::NotFound => {}
                     compared => all.extend(compared?),
                 }
@@ -139,8 +139,8 @@ impl Sealed {
         Ok(all)
     }
 
-    fn compare_log(&self, folder: &str, of: (TopicId, u32)) -> Result<Vec<Compared>, DiskError> {
-        let starts = match self.starts(folder, of.0) {
+    fn compare_log(&self, dir: &str, of: (TopicId, u32)) -> Result<Vec<Compared>, DiskError> {
+        let starts = match self.starts(dir, of.0) {
             // The broker hosted the partition in its last run, so the directory was lost.
             Err(error)
                 if error.kind == DiskErrorKind::NotFound
@@ -152,26 +152,26 @@ impl Sealed {
         };
         // Read the log start offset after listing the files, because a running broker advances it
         // before deleting files.
-        let log_start = self.log_starts.of(folder, of)?;
+        let log_start = self.log_starts.of(dir, of)?;
         let synced = self.log_starts.synced(of);
         let own = self.state.sealed(of.0, of.1);
         let mut all = Vec::new();
         for (no, start, end, record) in ranges(&starts, &self.known(of), log_start, synced) {
             let expected = record.filter(|record| own.contains(record));
-            let damage = self.check(folder, no, (start, end), expected).err();
+            let damage = self.check(dir, no, (start, end), expected).err();
             // The log start offset has moved past this segment, so it was deleted on purpose.
-            if damage.is_some() && self.log_starts.of(folder, of)? >= Some(end) {
+            if damage.is_some() && self.log_starts.of(dir, of)? >= Some(end) {
                 continue;
             }
             all.push(Compared {
                 topic: of.0,
                 partition: of.1,
-                folder: folder.to_owned(),
+                directory: dir.to_owned(),
                 no,
                 start,
                 end,
                 record: if damage.is_some() { record } else { expected },
-                damage,
+                corruption: damage,
             });
         }
         Ok(all)
@@ -193,17 +193,17 @@ impl Sealed {
     /// corrupt.
     fn starts(
         &self,
-        folder: &str,
+        dir: &str,
         topic: TopicId,
     ) -> Result<BTreeMap<SegmentNo, Option<Offset>>, DiskError> {
         let mut starts = BTreeMap::new();
-        for entry in self.disk.list(folder)? {
+        for entry in self.disk.list(dir)? {
             let digits = entry.name.strip_suffix(".msg");
             let Some(no) = digits.and_then(|digits| digits.parse().ok()) else {
                 continue;
             };
             let mut header = [0; SegmentHeader::LEN];
-            let found = match self.disk.open(&format!("{folder}/{}", entry.name)) {
+            let found = match self.disk.open(&format!("{dir}/{}", entry.name)) {
                 // Deleted by a running broker.
                 Err(error) if error.kind == DiskErrorKind::NotFound => continue,
                 file => file.and_then(|file| file.read_at(0, &mut header)),
@@ -219,26 +219,26 @@ impl Sealed {
 
     fn check(
         &self,
-        folder: &str,
+        dir: &str,
         no: Option<SegmentNo>,
         (start, end): (Offset, Offset),
         record: Option<SealedSegment>,
-    ) -> Result<Content, Damage> {
-        let damage = |reason| Damage {
+    ) -> Result<SegmentDigest, Corruption> {
+        let damage = |reason| Corruption {
             from: start,
             at: Position(0),
             reason,
         };
         let refused = |error: DiskError| match error.kind {
-            DiskErrorKind::NotFound => damage(DamageReason::Missing(end)),
-            _ => damage(DamageReason::Disk(error)),
+            DiskErrorKind::NotFound => damage(CorruptionKind::Missing(end)),
+            _ => damage(CorruptionKind::Disk(error)),
         };
-        let no = no.ok_or_else(|| damage(DamageReason::Missing(end)))?;
+        let no = no.ok_or_else(|| damage(CorruptionKind::Missing(end)))?;
         let file = self
             .disk
-            .open(&format!("{folder}/{no}.msg"))
+            .open(&format!("{dir}/{no}.msg"))
             .map_err(refused)?;
-        let mut check = ContentCheck::new(start, end);
+        let mut check = SegmentVerifier::new(start, end);
         let (mut at, mut piece) = (0, vec![0; PIECE_BYTES]);
         while !check.is_done() {
             let found = file.read_at(at, &mut piece).map_err(refused)?;
@@ -251,7 +251,7 @@ impl Sealed {
         let content = check.finish()?;
         match record {
             Some(record) if (content.bytes, content.crc) != (record.bytes, record.crc) => {
-                Err(damage(DamageReason::Differs {
+                Err(damage(CorruptionKind::ChecksumMismatch {
                     expected: record.crc,
                     found: content.crc,
                 }))
@@ -274,14 +274,14 @@ impl LogStarts {
     }
 
     /// The log start offset that the broker will use at its next startup, for the partition `of` in
-    /// `folder`. `None` if no readable file records it.
+    /// `dir`. `None` if no readable file records it.
     ///
     /// # Errors
     /// If a disk read fails.
-    pub fn of(&self, folder: &str, of: (TopicId, u32)) -> Result<Option<Offset>, DiskError> {
+    pub fn of(&self, dir: &str, of: (TopicId, u32)) -> Result<Option<Offset>, DiskError> {
         let checkpoint = self.checkpoints.get(&of).map(|point| point.log_start);
-        let slash = if folder.is_empty() { "" } else { "/" };
-        match self.disk.read(&format!("{folder}{slash}partition.meta")) {
+        let slash = if dir.is_empty() { "" } else { "/" };
+        match self.disk.read(&format!("{dir}{slash}partition.meta")) {
             // `partition.meta` does not exist yet: the log starts at 0 if there is no checkpoint.
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 Ok(checkpoint.or(Some(Offset::ZERO)))
@@ -313,7 +313,7 @@ fn ranges(
     let files = files(starts, known, log_start);
     let (mut all, mut before, mut at) = (Vec::new(), None, log_start);
     for (index, (no, start)) in files.iter().copied().enumerate() {
-        all.extend(gone(
+        all.extend(missing_ranges(
             known,
             (before, Some(no)),
             (at.unwrap_or(start), start),
@@ -330,7 +330,7 @@ fn ranges(
         (before, at) = (Some(no), log_start.max(Some(end)));
     }
     if let (Some(start), Some(synced)) = (log_start, synced) {
-        all.extend(gone(known, (None, None), (start, synced)));
+        all.extend(missing_ranges(known, (None, None), (start, synced)));
     }
     all
 }
@@ -354,7 +354,7 @@ fn files(
 
 /// The ranges missing in `[from, to)`, between the files `before` and `next`: segments recorded in
 /// the metadata, and offset ranges whose segment is unknown.
-fn gone(
+fn missing_ranges(
     known: &[SealedSegment],
     (before, next): (Option<SegmentNo>, Option<SegmentNo>),
     (from, to): (Offset, Offset),
@@ -387,14 +387,14 @@ pub async fn copy(
     of: &Compared,
     record: SealedSegment,
 ) -> Result<(), ReplaceError> {
-    let file = from.open(&format!("{}/{}.msg", of.folder, record.no))?;
-    match to.create_dir(&of.folder) {
+    let file = from.open(&format!("{}/{}.msg", of.directory, record.no))?;
+    match to.create_dir(&of.directory) {
         Err(error) if error.kind != DiskErrorKind::Exists => return Err(error.into()),
         _ => to.sync_dir("").await?,
     }
-    let mut new = Replacement::new(to, &of.folder, (of.topic, of.partition), record)?;
+    let mut new = Replacement::new(to, &of.directory, (of.topic, of.partition), record)?;
     let mut piece = vec![0; PIECE_BYTES];
-    while !new.is_whole() {
+    while !new.is_complete() {
         let found = file.read_at(new.at(), &mut piece)?;
         if found == 0 {
             break;
@@ -402,6 +402,6 @@ pub async fn copy(
         new.add(&piece[..found])?;
     }
     new.finish().await?.publish()?;
-    to.sync_dir(&of.folder).await?;
+    to.sync_dir(&of.directory).await?;
     Ok(())
 }

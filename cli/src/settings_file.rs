@@ -54,7 +54,7 @@ pub enum FileError {
     },
     /// An unknown key or an invalid value.
     #[error("{place}: {error}")]
-    Refused {
+    Invalid {
         /// File and line, or the flag.
         place: String,
         /// The validation error.
@@ -159,13 +159,13 @@ fn line_of(text: &str, at: usize) -> usize {
 }
 
 /// A setting with its origin (file and line, or flag): `(origin, key, value)`.
-pub type Placed = (String, String, String);
+pub type LocatedSetting = (String, String, String);
 
 /// Reads the entries of `path`, each with its file and line.
 ///
 /// # Errors
 /// See [`FileError`].
-pub fn placed(path: &Path) -> Result<Vec<Placed>, FileError> {
+pub fn read_located(path: &Path) -> Result<Vec<LocatedSetting>, FileError> {
     let place = |entry: Entry| {
         (
             format!("{}:{}", path.display(), entry.line),
@@ -180,13 +180,13 @@ pub fn placed(path: &Path) -> Result<Vec<Placed>, FileError> {
 ///
 /// # Errors
 /// Every invalid setting, with its origin.
-pub fn check(levels: &[Vec<Placed>]) -> Result<StaticSettings, Vec<FileError>> {
+pub fn check(levels: &[Vec<LocatedSetting>]) -> Result<StaticSettings, Vec<FileError>> {
     let limits = SettingsLimits::default();
     let mut errors = Vec::new();
     for (place, key, value) in levels.iter().flatten() {
         let checked = broker_key(key.trim()).and_then(|key| key.check_static(value, limits));
         if let Err(error) = checked {
-            errors.push(FileError::Refused {
+            errors.push(FileError::Invalid {
                 place: place.clone(),
                 error,
             });
@@ -205,7 +205,7 @@ pub fn check(levels: &[Vec<Placed>]) -> Result<StaticSettings, Vec<FileError>> {
             let place = level
                 .last()
                 .map_or(String::new(), |(place, ..)| place.clone());
-            let refused = |error| FileError::Refused {
+            let refused = |error| FileError::Invalid {
                 place: place.clone(),
                 error,
             };
@@ -220,15 +220,15 @@ mod tests {
     use super::*;
 
     fn file(text: &str) -> (tempfile::TempDir, PathBuf) {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let path = folder.path().join("highwater.toml");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("highwater.toml");
         fs::write(&path, text).expect("the file is writable");
-        (folder, path)
+        (dir, path)
     }
 
     #[test]
     fn every_spelling_of_a_key_is_the_same_key() {
-        let (_folder, path) = file(
+        let (_dir, path) = file(
             "log.retention.ms = 1000\n\"num.partitions\" = 3\n\n[log.segment]\nbytes = 0x10_0000\n",
         );
         let entry = |line, key: &str, value: &str| Entry {
@@ -248,8 +248,9 @@ mod tests {
 
     #[test]
     fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
-        let (_folder, path) = file("num.partitions = 3\nlog.retenion.ms = 5\n");
-        let errors = check(&[placed(&path).expect("valid TOML")]).expect_err("one key is wrong");
+        let (_dir, path) = file("num.partitions = 3\nlog.retenion.ms = 5\n");
+        let errors =
+            check(&[read_located(&path).expect("valid TOML")]).expect_err("one key is wrong");
         let text = errors[0].to_string();
         assert!(text.contains("highwater.toml:2: "), "{text}");
         assert!(
@@ -260,14 +261,14 @@ mod tests {
 
     #[test]
     fn a_properties_file_is_distinguished_from_a_syntax_error() {
-        let (_folder, path) = file("num.partitions=3\nlog.dirs=/var/lib/kafka\n");
+        let (_dir, path) = file("num.partitions=3\nlog.dirs=/var/lib/kafka\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(text.contains("highwater.toml:2: not TOML"), "{text}");
         assert!(
             text.contains("The .properties format is not supported"),
             "{text}"
         );
-        let (_folder, path) = file("log.dirs = \"/var\nnum.partitions = 3\n");
+        let (_dir, path) = file("log.dirs = \"/var\nnum.partitions = 3\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(!text.contains(".properties"), "{text}");
     }

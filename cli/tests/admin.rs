@@ -5,16 +5,16 @@ mod harness;
 use harness::{Broker, failure_of, run, run_with_input, stdout_of};
 
 fn started() -> (tempfile::TempDir, Broker, String) {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let addr = broker.addr.clone();
     run_with_input(&["produce", "t", "-b", &addr], "0\n1\n2\n3\n4\n");
-    (folder, broker, addr)
+    (dir, broker, addr)
 }
 
 #[test]
 fn records_are_deleted_up_to_an_offset() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let base = [
         "topic",
         "delete-records",
@@ -48,7 +48,7 @@ fn records_are_deleted_up_to_an_offset() {
 
 #[test]
 fn a_group_is_reset_and_deleted() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let reset = |more: &[&'static str]| {
         let base = ["group", "reset", "g", "--topic", "t", "-b", &b, "--to"];
         stdout_of(&[&base[..], more].concat())
@@ -80,7 +80,7 @@ fn a_group_is_reset_and_deleted() {
 
 #[test]
 fn settings_of_a_running_broker_are_shown_and_changed() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let get = || stdout_of(&["config", "get", "num.partitions", "-b", &b]);
     assert!(
         get().contains("num.partitions  1      default"),
@@ -106,11 +106,11 @@ fn settings_of_a_running_broker_are_shown_and_changed() {
 
 #[test]
 fn compaction_is_rejected_wherever_it_can_be_set() {
-    let (folder, _broker, b) = started();
-    let file = folder.path().join("highwater.toml");
+    let (dir, _broker, b) = started();
+    let file = dir.path().join("highwater.toml");
     std::fs::write(&file, "log.cleanup.policy = \"compact\"\n").expect("it can be written");
     let file = harness::text(&file);
-    let nowhere = harness::text(&folder.path().join("not made"));
+    let nowhere = harness::text(&dir.path().join("not made"));
     for (args, code) in [
         (
             vec![
@@ -164,7 +164,7 @@ fn compaction_is_rejected_wherever_it_can_be_set() {
 
 #[test]
 fn a_command_processes_every_name_even_after_a_failure() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let (code, message) = failure_of(&["topic", "create", "t", "u", "-b", &b]);
     assert_eq!(code, Some(1), "{message}");
     let output = run(&["topic", "delete", "nope", "u", "--yes", "-b", &b]);
@@ -180,7 +180,7 @@ fn a_command_processes_every_name_even_after_a_failure() {
 
 #[test]
 fn a_list_of_addresses_is_tried_in_order() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let dead = free.local_addr().expect("it is bound").to_string();
     drop(free);
@@ -200,7 +200,7 @@ fn a_list_of_addresses_is_tried_in_order() {
 
 #[test]
 fn flag_names_of_kafkas_tools_are_accepted() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let make = ["topic", "create", "u", "--replication-factor", "1"];
     stdout_of(&[&make[..], &["--bootstrap-server", &b]].concat());
     let read = ["consume", "t", "-b", &b, "-e"];
@@ -213,7 +213,7 @@ fn flag_names_of_kafkas_tools_are_accepted() {
 
 #[test]
 fn an_offset_past_the_end_is_rejected_with_and_without_exit() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     for more in [&["-e"][..], &[]] {
         let args = [&["consume", "t", "-b", &b, "-o", "99"][..], more].concat();
         let (code, message) = failure_of(&args);
@@ -224,7 +224,7 @@ fn an_offset_past_the_end_is_rejected_with_and_without_exit() {
 
 #[test]
 fn an_unknown_partition_is_rejected_with_the_valid_range() {
-    let (_folder, _broker, b) = started();
+    let (_dir, _broker, b) = started();
     let reset = ["group", "reset", "g", "--topic", "t", "--to", "end"];
     for command in [&["consume", "t", "-e"][..], &reset] {
         let (code, message) = failure_of(&[command, &["-p", "9", "-b", &b]].concat());
@@ -238,15 +238,15 @@ fn an_unknown_partition_is_rejected_with_the_valid_range() {
 
 #[test]
 fn a_new_data_directory_passes_verification() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    Broker::start(folder.path(), &[]).stop();
-    let data = harness::text(&folder.path().join("data"));
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    Broker::start(dir.path(), &[]).stop();
+    let data = harness::text(&dir.path().join("data"));
     let verified = stdout_of(&["log", "verify", &data, "-o", "json"]);
     let verified: serde_json::Value = serde_json::from_str(&verified).expect("it is JSON");
     assert_eq!(verified, serde_json::json!({"damage": [], "segments": []}));
     let (code, message) = failure_of(&["log", "verify", "/nonexistent"]);
     assert_eq!(code, Some(1), "{message}");
     assert!(!message.contains("--data-dir"), "{message}");
-    let empty = harness::text(folder.path());
+    let empty = harness::text(dir.path());
     assert_eq!(run(&["log", "verify", &empty]).status.code(), Some(1));
 }

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 /// How long to wait for something that is slow on a loaded machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn three(folder: &Path) -> (Broker, String) {
-    let broker = Broker::start(folder, &["--nodes", "3"]);
+fn three(dir: &Path) -> (Broker, String) {
+    let broker = Broker::start(dir, &["--nodes", "3"]);
     let all = broker.all.join(",");
     (broker, all)
 }
@@ -60,8 +60,8 @@ fn leader(addr: &str, topic: &str) -> i64 {
 
 #[test]
 fn three_brokers_in_one_process_hold_every_record() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let (broker, all) = three(folder.path());
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (broker, all) = three(dir.path());
     produce(&broker.all[1], "greetings", "hello\nworld\n");
     let described = json_of(&["topic", "describe", "greetings", "-b", &broker.all[2]]);
     let partition = &described[0]["partitions"][0];
@@ -75,7 +75,7 @@ fn three_brokers_in_one_process_hold_every_record() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("3 brokers in one process"), "{said}");
 
-    let data = |number: u8| harness::text(&folder.path().join(format!("data/node-{number}")));
+    let data = |number: u8| harness::text(&dir.path().join(format!("data/node-{number}")));
     let compared = json_of(&["log", "diff", &data(1), &data(2)]);
     let mut partitions = compared["partitions"].as_array().expect("a list").iter();
     let greetings = partitions.find(|one| one["partition"] == "greetings-0");
@@ -85,15 +85,15 @@ fn three_brokers_in_one_process_hold_every_record() {
         (&json!(2), &json!(null))
     );
 
-    let (broker, all) = three(folder.path());
+    let (broker, all) = three(dir.path());
     assert_eq!(consume(&all, "greetings"), "hello\nworld\n");
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
 fn operator_commands_transfer_leadership_and_reassign_replicas() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let (_broker, all) = three(folder.path());
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (_broker, all) = three(dir.path());
     produce(&all, "t", "1\n2\n");
     let before = leader(&all, "t");
     let (next, number) = (before % 3 + 1, before.to_string());
@@ -196,8 +196,8 @@ fn operator_commands_transfer_leadership_and_reassign_replicas() {
 
 #[test]
 fn auto_creation_with_too_few_brokers_names_the_replication_factor() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &["-c", "default.replication.factor=2"]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &["-c", "default.replication.factor=2"]);
     let produced = run_with_input(&["produce", "t", "-b", &broker.all[0]], "a\n");
     let said = String::from_utf8_lossy(&produced.stderr);
     assert!(said.contains("default.replication.factor"), "{said}");
@@ -219,14 +219,14 @@ fn terminal() -> Option<(File, Stdio)> {
 
 #[test]
 fn a_broker_is_killed_and_restarted_by_typing_its_id() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let Some((mut keys, typed)) = terminal() else {
         eprintln!("skipped: no pseudoterminal is available");
         return;
     };
     let log = Stdio::inherit();
     let broker =
-        Broker::start_at_terminal(folder.path(), "127.0.0.1:0", &["--nodes", "3"], log, typed);
+        Broker::start_at_terminal(dir.path(), "127.0.0.1:0", &["--nodes", "3"], log, typed);
     let all = broker.all.join(",");
     produce(&all, "t", "1\n");
     let led = leader(&all, "t");
@@ -261,11 +261,11 @@ fn a_broker_is_killed_and_restarted_by_typing_its_id() {
 
 #[test]
 fn errors_name_the_lost_quorum_as_their_cause() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (typed, mut keys) = std::io::pipe().expect("the system gives a pipe");
     let log = Stdio::inherit();
     let args = ["--nodes", "3"];
-    let broker = Broker::start_at_terminal(folder.path(), "127.0.0.1:0", &args, log, typed.into());
+    let broker = Broker::start_at_terminal(dir.path(), "127.0.0.1:0", &args, log, typed.into());
     let all = broker.all.join(",");
     // With acks=1 the producer requests no producer id. No broker therefore holds a block of ids,
     // and the surviving broker has none for the last producer below.
@@ -318,10 +318,10 @@ fn errors_name_the_lost_quorum_as_their_cause() {
 
 #[test]
 fn a_dead_broker_can_be_removed_once_it_has_no_replicas() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (typed, mut keys) = std::io::pipe().expect("the system gives a pipe");
     let (log, args) = (Stdio::inherit(), ["--nodes", "3"]);
-    let broker = Broker::start_at_terminal(folder.path(), "127.0.0.1:0", &args, log, typed.into());
+    let broker = Broker::start_at_terminal(dir.path(), "127.0.0.1:0", &args, log, typed.into());
     let all = broker.all.join(",");
     produce(&all, "t", "1\n");
     let gone = leader(&all, "t");
@@ -365,10 +365,10 @@ fn a_dead_broker_can_be_removed_once_it_has_no_replicas() {
 
 #[test]
 fn a_cluster_node_started_without_its_peers_is_rejected() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    three(folder.path()).0.stop();
-    let moved = folder.path().join("moved");
-    fs::rename(folder.path().join("data/node-1"), &moved).expect("it is not in use");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    three(dir.path()).0.stop();
+    let moved = dir.path().join("moved");
+    fs::rename(dir.path().join("data/node-1"), &moved).expect("it is not in use");
     let moved = harness::text(&moved);
     let (code, message) = failure_of(&["start", "--kafka", "127.0.0.1:0", "--data-dir", &moved]);
     assert_eq!(code, Some(1), "{message}");
@@ -380,8 +380,8 @@ fn a_cluster_node_started_without_its_peers_is_rejected() {
 
 #[test]
 fn a_node_without_a_quorum_logs_the_missing_nodes_and_exits_on_a_signal() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("log");
     let log = File::create(&path).expect("it can be created");
     let nodes = nodes_at(&free_addresses::<3>());
     let [addr] = free_addresses();
@@ -425,10 +425,10 @@ fn a_node_whose_disk_is_lost_comes_back_at_another_address() {
     let old = nodes_at(&[one.clone(), two, three.clone()]);
     let new = nodes_at(&[one, other, three]);
     let start = |number: usize, nodes: &str| {
-        let folder = root.path().join(number.to_string());
-        fs::create_dir_all(&folder).expect("a directory");
+        let dir = root.path().join(number.to_string());
+        fs::create_dir_all(&dir).expect("a directory");
         let number = number.to_string();
-        Broker::start(&folder, &["--node-id", &number, "--cluster", nodes])
+        Broker::start(&dir, &["--node-id", &number, "--cluster", nodes])
     };
     let mut nodes: Vec<Option<Broker>> = std::thread::scope(|scope| {
         let (start, old) = (&start, &old);

@@ -21,8 +21,8 @@ fn consume(broker: &Broker, topic: &str, more: &[&str]) -> String {
 
 #[test]
 fn records_survive_a_clean_shutdown() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let written = produce(&broker, "greetings", &[], "hello\nworld\n");
     assert_eq!(written["records"], 2);
     assert_eq!(consume(&broker, "greetings", &[]), "hello\nworld\n");
@@ -30,11 +30,11 @@ fn records_survive_a_clean_shutdown() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("Stopped cleanly in "), "{said}");
     assert!(
-        !folder.path().join("ready.json").exists(),
+        !dir.path().join("ready.json").exists(),
         "the ready file outlives the broker"
     );
 
-    let broker = Broker::start(folder.path(), &[]);
+    let broker = Broker::start(dir.path(), &[]);
     assert_eq!(consume(&broker, "greetings", &[]), "hello\nworld\n");
     let (_, said) = broker.stop();
     assert!(said.contains("the last run stopped cleanly"), "{said}");
@@ -42,10 +42,10 @@ fn records_survive_a_clean_shutdown() {
 
 #[test]
 fn records_survive_a_kill() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let mut expected = String::new();
     for round in 0..3 {
-        let broker = Broker::start(folder.path(), &[]);
+        let broker = Broker::start(dir.path(), &[]);
         let lines: String = (0..500).map(|n| format!("{round}-{n}\n")).collect();
         produce(&broker, "greetings", &["-z", "lz4"], &lines);
         expected.push_str(&lines);
@@ -64,8 +64,8 @@ fn records_survive_a_kill() {
 
 #[test]
 fn jsonl_copies_records_between_topics_unchanged() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let input = "{\"key\":null,\"value\":\"\"}\n\
          {\"key_base64\":\"/w==\",\"value\":null,\"timestamp\":5,\
           \"headers\":[{\"key\":\"a\",\"value\":null},{\"key\":\"a\",\"value\":\"x\"}]}\n";
@@ -82,8 +82,8 @@ fn jsonl_copies_records_between_topics_unchanged() {
 
 #[test]
 fn topics_are_created_described_and_deleted() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let b = broker.addr.as_str();
     stdout_of(&[
         "topic",
@@ -127,8 +127,8 @@ fn topics_are_created_described_and_deleted() {
 
 #[test]
 fn consume_starts_at_the_requested_offset() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let input: String = (0..5)
         .map(|n| format!("{{\"value\":\"{n}\",\"timestamp\":{}}}\n", 1000 * n))
         .collect();
@@ -176,8 +176,8 @@ fn consume_starts_at_the_requested_offset() {
 
 #[test]
 fn an_ephemeral_data_directory_is_removed_at_shutdown() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let ready = harness::text(&folder.path().join("ready.json"));
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let ready = harness::text(&dir.path().join("ready.json"));
     let mut command = harness::highwater(&[
         "start",
         "--ephemeral",
@@ -187,7 +187,7 @@ fn an_ephemeral_data_directory_is_removed_at_shutdown() {
         &ready,
     ]);
     let mut child = command
-        .env("TMPDIR", folder.path())
+        .env("TMPDIR", dir.path())
         .spawn()
         .expect("the binary starts");
     while !std::path::Path::new(&ready).exists() {
@@ -197,11 +197,7 @@ fn an_ephemeral_data_directory_is_removed_at_shutdown() {
         );
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
-    let kept = || {
-        std::fs::read_dir(folder.path())
-            .expect("a directory")
-            .count()
-    };
+    let kept = || std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(kept(), 2, "the ready file and the data directory");
     let pid = libc::pid_t::try_from(child.id()).expect("a valid pid");
     // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
@@ -212,8 +208,8 @@ fn an_ephemeral_data_directory_is_removed_at_shutdown() {
 
 #[test]
 fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     produce(
         &broker,
         "orders",
@@ -221,19 +217,19 @@ fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
         "first\nsecond\n",
     );
     assert_eq!(broker.stop().0, Some(0));
-    let partition = folder.path().join("data/orders-0");
+    let partition = dir.path().join("data/orders-0");
     let partition = harness::text(&partition);
 
     let dumped = stdout_of(&["log", "dump", &partition, "--records"]);
     assert!(dumped.contains("orders-0  segment 0  active"), "{dumped}");
     assert!(dumped.contains("\"key\"  \"second\"  1 header"), "{dumped}");
-    let verified = stdout_of(&["log", "verify", &harness::text(&folder.path().join("data"))]);
+    let verified = stdout_of(&["log", "verify", &harness::text(&dir.path().join("data"))]);
     assert!(
         verified.contains("good") && !verified.contains("CORRUPT"),
         "{verified}"
     );
 
-    let file = folder.path().join("data/orders-0/0.msg");
+    let file = dir.path().join("data/orders-0/0.msg");
     let mut bytes = std::fs::read(&file).expect("it is there");
     let at = bytes
         .windows(5)
@@ -251,13 +247,13 @@ fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
 
 #[test]
 fn trailing_bytes_that_recovery_left_in_a_sealed_segment_are_not_corruption() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &["-c", "log.segment.bytes=1048576"]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &["-c", "log.segment.bytes=1048576"]);
     let lines: String = (0..3000).map(|n| format!("{n:01000}\n")).collect();
     produce(&broker, "orders", &[], &lines);
     assert_eq!(broker.stop().0, Some(0));
-    let partition = harness::text(&folder.path().join("data/orders-0"));
-    let sealed = folder.path().join("data/orders-0/0.msg");
+    let partition = harness::text(&dir.path().join("data/orders-0"));
+    let sealed = dir.path().join("data/orders-0/0.msg");
     let whole = std::fs::read(&sealed).expect("it is there");
     let first_batches = &whole[125..200_000];
     for leftover in [&b"torn"[..], &[0; 3000], first_batches] {
@@ -276,15 +272,15 @@ fn trailing_bytes_that_recovery_left_in_a_sealed_segment_are_not_corruption() {
 
 #[test]
 fn log_commands_explain_mismatched_directories() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     stdout_of(&["topic", "create", "t", "-p", "2", "-b", &broker.addr]);
     for partition in ["0", "1"] {
         produce(&broker, "t", &["-p", partition], "1\n");
     }
     produce(&broker, "u", &[], "1\n");
     assert_eq!(broker.stop().0, Some(0));
-    let root = harness::text(folder.path());
+    let root = harness::text(dir.path());
     let data = format!("{root}/data");
     let of = |partition: &str| format!("{data}/{partition}");
 

@@ -12,15 +12,15 @@ use std::process::Command;
 
 use harness::{Broker, run_with_input, stdout_of};
 
-/// Returns the command for a broker whose standard error goes to the file `log` in `folder`.
-fn command(folder: &Path) -> Command {
-    let mut command = Broker::command(folder, "127.0.0.1:0", &[]);
-    command.stderr(File::create(folder.join("log")).expect("it can be created"));
+/// Returns the command for a broker whose standard error goes to the file `log` in `dir`.
+fn command(dir: &Path) -> Command {
+    let mut command = Broker::command(dir, "127.0.0.1:0", &[]);
+    command.stderr(File::create(dir.join("log")).expect("it can be created"));
     command
 }
 
-fn log_of(folder: &Path) -> String {
-    fs::read_to_string(folder.join("log")).expect("it was created")
+fn log_of(dir: &Path) -> String {
+    fs::read_to_string(dir.join("log")).expect("it was created")
 }
 
 /// Sets the soft and hard limit of `resource` for the process that `command` starts.
@@ -44,13 +44,13 @@ fn startup_with_too_few_file_descriptors_names_the_limit_to_raise() {
     // From the lowest limit at which the dynamic linker can load its libraries, up to one that
     // suffices on a machine with few cores.
     for files in (6..48).step_by(2) {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let mut command = command(folder.path());
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut command = command(dir.path());
         limit(&mut command, libc::RLIMIT_NOFILE, files);
-        match Broker::launch(command, folder.path()) {
+        match Broker::launch(command, dir.path()) {
             Ok(broker) => assert_eq!(broker.stop().0, Some(0), "{files} files"),
             Err(ended) => {
-                let said = log_of(folder.path());
+                let said = log_of(dir.path());
                 assert_eq!(ended.code(), Some(1), "{files} files: {said}");
                 let last = said.lines().last().unwrap_or_default();
                 assert!(
@@ -66,10 +66,10 @@ fn startup_with_too_few_file_descriptors_names_the_limit_to_raise() {
 
 #[test]
 fn hitting_the_file_size_limit_loses_no_acknowledged_record() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let mut limited = command(folder.path());
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut limited = command(dir.path());
     limit(&mut limited, libc::RLIMIT_FSIZE, 64 << 10);
-    let broker = Broker::launch(limited, folder.path()).expect("it serves");
+    let broker = Broker::launch(limited, dir.path()).expect("it serves");
     let (b, large) = (broker.addr.as_str(), "x".repeat(100 << 10));
     let produce = |line: &str, b: &str, tries_s: &str| {
         let args = ["produce", "t", "-b", b, "--delivery-timeout", tries_s];
@@ -83,10 +83,10 @@ fn hitting_the_file_size_limit_loses_no_acknowledged_record() {
     // The partition recovers automatically, and accepts smaller batches again.
     assert!(produce("after", b, "60"));
     assert_eq!(broker.stop().0, Some(0));
-    let said = log_of(folder.path());
+    let said = log_of(dir.path());
     assert!(said.contains("`ulimit -f`, LimitFSIZE"), "{said}");
 
-    let broker = Broker::start(folder.path(), &[]);
+    let broker = Broker::start(dir.path(), &[]);
     let b = broker.addr.as_str();
     assert!(produce(&large, b, "60"), "the limit is gone");
     let read = stdout_of(&["consume", "t", "-o", "start", "-e", "-b", b]);

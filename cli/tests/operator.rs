@@ -8,8 +8,8 @@ use harness::{Broker, run, stdout_of};
 
 #[test]
 fn sighup_causes_a_clean_shutdown() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let (code, said) = broker.signal(libc::SIGHUP);
     assert_eq!(code, Some(0), "{said}");
     assert!(
@@ -20,11 +20,10 @@ fn sighup_causes_a_clean_shutdown() {
 
 #[test]
 fn brokers_in_one_process_log_a_change_once() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("log");
     let log = File::create(&path).expect("it can be created");
-    let broker =
-        Broker::start_with_log(folder.path(), "127.0.0.1:0", &["--nodes", "3"], log.into());
+    let broker = Broker::start_with_log(dir.path(), "127.0.0.1:0", &["--nodes", "3"], log.into());
     stdout_of(&["topic", "create", "orders", "-b", &broker.addr]);
     broker.stop();
     let log = fs::read_to_string(&path).expect("it was written");
@@ -33,10 +32,10 @@ fn brokers_in_one_process_log_a_change_once() {
 
 #[test]
 fn changes_are_logged_and_requests_are_not() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("log");
     let log = File::create(&path).expect("it can be created");
-    let broker = Broker::start_with_log(folder.path(), "127.0.0.1:0", &[], log.into());
+    let broker = Broker::start_with_log(dir.path(), "127.0.0.1:0", &[], log.into());
     let b = broker.addr.as_str();
     stdout_of(&["topic", "create", "orders", "-p", "3", "-b", b]);
     assert_eq!(

@@ -26,8 +26,8 @@ fn parts(output: Output) -> (Option<i32>, String, String) {
 
 #[test]
 fn a_broker_restart_neither_loses_nor_duplicates_records() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let mut broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut broker = Broker::start(dir.path(), &[]);
     let addr = broker.addr.clone();
     let mut command = highwater(&["produce", "t", "-b", &addr, "-o", "json"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -59,7 +59,7 @@ fn a_broker_restart_neither_loses_nor_duplicates_records() {
             expected.push_str(&line);
             drop(nobody.accept().expect("it tries"));
             drop(nobody);
-            broker = Broker::start_at(folder.path(), &addr, &[]);
+            broker = Broker::start_at(dir.path(), &addr, &[]);
         }
     }
     drop(stdin);
@@ -78,8 +78,8 @@ fn consumed_or_nothing(addr: &str) -> String {
 
 #[test]
 fn a_delivery_timeout_prints_a_summary_and_the_line_to_resume_from() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let addr = broker.addr.clone();
     let args = ["produce", "t", "-b", &addr, "--delivery-timeout", "1"];
     let mut command = highwater(&args);
@@ -114,8 +114,8 @@ fn a_delivery_timeout_prints_a_summary_and_the_line_to_resume_from() {
 
 #[test]
 fn everything_before_a_bad_line_is_written_and_counted() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     stdout_of(&["topic", "create", "t", "-p", "3", "-b", &broker.addr]);
     let mut input: String = (0..25_000).map(|n| format!("k{n}:v{n}\n")).collect();
     input.push_str("no separator\nk:v\n");
@@ -137,8 +137,8 @@ fn everything_before_a_bad_line_is_written_and_counted() {
 
 #[test]
 fn a_mistyped_field_is_rejected_with_a_suggestion() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let args = ["produce", "t", "-b", &broker.addr, "-i", "jsonl"];
     let input = "{\"value\":\"a\"}\n{\"valeu\":\"v\"}\n";
     let (code, _, message) = parts(run_with_input(&args, input));
@@ -154,8 +154,8 @@ Example line: {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timest
 
 #[test]
 fn an_unknown_partition_is_reported_at_once() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let began = Instant::now();
     let args = ["produce", "t", "-p", "5", "-b", &broker.addr];
     let (code, _, message) = parts(run_with_input(&args, "x\n"));
@@ -173,8 +173,8 @@ highwater: cannot write to t-5: UNKNOWN_TOPIC_OR_PARTITION (3): the topic has 1 
 
 #[test]
 fn an_auto_created_topic_is_reported_once() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &["-c", "num.partitions=3"]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &["-c", "num.partitions=3"]);
     let args = ["produce", "oders", "-b", &broker.addr];
     let (code, _, message) = parts(run_with_input(&args, "x\n"));
     assert_eq!(code, Some(0), "{message}");
@@ -185,8 +185,8 @@ fn an_auto_created_topic_is_reported_once() {
 
 #[test]
 fn an_empty_input_creates_no_topic() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     stdout_of(&["produce", "t", "-b", &broker.addr]);
     assert_eq!(
         stdout_of(&["topic", "list", "-b", &broker.addr, "-o", "json"]),
@@ -196,8 +196,8 @@ fn an_empty_input_creates_no_topic() {
 
 #[test]
 fn batches_are_split_to_fit_max_message_bytes() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
     let small = [
         "topic",
         "create",

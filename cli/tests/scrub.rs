@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use harness::{failure_of, run, stdout_of, text};
-use highwater_log::{Content, DataDir, DataDirOptions, Log, LogConfig, OpenOptions};
-use highwater_metadata::state::{Registration, SealedReport};
+use highwater_log::{DataDir, DataDirOptions, Log, LogConfig, OpenOptions, SegmentDigest};
+use highwater_metadata::state::Registration;
 use highwater_metadata::{
     BrokerState, Metadata, MetadataOptions, NewTopic, StaticSettings, read_state,
 };
@@ -15,7 +15,7 @@ use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::runtime::{RealRuntime, on_core};
 use highwater_record::{BatchBuilder, Flags, NewRecord};
 use highwater_types::{
-    BrokerId, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId, TopicPartition,
+    BrokerId, LeaderEpoch, Offset, SealedReport, SealedSegment, SegmentNo, TopicId, TopicPartition,
 };
 use tempfile::TempDir;
 
@@ -27,7 +27,7 @@ fn two_replicas() -> (TempDir, String, String) {
     let root = tempfile::tempdir().expect("a directory");
     let (one, two) = (root.path().join("one"), root.path().join("two"));
     fill(&one, None);
-    copy_folder(&one, &two);
+    copy_dir(&one, &two);
     let (one, two) = (text(&one), text(&two));
     (root, one, two)
 }
@@ -41,10 +41,10 @@ fn two_replicas_of_which_one_knows_less() -> (TempDir, String, String) {
     (root, one, two)
 }
 
-/// Fills `folder`, and copies it to `before` just before the sealed segments are recorded in the
+/// Fills `dir`, and copies it to `before` just before the sealed segments are recorded in the
 /// metadata.
-fn fill(folder: &Path, before: Option<&Path>) {
-    let disk = RealDisk::open(folder).expect("a new directory");
+fn fill(dir: &Path, before: Option<&Path>) {
+    let disk = RealDisk::open(dir).expect("a new directory");
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let filled = async {
         let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
@@ -56,7 +56,7 @@ fn fill(folder: &Path, before: Option<&Path>) {
             let registration = Registration {
                 broker,
                 clean: true,
-                after: Vec::new(),
+                earlier_incarnations: Vec::new(),
             };
             metadata.register(&registration).await.expect("space");
         }
@@ -98,9 +98,12 @@ fn fill(folder: &Path, before: Option<&Path>) {
         }
         let mut sealed = Vec::new();
         for (no, start, end) in log.sealed_segments() {
-            let mut reading = log.reading(no).expect("it opens").expect("it is sealed");
+            let mut reading = log
+                .begin_scrub(no)
+                .expect("it opens")
+                .expect("it is sealed");
             let content = reading.step().await.expect("it is good");
-            let Content { bytes, crc, .. } = content.expect("it is small");
+            let SegmentDigest { bytes, crc, .. } = content.expect("it is small");
             sealed.push(SealedSegment {
                 no,
                 start,
@@ -110,7 +113,7 @@ fn fill(folder: &Path, before: Option<&Path>) {
             });
         }
         if let Some(before) = before {
-            copy_folder(folder, before);
+            copy_dir(dir, before);
         }
         let report = SealedReport {
             topic: topic.id,
@@ -120,7 +123,7 @@ fn fill(folder: &Path, before: Option<&Path>) {
             segments: sealed,
         };
         let leader = topic.partitions[0].leader.expect("both live");
-        let noted = metadata.note_sealed(leader, &[report]).await;
+        let noted = metadata.record_sealed(leader, &[report]).await;
         assert_eq!(noted, Ok(vec![Ok(())]));
         metadata.quorum().stop().await;
     };
@@ -128,11 +131,11 @@ fn fill(folder: &Path, before: Option<&Path>) {
 }
 
 /// Deletes the records before `offset`, and the segments that hold only such records.
-fn delete_before(folder: &str, offset: Offset) {
-    with_log(folder, async |_, _, mut log| {
+fn delete_before(dir: &str, offset: Offset) {
+    with_log(dir, async |_, _, mut log| {
         log.delete_before(offset).expect("it is in the log");
         for now_ms in [NOW_MS, 2 * NOW_MS, 3 * NOW_MS] {
-            log.retain(log.end(), now_ms);
+            log.apply_retention(log.end(), now_ms);
             while let Some(job) = log.begin_sync() {
                 log.finish_sync(job.run().await.expect("the disk syncs"));
             }
@@ -141,14 +144,14 @@ fn delete_before(folder: &str, offset: Offset) {
 }
 
 /// Publishes a checkpoint of the durable data, as a running broker does.
-fn publish_checkpoint(folder: &str) {
-    let entries = fs::read_dir(folder).expect("it is there");
+fn publish_checkpoint(dir: &str) {
+    let entries = fs::read_dir(dir).expect("it is there");
     let name = |entry: std::io::Result<fs::DirEntry>| {
         let name = entry.expect("it can be read").file_name();
         name.into_string().expect("text")
     };
     let ignored: Vec<String> = entries.map(name).collect();
-    with_log(folder, async |runtime, topic, mut log| {
+    with_log(dir, async |runtime, topic, mut log| {
         while let Some(job) = log.begin_sync() {
             log.finish_sync(job.run().await.expect("the disk syncs"));
         }
@@ -164,9 +167,9 @@ fn publish_checkpoint(folder: &str) {
     });
 }
 
-/// Opens the log in `folder` and runs `change` on it.
-fn with_log(folder: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<RealRuntime>)) {
-    let disk = RealDisk::open(Path::new(folder)).expect("it is not in use");
+/// Opens the log in `dir` and runs `change` on it.
+fn with_log(dir: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<RealRuntime>)) {
+    let disk = RealDisk::open(Path::new(dir)).expect("it is not in use");
     let state = read_state(&disk).expect("it reads").expect("it is there");
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let topic = state.topics().next().expect("there is one");
@@ -188,28 +191,28 @@ fn with_log(folder: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<Re
     on_core(changed).expect("a core");
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir(to).expect("a new directory");
     for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
-            copy_folder(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else {
             fs::copy(entry.path(), target).expect("space");
         }
     }
 }
 
-/// Returns the path and content of every file under `folder`, except the lock file.
-fn content(folder: &str) -> Vec<(String, Vec<u8>)> {
+/// Returns the path and content of every file under `dir`, except the lock file.
+fn content(dir: &str) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
-    let mut folders = vec![Path::new(folder).to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("a directory") {
+    let mut dirs = vec![Path::new(dir).to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).expect("a directory") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if !path.ends_with("LOCK") {
                 all.push((text(&path), fs::read(&path).expect("it reads")));
             }
@@ -219,8 +222,8 @@ fn content(folder: &str) -> Vec<(String, Vec<u8>)> {
     all
 }
 
-fn flip(folder: &str, no: SegmentNo, at: usize) {
-    let path = format!("{folder}/orders-0/{no}.msg");
+fn flip(dir: &str, no: SegmentNo, at: usize) {
+    let path = format!("{dir}/orders-0/{no}.msg");
     let mut bytes = fs::read(&path).expect("it is there");
     bytes[at] ^= 4;
     fs::write(path, bytes).expect("space");
@@ -260,8 +263,8 @@ fn scrub_reports_corrupt_segments_and_repair_restores_them() {
 #[test]
 fn a_segment_that_is_also_corrupt_in_the_source_is_left_unchanged() {
     let (_root, one, two) = two_replicas();
-    for folder in [&one, &two] {
-        flip(folder, SegmentNo(1), 200);
+    for dir in [&one, &two] {
+        flip(dir, SegmentNo(1), 200);
     }
     flip(&one, SegmentNo(0), 200);
     let before = content(&one);
@@ -303,8 +306,8 @@ fn a_missing_first_segment_is_reported_and_restored() {
     let missing =
         "orders-0/0.msg: corrupt from offset 0 on, byte 0: records are missing up to offset 3";
     assert!(message.contains(missing), "{message}");
-    for folder in [one.clone(), format!("{one}/orders-0")] {
-        let (code, message) = failure_of(&["log", "verify", &folder]);
+    for dir in [one.clone(), format!("{one}/orders-0")] {
+        let (code, message) = failure_of(&["log", "verify", &dir]);
         assert_eq!(code, Some(6), "{message}");
         assert!(
             message.contains("the records [0, 3) are missing"),
@@ -380,7 +383,7 @@ fn repair_uses_the_sources_metadata_for_segments_that_its_own_lacks() {
 fn a_segment_recorded_in_neither_directory_is_left_to_the_broker() {
     let (root, one, _) = two_replicas_of_which_one_knows_less();
     let other = root.path().join("other");
-    copy_folder(Path::new(&one), &other);
+    copy_dir(Path::new(&one), &other);
     flip(&one, SegmentNo(1), 200);
     let before = content(&one);
     let (code, message) = failure_of(&["log", "repair", &one, "--from", &text(&other)]);

@@ -25,8 +25,8 @@ fn a_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let addr = taken.local_addr().expect("it is bound");
     let port = addr.port().to_string();
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let new = folder.path().join("new");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let new = dir.path().join("new");
     let message = refusal(
         &["--data-dir", &text(&new), "--kafka", &addr.to_string()],
         1,
@@ -57,20 +57,20 @@ highwater: data directory /sys/highwater is not writable: WHY. Grant this user w
 
 #[test]
 fn a_locked_data_directory_is_named_with_the_pid_that_holds_it() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(folder.path(), &[]);
-    let (data, pid) = (text(&folder.path().join("data")), broker.pid().to_string());
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
+    let (data, pid) = (text(&dir.path().join("data")), broker.pid().to_string());
     let args = ["--kafka", "127.0.0.1:0", "--data-dir", &data];
-    let message = refusal(&args, 1, &[(&data, "FOLDER"), (&pid, "PID")]);
+    let message = refusal(&args, 1, &[(&data, "DIR"), (&pid, "PID")]);
     insta::assert_snapshot!(message, @r#"
-highwater: data directory FOLDER is locked by another broker (pid PID). Stop that broker, or choose another directory with --data-dir.
+highwater: data directory DIR is locked by another broker (pid PID). Stop that broker, or choose another directory with --data-dir.
 "#);
 }
 
 #[test]
 fn an_invalid_setting_is_reported_with_its_location_and_a_suggestion() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let file = folder.path().join("highwater.toml");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("highwater.toml");
     fs::write(&file, "num.partitions = 3\n\n[log]\nretenion.ms = 5\n").expect("it can be written");
     let file = text(&file);
     let args = [
@@ -91,14 +91,14 @@ highwater: FILE:4: Unknown broker setting "log.retenion.ms"; did you mean "log.r
 
 #[test]
 fn a_directory_with_foreign_files_is_rejected() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    fs::write(folder.path().join("thesis.tex"), "years of work").expect("it can be written");
-    let data = text(folder.path());
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::write(dir.path().join("thesis.tex"), "years of work").expect("it can be written");
+    let data = text(dir.path());
     let args = ["--kafka", "127.0.0.1:0", "--data-dir", &data];
-    insta::assert_snapshot!(refusal(&args, 1, &[(&data, "FOLDER")]), @r#"
-highwater: cannot start in FOLDER: the data directory contains "thesis.tex" but no "highwater.meta": use an empty directory or an existing Highwater data directory. Select it with --data-dir.
+    insta::assert_snapshot!(refusal(&args, 1, &[(&data, "DIR")]), @r#"
+highwater: cannot start in DIR: the data directory contains "thesis.tex" but no "highwater.meta": use an empty directory or an existing Highwater data directory. Select it with --data-dir.
 "#);
-    let names = fs::read_dir(folder.path()).expect("it is there").count();
+    let names = fs::read_dir(dir.path()).expect("it is there").count();
     assert_eq!(names, 1, "something was left beside the thesis");
 }
 
@@ -114,16 +114,16 @@ highwater: FILE is a file, not a directory. Choose a directory for the data with
 
 #[test]
 fn a_local_clusters_directory_is_not_started_as_a_single_broker() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let nodes = "1@127.0.0.1:7001,2@127.0.0.1:7002,3@127.0.0.1:7003\n";
-    fs::write(folder.path().join("cluster.nodes"), nodes).expect("it can be written");
-    let all = text(folder.path());
-    let one = text(&folder.path().join("node-2"));
-    insta::assert_snapshot!(refusal(&["--data-dir", &all], 1, &[(&all, "FOLDER")]), @r#"
-highwater: FOLDER belongs to a cluster of 3 brokers created by --nodes. Start them together with `highwater start --nodes 3 --data-dir FOLDER`, or choose another directory with --data-dir.
+    fs::write(dir.path().join("cluster.nodes"), nodes).expect("it can be written");
+    let all = text(dir.path());
+    let one = text(&dir.path().join("node-2"));
+    insta::assert_snapshot!(refusal(&["--data-dir", &all], 1, &[(&all, "DIR")]), @r#"
+highwater: DIR belongs to a cluster of 3 brokers created by --nodes. Start them together with `highwater start --nodes 3 --data-dir DIR`, or choose another directory with --data-dir.
 "#);
-    insta::assert_snapshot!(refusal(&["--data-dir", &one], 1, &[(&all, "FOLDER")]), @r#"
-highwater: FOLDER/node-2 belongs to a cluster of 3 brokers created by --nodes. Start them together with `highwater start --nodes 3 --data-dir FOLDER`, or choose another directory with --data-dir.
+    insta::assert_snapshot!(refusal(&["--data-dir", &one], 1, &[(&all, "DIR")]), @r#"
+highwater: DIR/node-2 belongs to a cluster of 3 brokers created by --nodes. Start them together with `highwater start --nodes 3 --data-dir DIR`, or choose another directory with --data-dir.
 "#);
 }
 
@@ -157,8 +157,8 @@ fn nodes_on_a_network_need_a_secret() {
     insta::assert_snapshot!(refusal(&args, 2, &[]), @r#"
 highwater: the nodes of this cluster use a non-loopback address (10.0.0.1:7001) but have no secret to authenticate each other. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
 "#);
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let file = folder.path().join("secret");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("secret");
     fs::write(&file, "hunter2\n").expect("it can be written");
     let file = text(&file);
     let args = [&args[..], &["--secret-file", &file]].concat();
@@ -189,12 +189,12 @@ fn a_local_cluster_rejects_a_node_id_and_a_single_node_directory() {
     insta::assert_snapshot!(refusal(&["--nodes", "3", "--node-id", "1"], 2, &[]), @r#"
 highwater: --nodes configures its own cluster: remove node.id, or start each node separately with --node-id and --cluster.
 "#);
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    Broker::start(folder.path(), &[]).stop();
-    let data = text(&folder.path().join("data"));
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    Broker::start(dir.path(), &[]).stop();
+    let data = text(&dir.path().join("data"));
     let args = ["--nodes", "3", "--data-dir", &data];
-    insta::assert_snapshot!(refusal(&args, 1, &[(&data, "FOLDER")]), @r#"
-highwater: FOLDER is the data directory of a single broker. Start that broker without --nodes, or choose another directory for the cluster with --data-dir.
+    insta::assert_snapshot!(refusal(&args, 1, &[(&data, "DIR")]), @r#"
+highwater: DIR is the data directory of a single broker. Start that broker without --nodes, or choose another directory for the cluster with --data-dir.
 "#);
 }
 

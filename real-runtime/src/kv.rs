@@ -21,7 +21,7 @@ use crate::blocking::Blocking;
 use crate::disk::RealDisk;
 use crate::rlimit::limit_of;
 
-use objects::{Batch, Options, Settings, made, taken};
+use objects::{Batch, Options, Settings, non_null, take_error};
 
 /// Free space required before RocksDB may write: two full write buffers, their compaction, and
 /// headroom for other writers. Debian builds RocksDB with assertions enabled, and one of them
@@ -40,23 +40,23 @@ pub struct RealKv {
     pool: Blocking,
 }
 
-/// Opens the store in `folder` of `disk`. A missing store reads as empty, and the first write
+/// Opens the store in `dir` of `disk`. A missing store reads as empty, and the first write
 /// creates it: that costs nine syncs, and a broker needs no store before a segment is full.
 ///
 /// # Errors
 /// [`KvError::Corrupt`] when its files are not what this RocksDB wrote; [`KvError::Disk`] when
 /// a disk operation fails or another process has the store open.
-pub fn open(disk: &RealDisk, folder: &str) -> Result<RealKv, KvError> {
+pub fn open(disk: &RealDisk, dir: &str) -> Result<RealKv, KvError> {
     let store = Store {
-        keep: Keep {
-            folder: folder.to_owned(),
+        location: Location {
+            directory: dir.to_owned(),
             disk: disk.clone(),
         },
         db: OnceLock::new(),
-        making: Mutex::new(()),
+        creating: Mutex::new(()),
     };
-    if !matches!(disk.list(folder), Err(error) if error.kind == DiskErrorKind::NotFound) {
-        store.made("open_kv")?;
+    if !matches!(disk.list(dir), Err(error) if error.kind == DiskErrorKind::NotFound) {
+        store.get_or_create("open_kv")?;
     }
     Ok(RealKv {
         store: Arc::new(store),
@@ -66,34 +66,34 @@ pub fn open(disk: &RealDisk, folder: &str) -> Result<RealKv, KvError> {
 
 /// A store that may not exist on disk yet.
 struct Store {
-    keep: Keep,
+    location: Location,
     db: OnceLock<Db>,
     /// Held while the store is created.
-    making: Mutex<()>,
+    creating: Mutex<()>,
 }
 
 impl Store {
     /// Returns the open store, creating it if it is missing.
-    fn made(&self, op: &'static str) -> Result<&Db, KvError> {
-        self.keep.may_write(op)?;
+    fn get_or_create(&self, op: &'static str) -> Result<&Db, KvError> {
+        self.location.check_writable(op)?;
         if let Some(db) = self.db.get() {
             return Ok(db);
         }
-        let _turn = self.making.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.creating.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(db) = self.db.get() {
             return Ok(db);
         }
-        let db = Db::open(self.keep.clone())?;
+        let db = Db::open(self.location.clone())?;
         Ok(self.db.get_or_init(|| db))
     }
 }
 
-/// Removes the store in `folder` of `disk`, if there is one.
+/// Removes the store in `dir` of `disk`, if there is one.
 ///
 /// # Errors
 /// [`KvError::Disk`] when the directory cannot be removed.
-pub fn destroy(disk: &RealDisk, folder: &str) -> Result<(), KvError> {
-    match disk.remove_dir(folder) {
+pub fn destroy(disk: &RealDisk, dir: &str) -> Result<(), KvError> {
+    match disk.remove_dir(dir) {
         Ok(()) => Ok(()),
         Err(error) if error.kind == DiskErrorKind::NotFound => Ok(()),
         Err(error) => Err(KvError::Disk(error)),
@@ -107,7 +107,7 @@ struct Db {
     /// The block cache and table settings, which the store refers to.
     #[expect(dead_code, reason = "must be dropped after the store")]
     settings: Settings,
-    keep: Keep,
+    location: Location,
 }
 
 // SAFETY: `rocksdb_t` may be used from any thread, several at once; the options are never changed
@@ -118,26 +118,26 @@ unsafe impl Send for Db {}
 unsafe impl Sync for Db {}
 
 impl Db {
-    fn open(keep: Keep) -> Result<Self, KvError> {
-        let absolute = keep.disk.absolute(&keep.folder);
+    fn open(keep: Location) -> Result<Self, KvError> {
+        let absolute = keep.disk.absolute(&keep.directory);
         let path = CString::new(absolute.as_os_str().as_bytes()).expect("a path has no zero byte");
         let settings = Settings::new();
         let mut error = ptr::null_mut();
         // SAFETY: the settings and the path live through the call; RocksDB copies both.
         let raw = unsafe { ffi::rocksdb_open(settings.raw.as_ptr(), path.as_ptr(), &mut error) };
-        taken(error).map_err(|why| keep.open_error(why))?;
+        take_error(error).map_err(|why| keep.open_error(why))?;
         Ok(Self {
             raw: NonNull::new(raw).expect("an open without an error gives a store"),
             options: Options::new(),
             settings,
-            keep,
+            location: keep,
         })
     }
 }
 
 impl Drop for Db {
     fn drop(&mut self) {
-        if self.keep.may_write("close_kv").is_err() {
+        if self.location.check_writable("close_kv").is_err() {
             // Closing would flush the memtables to the full disk. Leak the store instead, which is
             // harmless: the process is about to exit, or continues without an index.
             return;
@@ -149,15 +149,15 @@ impl Drop for Db {
 
 /// The store's location. `disk` keeps the data directory locked.
 #[derive(Clone)]
-struct Keep {
-    folder: String,
+struct Location {
+    directory: String,
     disk: RealDisk,
 }
 
-impl Keep {
+impl Location {
     /// Rejects calls that might write while a write could fail: see [`FREE_BYTES_MIN`] and
     /// [`FILE_BYTES_MIN`].
-    fn may_write(&self, op: &'static str) -> Result<(), KvError> {
+    fn check_writable(&self, op: &'static str) -> Result<(), KvError> {
         let limit = limit_of(libc::RLIMIT_FSIZE);
         let kind = if self.disk.free_bytes().map_err(KvError::Disk)? < FREE_BYTES_MIN {
             DiskErrorKind::Full
@@ -166,7 +166,7 @@ impl Keep {
         } else {
             return Ok(());
         };
-        let path = self.folder.clone();
+        let path = self.directory.clone();
         Err(KvError::Disk(DiskError { op, path, kind }))
     }
 
@@ -192,7 +192,7 @@ impl Keep {
 
     fn corrupt(&self, why: String) -> KvError {
         KvError::Corrupt {
-            folder: self.folder.clone(),
+            dir: self.directory.clone(),
             why,
         }
     }
@@ -207,7 +207,7 @@ impl Keep {
         };
         KvError::Disk(DiskError {
             op,
-            path: self.folder.clone(),
+            path: self.directory.clone(),
             kind,
         })
     }
@@ -215,7 +215,7 @@ impl Keep {
 
 impl Kv for RealKv {
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
-        let db = self.store.made("write")?;
+        let db = self.store.get_or_create("write")?;
         let changes = Batch::new(batch);
         let mut error = ptr::null_mut();
         // SAFETY: all three are live objects of RocksDB.
@@ -223,7 +223,7 @@ impl Kv for RealKv {
             let (raw, options) = (db.raw.as_ptr(), db.options.write.as_ptr());
             ffi::rocksdb_write(raw, options, changes.raw.as_ptr(), &mut error);
         }
-        taken(error).map_err(|why| db.keep.error("write", why))
+        take_error(error).map_err(|why| db.location.error("write", why))
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, KvError> {
@@ -243,7 +243,7 @@ impl Kv for RealKv {
                 &mut error,
             )
         };
-        taken(error).map_err(|why| db.keep.error("get", why))?;
+        take_error(error).map_err(|why| db.location.error("get", why))?;
         let Some(value) = NonNull::new(value) else {
             return Ok(None);
         };
@@ -294,23 +294,23 @@ impl Kv for RealKv {
 
     fn sync(&self) -> impl Future<Output = Result<(), KvError>> + 'static {
         let store = Arc::clone(&self.store);
-        let folder = self.store.keep.folder.clone();
+        let dir = self.store.location.directory.clone();
         let done = self.pool.run(move || {
             let Some(db) = store.db.get() else {
                 return Ok(());
             };
-            db.keep.may_write("sync")?;
+            db.location.check_writable("sync")?;
             let mut error = ptr::null_mut();
             // SAFETY: both are live objects of RocksDB.
             unsafe { ffi::rocksdb_flush(db.raw.as_ptr(), db.options.flush.as_ptr(), &mut error) };
-            taken(error).map_err(|why| db.keep.error("sync", why))
+            take_error(error).map_err(|why| db.location.error("sync", why))
         });
         async move {
             done.await.unwrap_or_else(|lost| {
                 let kind = DiskErrorKind::Failed(lost.to_string());
                 Err(KvError::Disk(DiskError {
                     op: "sync",
-                    path: folder,
+                    path: dir,
                     kind,
                 }))
             })
@@ -339,7 +339,7 @@ impl<'a> Cursor<'a> {
     fn new(db: &'a Db, low: Option<&'a [u8]>, end: Option<&'a [u8]>) -> Self {
         // SAFETY: RocksDB keeps pointers to the bounds, which live as long as the cursor.
         unsafe {
-            let options = made(ffi::rocksdb_readoptions_create());
+            let options = non_null(ffi::rocksdb_readoptions_create());
             if let Some(low) = low {
                 let (data, len) = (low.as_ptr().cast(), low.len());
                 ffi::rocksdb_readoptions_set_iterate_lower_bound(options.as_ptr(), data, len);
@@ -348,7 +348,7 @@ impl<'a> Cursor<'a> {
                 let (data, len) = (end.as_ptr().cast(), end.len());
                 ffi::rocksdb_readoptions_set_iterate_upper_bound(options.as_ptr(), data, len);
             }
-            let raw = made(ffi::rocksdb_create_iterator(
+            let raw = non_null(ffi::rocksdb_create_iterator(
                 db.raw.as_ptr(),
                 options.as_ptr(),
             ));
@@ -378,7 +378,7 @@ impl<'a> Cursor<'a> {
         let mut error = ptr::null_mut();
         // SAFETY: the iterator is live.
         unsafe { ffi::rocksdb_iter_get_error(self.raw.as_ptr(), &mut error) };
-        taken(error).map_err(|why| self.db.keep.error("read", why))
+        take_error(error).map_err(|why| self.db.location.error("read", why))
     }
 }
 

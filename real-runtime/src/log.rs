@@ -23,7 +23,7 @@ enum Entry {
 }
 
 static WRITER: OnceLock<Option<SyncSender<Entry>>> = OnceLock::new();
-static LEFT_OUT: AtomicUsize = AtomicUsize::new(0);
+static DROPPED: AtomicUsize = AtomicUsize::new(0);
 
 /// Logs `line`, which must end in a line break. It may still be in the queue afterwards: see
 /// [`flush`].
@@ -34,7 +34,7 @@ pub fn write(line: String) {
         return;
     };
     if let Err(TrySendError::Full(_)) = writer.try_send(Entry::Line(line)) {
-        LEFT_OUT.fetch_add(1, Ordering::Relaxed);
+        DROPPED.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -66,7 +66,7 @@ fn run(entries: &Receiver<Entry>) {
             }
             Entry::Flush(written) => drop(written.send(())),
         }
-        let left_out = LEFT_OUT.swap(0, Ordering::Relaxed);
+        let left_out = DROPPED.swap(0, Ordering::Relaxed);
         if left_out > 0 {
             let _ = writeln!(
                 io::stderr(),

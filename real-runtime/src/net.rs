@@ -190,7 +190,7 @@ impl Listener for RealListener {
                     leaves_reserve,
                 } => {
                     let (stream, peer) = accept_one(listeners, *leaves_reserve).await?;
-                    if let Some(share) = lighter(others, &self.load) {
+                    if let Some(share) = less_loaded_core(others, &self.load) {
                         share.hand(stream, peer);
                         continue;
                     }
@@ -235,7 +235,7 @@ async fn accept_one(
             }
             Ok(accepted) => return Ok(accepted),
             // The peer disconnected before the accept; the listener is unaffected.
-            Err(error) if is_peers_fault(&error) => {}
+            Err(error) if is_per_connection_error(&error) => {}
             Err(error) => return Err(net_error(&error)),
         }
     }
@@ -255,7 +255,7 @@ fn takes_reserve(stream: &TcpStream) -> bool {
 }
 
 /// The core with the fewest connections, if it has fewer than this one.
-fn lighter<'a>(others: &'a mut Vec<Share>, own: &Load) -> Option<&'a Share> {
+fn less_loaded_core<'a>(others: &'a mut Vec<Share>, own: &Load) -> Option<&'a Share> {
     // A core that has exited takes no more connections.
     others.retain(|share| !share.sender.is_closed());
     let least = others
@@ -401,7 +401,7 @@ fn advance(parts: &mut [Bytes], mut written: usize) -> usize {
 }
 
 /// Errors of `accept` that concern one connection and not the port. Source: accept(2).
-fn is_peers_fault(error: &io::Error) -> bool {
+fn is_per_connection_error(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(

@@ -154,12 +154,12 @@ impl Runtime for RealRuntime {
         &self.shared.disk
     }
 
-    fn open_kv(&self, folder: &str) -> Result<RealKv, KvError> {
-        kv::open(&self.shared.disk, folder)
+    fn open_kv(&self, dir: &str) -> Result<RealKv, KvError> {
+        kv::open(&self.shared.disk, dir)
     }
 
-    fn destroy_kv(&self, folder: &str) -> Result<(), KvError> {
-        kv::destroy(&self.shared.disk, folder)
+    fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
+        kv::destroy(&self.shared.disk, dir)
     }
 
     fn mono(&self) -> Duration {
@@ -213,9 +213,9 @@ mod tests {
 
     #[test]
     fn each_startup_has_a_new_incarnation() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let start = || {
-            let disk = RealDisk::open(folder.path()).expect("the directory is free");
+            let disk = RealDisk::open(dir.path()).expect("the directory is free");
             RealRuntime::new(disk).expect("random bytes").incarnation()
         };
         assert_ne!(start(), start());

@@ -10,21 +10,21 @@ const LEN: usize = 6 << 20;
 
 /// A file of [`LEN`] bytes, and a way to drop it from the page cache.
 struct World {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     content: Vec<u8>,
 }
 
 impl World {
     fn new() -> Self {
         // Avoid the system's temporary directory: it may be a tmpfs, whose pages cannot be dropped.
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let content: Vec<u8> = (0..LEN as u32).map(|at| (at * 7 / 3) as u8).collect();
-        fs::write(folder.path().join("f"), &content).expect("space");
-        Self { folder, content }
+        fs::write(dir.path().join("f"), &content).expect("space");
+        Self { dir, content }
     }
 
     fn drop_page_cache(&self) {
-        let file = fs::File::open(self.folder.path().join("f")).expect("it is there");
+        let file = fs::File::open(self.dir.path().join("f")).expect("it is there");
         file.sync_all().expect("a healthy disk");
         // SAFETY: a plain system call on a descriptor that `file` keeps open.
         let told =
@@ -36,7 +36,7 @@ impl World {
 #[test]
 fn evicted_pages_are_prefetched_and_cached_pages_need_no_wait() {
     let world = World::new();
-    let disk = RealDisk::open(world.folder.path()).expect("it is not in use");
+    let disk = RealDisk::open(world.dir.path()).expect("it is not in use");
     let file = disk.open("f").expect("it is there");
     assert!(file.prefetch(0, LEN).is_none(), "it was just written");
     assert!(file.prefetch(10, 0).is_none());
@@ -60,7 +60,7 @@ fn evicted_pages_are_prefetched_and_cached_pages_need_no_wait() {
 #[test]
 fn prefetch_reads_ahead_of_the_requested_range() {
     let world = World::new();
-    let disk = RealDisk::open(world.folder.path()).expect("it is not in use");
+    let disk = RealDisk::open(world.dir.path()).expect("it is not in use");
     let file = disk.open("f").expect("it is there");
     world.drop_page_cache();
     let fetching = file
@@ -85,8 +85,8 @@ fn prefetch_reads_ahead_of_the_requested_range() {
 fn a_reader_may_lag_by_any_distance_while_the_file_outgrows_its_maps() {
     const STEP: usize = 300_000;
     for lag in [0, 1, 3, 4, 20] {
-        let folder = tempfile::tempdir().expect("a directory");
-        let disk = RealDisk::open(folder.path()).expect("it is not in use");
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(dir.path()).expect("it is not in use");
         let file = disk.create("f").expect("an empty directory");
         // The first mapping is 16 MiB, and the second twice that.
         for step in 0..140_usize {

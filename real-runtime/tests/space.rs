@@ -11,8 +11,8 @@ const RESERVED: i64 = 8 << 20;
 
 #[test]
 fn sealing_releases_space_that_a_killed_process_preallocated() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let path = folder.path().join("f");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let path = dir.path().join("f");
     fs::write(&path, "some bytes").expect("space");
     let file = fs::File::options().write(true).open(&path);
     let file = file.expect("it is there");
@@ -22,7 +22,7 @@ fn sealing_releases_space_that_a_killed_process_preallocated() {
     let taken = || fs::metadata(&path).expect("it is there").blocks() * 512;
     assert!(taken() >= RESERVED.unsigned_abs());
 
-    let disk = RealDisk::open(folder.path()).expect("it is not in use");
+    let disk = RealDisk::open(dir.path()).expect("it is not in use");
     let file = disk.open("f").expect("it is there");
     file.seal().expect("a healthy disk");
     assert!(taken() < 1 << 20, "{} bytes are taken", taken());

@@ -14,22 +14,22 @@ mod producers;
 mod starts;
 mod topics;
 
-use crate::history::{Failure, History, Place};
+use crate::history::{Failure, History, TopicPartition};
 use crate::plan::{Durability, Plan};
-use crate::workload::{Finals, may_lose};
+use crate::workload::{FinalState, may_lose};
 
 /// The input of every checker.
-pub struct Evidence<'a> {
+pub struct CheckInput<'a> {
     /// The plan of the run.
     pub plan: &'a Plan,
     /// The requests and responses that the clients recorded.
     pub history: &'a History,
     /// The final state, as read back by new clients.
-    pub finals: &'a Finals,
+    pub final_state: &'a FinalState,
 }
 
 /// Runs all checkers and returns the violations, in checker order.
-pub fn all(evidence: &Evidence<'_>) -> Vec<Failure> {
+pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
     [
         offsets::check,
         durable::check,
@@ -48,23 +48,23 @@ pub fn all(evidence: &Evidence<'_>) -> Vec<Failure> {
     .collect()
 }
 
-impl Evidence<'_> {
+impl CheckInput<'_> {
     /// Whether a fault may legitimately have lost acknowledged records of `place`.
-    fn may_lose(&self, place: Place) -> bool {
+    fn may_lose(&self, place: TopicPartition) -> bool {
         may_lose(self.plan, self.history, place)
     }
 
     /// Whether `place` may have lost acknowledged records and the loss was reported, either in the
     /// metadata or by a failed fsync. No report is required if there is only one replica.
-    fn is_lost_as_told(&self, place: Place) -> bool {
+    fn is_loss_reported(&self, place: TopicPartition) -> bool {
         let topic = &self.plan.topics[usize::from(place.topic)];
         let is_told =
             self.plan.brokers == 1 || topic.replicas == 1 || !self.history.failed_syncs.is_empty();
-        self.may_lose(place) && (is_told || self.history.declared.contains(&place))
+        self.may_lose(place) && (is_told || self.history.declared_unclean.contains(&place))
     }
 
     /// Whether every record of `place` that was visible to clients must still exist, unchanged.
-    fn is_durable(&self, place: Place) -> bool {
+    fn is_durable(&self, place: TopicPartition) -> bool {
         let topic = &self.plan.topics[usize::from(place.topic)];
         let is_kept = topic.durability == Durability::Fsync || self.plan.brokers > 1;
         is_kept && !self.may_lose(place)

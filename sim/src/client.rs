@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use highwater_runtime::task::{Either, first};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Net, NetError, Reader, Writer};
 use highwater_sim_disk::{SimNet, SimReader, SimWriter};
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
@@ -22,13 +22,13 @@ pub enum ClientError {
     /// The connection failed.
     Net(NetError),
     /// The broker closed the connection.
-    Ended,
+    Closed,
     /// No response arrived within the timeout.
     TimedOut,
     /// The response is invalid or does not match the request, which is a broker bug.
     Malformed(String),
     /// No leader or coordinator is currently known. The caller should retry.
-    Nobody,
+    NoLeader,
 }
 
 /// One connection to a broker. Responses arrive in request order.
@@ -88,7 +88,7 @@ impl Client {
         let len = (frame.len() - 4) as u32;
         frame[..4].copy_from_slice(&len.to_be_bytes());
         let mut parts = vec![frame.freeze()];
-        match first(self.writer.write_all(&mut parts), exec::sleep(limit)).await {
+        match select_biased(self.writer.write_all(&mut parts), exec::sleep(limit)).await {
             Either::First(sent) => sent.map_err(ClientError::Net)?,
             Either::Second(()) => return Err(ClientError::TimedOut),
         }
@@ -105,7 +105,7 @@ impl Client {
         correlation: i32,
         limit: Duration,
     ) -> Result<R::Response, ClientError> {
-        let mut frame = match first(self.frame(), exec::sleep(limit)).await {
+        let mut frame = match select_biased(self.frame(), exec::sleep(limit)).await {
             Either::First(frame) => frame?,
             Either::Second(()) => return Err(ClientError::TimedOut),
         };
@@ -166,7 +166,7 @@ impl Client {
                 .map_err(ClientError::Net)?
                 == 0
             {
-                return Err(ClientError::Ended);
+                return Err(ClientError::Closed);
             }
         }
     }

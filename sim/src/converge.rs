@@ -7,27 +7,27 @@ use highwater_metadata::state::{MetadataState, OFFSETS_TOPIC, Topic};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 use crate::watch::{Batch, Cursor, read_batches};
 use crate::workload::Workload;
 use crate::world::id_of;
 
 /// Timeout for every partition to have a leader and a full ISR.
-const WHOLE_LIMIT: Duration = Duration::from_secs(30);
+const FULL_ISR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for the replicas to become identical once writes have stopped.
-const EQUAL_LIMIT: Duration = Duration::from_secs(10);
+const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until no broker is fenced and every partition has a leader and a full ISR.
 ///
 /// # Errors
 /// A liveness failure that names the broker or partition that has not recovered.
-pub async fn whole(workload: &Workload) -> Result<(), Failure> {
-    let lacks = exec::wait(WHOLE_LIMIT, || missing(workload)).await;
+pub async fn await_full_isr(workload: &Workload) -> Result<(), Failure> {
+    let lacks = exec::wait(FULL_ISR_TIMEOUT, || missing(workload)).await;
     lacks.map_or(Ok(()), |lacks| {
         let property =
             "ISR recovery: every partition has a leader and a full ISR after the faults end";
-        let what = format!("{lacks}, {WHOLE_LIMIT:?} after the last fault");
+        let what = format!("{lacks}, {FULL_ISR_TIMEOUT:?} after the last fault");
         Err(Failure::liveness(property, what))
     })
 }
@@ -36,21 +36,21 @@ pub async fn whole(workload: &Workload) -> Result<(), Failure> {
 ///
 /// # Errors
 /// A liveness failure with the first difference.
-pub async fn equal(workload: &Workload) -> Result<(), Failure> {
-    let differs = exec::wait(EQUAL_LIMIT, || difference(workload)).await;
+pub async fn await_equal_replicas(workload: &Workload) -> Result<(), Failure> {
+    let differs = exec::wait(EQUAL_REPLICAS_TIMEOUT, || difference(workload)).await;
     differs.map_or(Ok(()), |differs| {
         let property = "replica convergence: all replicas are identical once writes stop";
-        let what = format!("{differs}, {EQUAL_LIMIT:?} after the last fault");
+        let what = format!("{differs}, {EQUAL_REPLICAS_TIMEOUT:?} after the last fault");
         Err(Failure::liveness(property, what))
     })
 }
 
 fn missing(workload: &Workload) -> Option<String> {
-    let world = &workload.world;
-    if world.is_lone() {
+    let world = &workload.cluster;
+    if world.is_single_node() {
         return None;
     }
-    let Some(truth) = world.truth() else {
+    let Some(truth) = world.latest_metadata() else {
         return Some("no broker is up".to_owned());
     };
     if world.controller().is_none() {
@@ -59,7 +59,7 @@ fn missing(workload: &Workload) -> Option<String> {
     for node in world
         .nodes()
         .iter()
-        .filter(|node| !world.is_gone(node.number()))
+        .filter(|node| !world.is_permanently_down(node.number()))
     {
         let known = truth.broker(id_of(node.number()));
         if known.is_none_or(|known| known.fenced || known.leaving) {
@@ -75,14 +75,14 @@ fn missing(workload: &Workload) -> Option<String> {
 fn partitions_missing(workload: &Workload, truth: &MetadataState) -> Option<String> {
     for topic in truth.topics() {
         for (state, partition) in topic.partitions.iter().zip(0..) {
-            let stays = |id: &&BrokerId| !workload.world.is_gone(id.0 as u8);
+            let stays = |id: &&BrokerId| !workload.cluster.is_permanently_down(id.0 as u8);
             let missing = state
                 .replicas
                 .iter()
                 .filter(stays)
                 .any(|id| !state.in_sync.contains(id));
             if state.leader.is_none() || missing {
-                let replicas = stand(workload, (topic.id, partition));
+                let replicas = describe_replicas(workload, (topic.id, partition));
                 let name = &topic.name;
                 return Some(format!("{name}-{partition}: {state:?}; {replicas}"));
             }
@@ -92,9 +92,9 @@ fn partitions_missing(workload: &Workload, truth: &MetadataState) -> Option<Stri
 }
 
 /// Describes the state of each replica, for the failure message.
-fn stand(workload: &Workload, key: (TopicId, u32)) -> String {
+fn describe_replicas(workload: &Workload, key: (TopicId, u32)) -> String {
     let mut all = Vec::new();
-    for (node, broker) in workload.world.brokers() {
+    for (node, broker) in workload.cluster.brokers() {
         let catalog = broker.catalog();
         let Some(partition) = catalog.with_key(key) else {
             continue;
@@ -117,14 +117,14 @@ fn stand(workload: &Workload, key: (TopicId, u32)) -> String {
 }
 
 fn difference(workload: &Workload) -> Option<String> {
-    let truth = workload.world.truth()?;
+    let truth = workload.cluster.latest_metadata()?;
     for topic in truth.topics() {
         for (state, partition) in topic.partitions.iter().zip(0..) {
             let name = format!("{}-{partition}", topic.name);
             let mut logs = Vec::new();
             for id in &state.replicas {
                 let node = id.0 as u8;
-                if workload.world.is_gone(node) {
+                if workload.cluster.is_permanently_down(node) {
                     continue;
                 }
                 let Some(log) = log_of(workload, node, (topic.id, partition)) else {
@@ -136,7 +136,7 @@ fn difference(workload: &Workload) -> Option<String> {
                 }
                 logs.push((node, log));
             }
-            let mut whole = logs.iter().filter(|(_, log)| log.can_be_whole(&logs));
+            let mut whole = logs.iter().filter(|(_, log)| log.is_repairable(&logs));
             let Some((one, expected)) = whole.next() else {
                 return Some(format!("{name} has no intact replica"));
             };
@@ -157,7 +157,8 @@ fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool 
         // commits.
         return workload.marks.counts().contains_key("group.log-rewritten");
     }
-    Place::named(&topic.name, partition).is_some_and(|place| workload.shortens(place))
+    TopicPartition::named(&topic.name, partition)
+        .is_some_and(|place| workload.may_advance_log_start(place))
 }
 
 /// The content of one replica's log.
@@ -169,15 +170,15 @@ struct Log {
     /// Base offset of the first segment.
     first: u64,
     /// Base offset of the first segment with injected corruption that is not yet repaired.
-    damaged: Option<u64>,
+    corrupt_from: Option<u64>,
 }
 
 impl Log {
     /// Whether this log is intact or repairable. False if a corrupt segment starts before the first
     /// segment of every other replica: they have deleted those records and cannot repair it.
-    fn can_be_whole(&self, all: &[(u8, Self)]) -> bool {
+    fn is_repairable(&self, all: &[(u8, Self)]) -> bool {
         let has = |other: &Self, from| !std::ptr::eq(self, other) && other.first <= from;
-        let damaged = self.damaged.as_ref();
+        let damaged = self.corrupt_from.as_ref();
         damaged.is_none_or(|from| all.iter().any(|(_, other)| has(other, *from)))
     }
 
@@ -209,17 +210,17 @@ impl Log {
 }
 
 fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
-    let machine = workload.world.node(node);
+    let machine = workload.cluster.node(node);
     let catalog = machine.broker()?.catalog();
     let partition = catalog.with_key(key)?;
     let offsets = partition.offsets();
     let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
     let mut cursor = Cursor::at(offsets.start.0);
     let mut batches = Vec::new();
-    let (disk, folder) = (machine.disk(), partition.name().to_string());
+    let (disk, dir) = (machine.disk(), partition.name().to_string());
     read_batches(
         &disk,
-        &folder,
+        &dir,
         &segments,
         &mut cursor,
         offsets.end.0,
@@ -227,11 +228,11 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
             batches.push(one);
         },
     );
-    let damaged = workload.world.damaged(node, &folder);
+    let damaged = workload.cluster.first_corrupt_segment(node, &dir);
     let starts = |no| segments.iter().find(|segment| segment.no == no);
     Some(Log {
         first: segments.first().map_or(0, |segment| segment.start.0),
-        damaged: damaged.and_then(starts).map(|segment| segment.start.0),
+        corrupt_from: damaged.and_then(starts).map(|segment| segment.start.0),
         start: offsets.start.0,
         end: cursor.offset,
         high_watermark: offsets.high_watermark.0,

@@ -1,6 +1,6 @@
 //! Injects corruption at rest: a sealed segment is modified while its broker is down.
 //!
-//! [`Atlas`] tracks the segments that may still be corrupt. A segment is corrupted only if another
+//! [`CorruptionTracker`] tracks the segments that may still be corrupt. A segment is corrupted only if another
 //! replica has an intact copy, so repair is always possible and any data loss is a bug.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use highwater_types::{Position, SegmentNo};
 
 /// A kind of segment corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Damage {
+pub enum Corruption {
     /// One bit is flipped.
     Bit,
     /// A misdirected write: a complete batch from another segment, with a valid checksum,
@@ -39,57 +39,57 @@ pub enum Files {
 
 /// Makes the first sector of each of `files` on `disk` unreadable and returns their paths. `trims`
 /// returns whether clients call DeleteRecords on the partition in a given directory.
-pub fn spoil(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> bool) -> Vec<String> {
-    let in_folder = |folder: &str, is_meant: &dyn Fn(&str) -> bool| {
-        let entries = disk.list(folder).unwrap_or_default().into_iter();
+pub fn make_unreadable(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> bool) -> Vec<String> {
+    let in_dir = |dir: &str, is_meant: &dyn Fn(&str) -> bool| {
+        let entries = disk.list(dir).unwrap_or_default().into_iter();
         let meant = entries.filter(move |entry| entry.len > 0 && is_meant(&entry.name));
         meant
-            .map(|entry| format!("{folder}/{}", entry.name))
+            .map(|entry| format!("{dir}/{}", entry.name))
             .collect::<Vec<_>>()
     };
     let paths = match files {
         Files::Index => {
-            let folders = disk.list("").unwrap_or_default().into_iter();
-            let folders = folders.filter(|entry| entry.is_dir).map(|entry| entry.name);
-            let parts = folders.flat_map(|folder| {
+            let dirs = disk.list("").unwrap_or_default().into_iter();
+            let dirs = dirs.filter(|entry| entry.is_dir).map(|entry| entry.name);
+            let parts = dirs.flat_map(|dir| {
                 let is_index = |name: &str| {
-                    name.ends_with(".producers") || name == "partition.meta" && !trims(&folder)
+                    name.ends_with(".producers") || name == "partition.meta" && !trims(&dir)
                 };
-                in_folder(&folder, &is_index)
+                in_dir(&dir, &is_index)
             });
-            let store = in_folder(crate::process::KV_FOLDER, &|_| true);
+            let store = in_dir(crate::process::KV_DIR, &|_| true);
             parts
                 .chain(store)
                 .chain(["checkpoint".to_owned()])
                 .collect()
         }
         Files::Quorum => {
-            let mut journals = in_folder("quorum", &|name| name.ends_with(".journal"));
+            let mut journals = in_dir("quorum", &|name| name.ends_with(".journal"));
             journals.sort_unstable();
             journals.split_off(journals.len().saturating_sub(1))
         }
     };
     paths
         .into_iter()
-        .filter(|path| disk.spoil(path, 0, SECTOR))
+        .filter(|path| disk.make_unreadable(path, 0, SECTOR))
         .collect()
 }
 
-/// The segment numbers in the directory `folder`, in ascending order.
-pub fn segments(disk: &SimDisk, folder: &str) -> Vec<u64> {
-    let entries = disk.list(folder).unwrap_or_default().into_iter();
+/// The segment numbers in the directory `dir`, in ascending order.
+pub fn segments(disk: &SimDisk, dir: &str) -> Vec<u64> {
+    let entries = disk.list(dir).unwrap_or_default().into_iter();
     let numbers = entries.filter_map(|entry| entry.name.strip_suffix(".msg")?.parse().ok());
     let mut numbers: Vec<u64> = numbers.collect();
     numbers.sort_unstable();
     numbers
 }
 
-/// Flips a bit in the first batch after `checkpoint` in `folder`, where recovery mistakes it for a
+/// Flips a bit in the first batch after `checkpoint` in `dir`, where recovery mistakes it for a
 /// torn write. Returns a description of the corruption.
-pub fn rot_end(disk: &SimDisk, folder: &str, checkpoint: &LogCheckpoint) -> Option<String> {
-    let mut segments = segments(disk, folder).into_iter();
+pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Option<String> {
+    let mut segments = segments(disk, dir).into_iter();
     segments.find_map(|no| {
-        let path = format!("{folder}/{no}.msg");
+        let path = format!("{dir}/{no}.msg");
         let mut batches = disk.peek(&path, batches)?.into_iter();
         let synced = (checkpoint.segment.0, checkpoint.position);
         let (at, len) = batches.find(|(at, _)| (no, *at) >= synced)?;
@@ -104,49 +104,50 @@ const SECTOR: u64 = 512;
 
 /// The corrupted files, each with its original checksum.
 #[derive(Debug, Default)]
-pub struct Atlas(BTreeMap<(u8, String), u32>);
+pub struct CorruptionTracker(BTreeMap<(u8, String), u32>);
 
-impl Atlas {
-    /// Corrupts a segment in `folder` on the `disk` of broker `node` and returns a description.
+impl CorruptionTracker {
+    /// Corrupts a segment in `dir` on the `disk` of broker `node` and returns a description.
     /// `turn` selects one of the segments before `synced`. Recovery scans from `synced` on, and
     /// would truncate the log at any corruption there.
-    pub fn strike(
+    pub fn corrupt_segment(
         &mut self,
         node: u8,
         disk: &SimDisk,
-        folder: &str,
+        dir: &str,
         synced: SegmentNo,
-        (how, turn): (Damage, usize),
+        (how, turn): (Corruption, usize),
     ) -> Option<String> {
-        let segments = segments(disk, folder);
+        let segments = segments(disk, dir);
         let old = segments.windows(2).filter(|pair| pair[1] < synced.0);
         let old: Vec<&[u64]> = old.collect();
         let [struck, next] = old.get(turn.checked_rem(old.len())?)?[..] else {
             return None;
         };
-        let path = format!("{folder}/{struck}.msg");
+        let path = format!("{dir}/{struck}.msg");
         let before = disk.peek(&path, crc32c::crc32c)?;
         let what = match how {
-            Damage::Bit => {
+            Corruption::Bit => {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2;
                 disk.corrupt(&path, at, 3);
                 format!("flipped a bit in {path} at byte {at}")
             }
-            Damage::Misplaced => {
-                let other = format!("{folder}/{next}.msg");
+            Corruption::Misplaced => {
+                let other = format!("{dir}/{next}.msg");
                 let stray = disk.peek(&other, last_batch)??;
-                let (at, _) = disk.peek(&path, |bytes| place_for(bytes, stray.len()))??;
-                disk.misplace(&path, at, &stray);
+                let (at, _) =
+                    disk.peek(&path, |bytes| misdirected_write_target(bytes, stray.len()))??;
+                disk.misdirect_write(&path, at, &stray);
                 format!("wrote a batch of {other} into {path} at byte {at}")
             }
-            Damage::Unreadable => {
+            Corruption::Unreadable => {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2 / SECTOR * SECTOR;
-                disk.spoil(&path, at, SECTOR);
+                disk.make_unreadable(&path, at, SECTOR);
                 format!("made {path} unreadable at byte {at}")
             }
-            Damage::Stale => {
+            Corruption::Stale => {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2 / SECTOR * SECTOR;
-                disk.read_old(&path, at, SECTOR);
+                disk.inject_stale_read(&path, at, SECTOR);
                 // The second read returns the correct bytes, so there is nothing to repair.
                 return Some(format!("the next read of {path} at byte {at} is stale"));
             }
@@ -157,7 +158,7 @@ impl Atlas {
     }
 
     /// Stops tracking files that were repaired or deleted.
-    fn look(&mut self, disk_of: impl Fn(u8) -> SimDisk) {
+    fn prune(&mut self, disk_of: impl Fn(u8) -> SimDisk) {
         self.0.retain(|(node, path), before| {
             let disk = disk_of(*node);
             let now = disk.peek(path, crc32c::crc32c);
@@ -165,32 +166,32 @@ impl Atlas {
         });
     }
 
-    /// The first corrupt segment in `folder` on the disk of `node`.
-    pub fn damaged(
+    /// The first corrupt segment in `dir` on the disk of `node`.
+    pub fn first_corrupt_segment(
         &mut self,
         node: u8,
-        folder: &str,
+        dir: &str,
         disk_of: impl Fn(u8) -> SimDisk,
     ) -> Option<SegmentNo> {
-        self.look(disk_of);
+        self.prune(disk_of);
         let all = self.0.keys().filter(|(other, _)| *other == node);
         let numbers = all.filter_map(|(_, path)| {
-            let name = path.strip_prefix(folder)?.strip_prefix('/')?;
+            let name = path.strip_prefix(dir)?.strip_prefix('/')?;
             name.strip_suffix(".msg")?.parse().ok()
         });
         numbers.min().map(SegmentNo)
     }
 
-    /// Whether a broker other than `node` may have corruption in `folder`, or anywhere if `folder`
+    /// Whether a broker other than `node` may have corruption in `dir`, or anywhere if `dir`
     /// is `None`.
-    pub fn has_others(
+    pub fn is_corrupt_elsewhere(
         &mut self,
         node: u8,
-        folder: Option<&str>,
+        dir: Option<&str>,
         disk_of: impl Fn(u8) -> SimDisk,
     ) -> bool {
-        self.look(disk_of);
-        let is_there = |path: &str| folder.is_none_or(|folder| path.starts_with(folder));
+        self.prune(disk_of);
+        let is_there = |path: &str| dir.is_none_or(|dir| path.starts_with(dir));
         let mut all = self.0.keys();
         all.any(|(other, path)| *other != node && is_there(path))
     }
@@ -218,7 +219,7 @@ fn last_batch(bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Chooses the batch that a misdirected write of `len` bytes overwrites, for the most harm: the
 /// first batch of equal length, or else the first one with enough bytes after its start.
-fn place_for(bytes: &[u8], len: usize) -> Option<(u64, usize)> {
+fn misdirected_write_target(bytes: &[u8], len: usize) -> Option<(u64, usize)> {
     let all = batches(bytes);
     let fits = |(at, _): &&(u64, usize)| *at as usize + len <= bytes.len();
     let as_long = all.iter().find(|(_, there)| *there == len);

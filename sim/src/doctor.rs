@@ -21,16 +21,16 @@ pub fn fingerprint(outcome: &Outcome) -> String {
 
 /// The full trace of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct RecordedRun {
     /// Every line of the trace.
     trace: Vec<String>,
     /// See [`fingerprint`].
     fingerprint: String,
 }
 
-impl Told {
-    fn here(seed: u64, mutant: Option<Mutant>) -> Self {
-        let trace = Trace::whole();
+impl RecordedRun {
+    fn in_process(seed: u64, mutant: Option<Mutant>) -> Self {
+        let trace = Trace::recording();
         let outcome = run::run_traced(Plan::draw(seed), mutant, &trace);
         // Some events have more than one line.
         let text = trace.text();
@@ -41,8 +41,8 @@ impl Told {
         }
     }
 
-    fn elsewhere(seed: u64, mutant: Option<Mutant>) -> Self {
-        let printed = swarm::replay_elsewhere(seed, mutant, &[]).unwrap_or_else(|why| why);
+    fn in_subprocess(seed: u64, mutant: Option<Mutant>) -> Self {
+        let printed = swarm::replay_in_subprocess(seed, mutant, &[]).unwrap_or_else(|why| why);
         let lines = printed.lines().map(str::to_owned);
         // The trace is followed by the result and, on the last line, the fingerprint.
         let trace = lines.take_while(|line| !line.starts_with("seed "));
@@ -54,7 +54,7 @@ impl Told {
 
     /// The first event that differs from `other`, with the events before it; `None` if all are
     /// equal.
-    pub fn leak(&self, other: &Self) -> Option<String> {
+    pub fn first_difference(&self, other: &Self) -> Option<String> {
         let (one, other) = (&self.trace, &other.trace);
         let same = one
             .iter()
@@ -79,8 +79,9 @@ impl Told {
 }
 
 /// Runs `seed` in this process and in a subprocess, and prints the first difference.
-pub fn tell_leak(seed: u64, mutant: Option<Mutant>) {
-    let leak = Told::here(seed, mutant).leak(&Told::elsewhere(seed, mutant));
+pub fn print_first_difference(seed: u64, mutant: Option<Mutant>) {
+    let leak = RecordedRun::in_process(seed, mutant)
+        .first_difference(&RecordedRun::in_subprocess(seed, mutant));
     line(&leak.unwrap_or_else(|| "the difference did not reproduce on a rerun".to_owned()));
 }
 
@@ -99,10 +100,10 @@ pub fn doctor(only: Option<u64>) -> u8 {
             CLUSTER_SEEDS.. => "a cluster",
             _ => "a single-node broker",
         };
-        let first = Told::here(seed, None);
-        let again = Told::here(seed, None);
-        let elsewhere = Told::elsewhere(seed, None);
-        let other = Told::here(seed + 1, None);
+        let first = RecordedRun::in_process(seed, None);
+        let again = RecordedRun::in_process(seed, None);
+        let elsewhere = RecordedRun::in_subprocess(seed, None);
+        let other = RecordedRun::in_process(seed + 1, None);
         for (what, twin) in [
             ("in this process", again),
             ("in another process", elsewhere),
@@ -110,11 +111,11 @@ pub fn doctor(only: Option<u64>) -> u8 {
             row(&format!("{kind} is deterministic {what}"), first == twin);
             if first != twin {
                 line(&format!("{}\n{}", first.fingerprint, twin.fingerprint));
-                line(&first.leak(&twin).unwrap_or_default());
+                line(&first.first_difference(&twin).unwrap_or_default());
             }
         }
         // Skip the first two lines: the trace version and the plan.
-        let events = |told: &Told| told.trace.get(2..).map(<[String]>::to_vec);
+        let events = |told: &RecordedRun| told.trace.get(2..).map(<[String]>::to_vec);
         row(
             &format!("{kind} differs under another seed"),
             events(&first) != events(&other),
@@ -128,8 +129,8 @@ pub fn doctor(only: Option<u64>) -> u8 {
 mod tests {
     use super::*;
 
-    fn told(lines: &[&str]) -> Told {
-        Told {
+    fn recorded(lines: &[&str]) -> RecordedRun {
+        RecordedRun {
             trace: lines.iter().map(|line| (*line).to_owned()).collect(),
             fingerprint: String::new(),
         }
@@ -137,21 +138,21 @@ mod tests {
 
     #[test]
     fn the_first_difference_is_reported_with_context() {
-        let one = told(&["trace version 1", "a", "b", "c", "d"]);
-        assert_eq!(one.leak(&one), None);
-        let leak = one.leak(&told(&["trace version 1", "a", "b", "x", "d"]));
+        let one = recorded(&["trace version 1", "a", "b", "c", "d"]);
+        assert_eq!(one.first_difference(&one), None);
+        let leak = one.first_difference(&recorded(&["trace version 1", "a", "b", "x", "d"]));
         let expected = "line 4 of the trace is the first that differs:\n  \
                         both  trace version 1\n  both  a\n  both  b\n  one   c\n  other x";
         assert_eq!(leak.as_deref(), Some(expected));
-        let leak = one.leak(&told(&["trace version 1", "a", "b", "c"]));
+        let leak = one.first_difference(&recorded(&["trace version 1", "a", "b", "c"]));
         let leak = leak.expect("one trace is longer");
         assert!(leak.ends_with("  one   d\n  other (ends here)"), "{leak}");
     }
 
     #[test]
     fn two_seeds_first_differ_in_their_plans() {
-        let [one, other] = [1, 2].map(|seed| Told::here(seed, None));
-        let leak = one.leak(&other).expect("they differ");
+        let [one, other] = [1, 2].map(|seed| RecordedRun::in_process(seed, None));
+        let leak = one.first_difference(&other).expect("they differ");
         assert!(leak.starts_with("line 2 of the trace"), "{leak}");
         assert!(leak.contains("plan of seed 1:") && leak.contains("plan of seed 2:"));
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use highwater_sim_disk::Pace;
+use highwater_sim_disk::VirtualClock;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 
@@ -23,7 +23,7 @@ pub fn run<F: Future>(seed: u64, limit: Duration, world: F) -> F::Output {
     let mut runtime =
         madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
     runtime.set_time_limit(limit);
-    let _ends = World;
+    let _ends = ClockGuard;
     runtime.block_on(async {
         CLOCK.set(Some(TimeHandle::current()));
         world.await
@@ -42,9 +42,9 @@ fn with_clock<T>(read: impl FnOnce(&TimeHandle) -> T) -> T {
 
 /// Clears the cached clock when the simulation ends or panics. The clock must not outlive the
 /// tasks.
-struct World;
+struct ClockGuard;
 
-impl Drop for World {
+impl Drop for ClockGuard {
     fn drop(&mut self) {
         drop(CLOCK.take());
     }
@@ -139,7 +139,7 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 /// The virtual clock for simulated devices.
 pub struct VirtualTime;
 
-impl Pace for VirtualTime {
+impl VirtualClock for VirtualTime {
     fn now(&self) -> Duration {
         now()
     }

@@ -8,24 +8,24 @@ use bytes::Bytes;
 
 /// A partition of one of the plan's topics. Kafka: TopicPartition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct TopicPartition {
     /// The topic's index in the plan.
     pub topic: u16,
     /// The partition index.
     pub partition: i32,
 }
 
-impl Place {
+impl TopicPartition {
     /// The only partition of the topic that is repeatedly deleted and recreated. The plan does not
     /// list it.
-    pub const AGAIN: Self = Self {
+    pub const RECREATED: Self = Self {
         topic: u16::MAX,
         partition: 0,
     };
 
     /// The topic's name.
     pub fn topic_name(self) -> String {
-        if self == Self::AGAIN {
+        if self == Self::RECREATED {
             return "again".to_owned();
         }
         format!("t{}", self.topic)
@@ -46,7 +46,7 @@ impl Place {
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "t{}-{}", self.topic, self.partition)
     }
@@ -64,7 +64,7 @@ pub enum Outcome {
 
 /// A produced record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SentRecord {
     /// The producer's number.
     pub producer: u16,
     /// Whether that producer is idempotent.
@@ -87,12 +87,12 @@ pub struct Sent {
     pub offset: Option<i64>,
     /// The producer switched to a new producer id before the record was acknowledged, and does not
     /// retry it.
-    pub given_up: bool,
+    pub abandoned: bool,
 }
 
 /// A record that a consumer read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct ReadRecord {
     /// The record's offset.
     pub offset: i64,
     /// The record's key.
@@ -111,7 +111,7 @@ pub struct Failure {
     /// The violated property: its name and the statement that should hold.
     pub property: String,
     /// Details of the violation: partition, offset, expected and actual values.
-    pub place: String,
+    pub detail: String,
     /// True for a liveness violation, false for a safety violation.
     pub liveness: bool,
 }
@@ -121,7 +121,7 @@ impl Failure {
     pub fn safety(property: &str, place: String) -> Self {
         Self {
             property: property.to_owned(),
-            place,
+            detail: place,
             liveness: false,
         }
     }
@@ -130,7 +130,7 @@ impl Failure {
     pub fn liveness(property: &str, place: String) -> Self {
         Self {
             property: property.to_owned(),
-            place,
+            detail: place,
             liveness: true,
         }
     }
@@ -155,7 +155,7 @@ pub struct GroupCommit {
     /// Whether the commit was acknowledged.
     pub outcome: Outcome,
     /// The coordinator rejected the commit.
-    pub refused: bool,
+    pub rejected: bool,
 }
 
 /// An OffsetFetch result for the multi-member group.
@@ -173,9 +173,9 @@ pub struct GroupRead {
 #[derive(Debug, Default)]
 pub struct GroupHistory {
     /// Offset commits, in send order.
-    pub commits: BTreeMap<Place, Vec<GroupCommit>>,
+    pub commits: BTreeMap<TopicPartition, Vec<GroupCommit>>,
     /// OffsetFetch results.
-    pub reads: BTreeMap<Place, Vec<GroupRead>>,
+    pub reads: BTreeMap<TopicPartition, Vec<GroupRead>>,
     /// The assignment number of each generation in which a member completed SyncGroup.
     pub generations: BTreeMap<i32, u64>,
     numbers: u64,
@@ -207,38 +207,38 @@ impl GroupHistory {
 #[derive(Debug, Default)]
 pub struct History {
     /// Records by partition, in the order in which they were first sent.
-    pub sent: BTreeMap<Place, Vec<Sent>>,
+    pub sent: BTreeMap<TopicPartition, Vec<SentRecord>>,
     /// The records that consumers read during the run, by offset.
-    pub read: BTreeMap<Place, BTreeMap<i64, Read>>,
+    pub read: BTreeMap<TopicPartition, BTreeMap<i64, ReadRecord>>,
     /// The sequential offset commits of each group, in send order.
-    pub commits: BTreeMap<(String, Place), Vec<(i64, Outcome)>>,
+    pub commits: BTreeMap<(String, TopicPartition), Vec<(i64, Outcome)>>,
     /// The history of the multi-member group.
     pub group: GroupHistory,
     /// The creations and deletions of each short-lived topic, in order.
     pub topics: BTreeMap<String, Vec<(TopicChange, Outcome)>>,
     /// The largest log start offset in a DeleteRecords response. That offset is durable.
-    pub starts: BTreeMap<Place, i64>,
+    pub acked_log_starts: BTreeMap<TopicPartition, i64>,
     /// The largest offset in a DeleteRecords request.
-    pub asked_starts: BTreeMap<Place, i64>,
+    pub requested_log_starts: BTreeMap<TopicPartition, i64>,
     /// The number of DeleteRecords requests with offset -1 that got no successful response. How far
     /// they deleted is unknown.
-    pub asked_for_all: BTreeMap<Place, u32>,
+    pub pending_delete_all: BTreeMap<TopicPartition, u32>,
     /// Partitions of a cluster that may have lost records acknowledged before fsync, because all
     /// replicas that had them may have lost their page cache.
-    pub forgotten: std::collections::BTreeSet<Place>,
+    pub may_have_lost_unsynced: std::collections::BTreeSet<TopicPartition>,
     /// Partitions with a replica whose checkpoint may be unusable, so that its broker cannot prove
     /// that the log is complete.
-    pub doubted: std::collections::BTreeSet<Place>,
+    pub unverifiable: std::collections::BTreeSet<TopicPartition>,
     /// Brokers whose checkpoint was corrupted. Their recovery cannot distinguish a torn tail from
     /// corruption in the middle of a log.
-    pub blind: std::collections::BTreeSet<u8>,
+    pub corrupt_checkpoints: std::collections::BTreeSet<u8>,
     /// Partitions for which the metadata records an unclean election: a leader may have started
     /// without some committed records.
-    pub declared: std::collections::BTreeSet<Place>,
+    pub declared_unclean: std::collections::BTreeSet<TopicPartition>,
     /// The start offset of each observed leader epoch.
-    pub began: BTreeMap<Place, BTreeMap<u32, i64>>,
+    pub epoch_starts: BTreeMap<TopicPartition, BTreeMap<u32, i64>>,
     /// The highest committed end offset that was observed in each leader epoch.
-    pub confirmed: BTreeMap<Place, BTreeMap<u32, i64>>,
+    pub committed_ends: BTreeMap<TopicPartition, BTreeMap<u32, i64>>,
     /// Producer ids that brokers allocated.
     pub producer_ids: std::collections::BTreeSet<i64>,
     /// The times at which a broker process exited, for any reason.
@@ -262,35 +262,35 @@ impl History {
     }
 
     /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.
-    pub fn may_start_at(&mut self, place: Place, to: i64) {
+    pub fn record_delete_request(&mut self, place: TopicPartition, to: i64) {
         match to {
-            ..0 => *self.asked_for_all.entry(place).or_default() += 1,
-            _ => self.asked_up_to(place, to),
+            ..0 => *self.pending_delete_all.entry(place).or_default() += 1,
+            _ => self.raise_requested_log_start(place, to),
         }
     }
 
-    fn asked_up_to(&mut self, place: Place, to: i64) {
-        let asked = self.asked_starts.entry(place).or_default();
+    fn raise_requested_log_start(&mut self, place: TopicPartition, to: i64) {
+        let asked = self.requested_log_starts.entry(place).or_default();
         *asked = (*asked).max(to);
     }
 
     /// The largest log start offset of `place` that the DeleteRecords requests allow.
-    pub fn start_max(&self, place: Place) -> i64 {
-        match self.asked_for_all.get(&place) {
+    pub fn start_max(&self, place: TopicPartition) -> i64 {
+        match self.pending_delete_all.get(&place) {
             Some(1..) => i64::MAX,
-            _ => self.asked_starts.get(&place).copied().unwrap_or(0),
+            _ => self.requested_log_starts.get(&place).copied().unwrap_or(0),
         }
     }
 
     /// Records that a DeleteRecords request with offset -1 returned the log start offset `start`.
-    pub fn deleted_all_up_to(&mut self, place: Place, start: i64) {
-        *self.asked_for_all.entry(place).or_default() -= 1;
-        self.asked_up_to(place, start);
+    pub fn deleted_all_up_to(&mut self, place: TopicPartition, start: i64) {
+        *self.pending_delete_all.entry(place).or_default() -= 1;
+        self.raise_requested_log_start(place, start);
     }
 
     /// Records that leader epoch `epoch` of `place` starts at offset `at`.
-    pub fn leads_from(&mut self, place: Place, epoch: u32, at: i64) {
-        self.began
+    pub fn record_epoch_start(&mut self, place: TopicPartition, epoch: u32, at: i64) {
+        self.epoch_starts
             .entry(place)
             .or_default()
             .entry(epoch)
@@ -298,27 +298,27 @@ impl History {
     }
 
     /// Records that the leader of `epoch` exposed all offsets of `place` below `end` as committed.
-    pub fn confirms(&mut self, place: Place, epoch: u32, end: i64) {
-        let confirmed = self.confirmed.entry(place).or_default();
+    pub fn record_committed(&mut self, place: TopicPartition, epoch: u32, end: i64) {
+        let confirmed = self.committed_ends.entry(place).or_default();
         let known = confirmed.entry(epoch).or_default();
         *known = (*known).max(end);
     }
 
     /// Records that a DeleteRecords response returned the log start offset `start` for `place`.
-    pub fn starts_at(&mut self, place: Place, start: i64) {
-        let told = self.starts.entry(place).or_default();
+    pub fn record_log_start(&mut self, place: TopicPartition, start: i64) {
+        let told = self.acked_log_starts.entry(place).or_default();
         *told = (*told).max(start);
     }
 
     /// Adds a record that is about to be sent and returns its index.
-    pub fn send(&mut self, place: Place, sent: Sent) -> usize {
+    pub fn send(&mut self, place: TopicPartition, sent: SentRecord) -> usize {
         let all = self.sent.entry(place).or_default();
         all.push(sent);
         all.len() - 1
     }
 
     /// Marks the record `index` of `place` as acknowledged.
-    pub fn ack(&mut self, place: Place, index: usize, offset: Option<i64>, at: Duration) {
+    pub fn ack(&mut self, place: TopicPartition, index: usize, offset: Option<i64>, at: Duration) {
         let sent = &mut self.sent.get_mut(&place).expect("it was sent")[index];
         sent.outcome = Outcome::Acked(at);
         sent.offset = offset;
@@ -326,16 +326,16 @@ impl History {
     }
 
     /// Marks `records` of `place` as abandoned: their producer does not retry them.
-    pub fn give_up(&mut self, place: Place, records: Range<usize>) {
+    pub fn abandon(&mut self, place: TopicPartition, records: Range<usize>) {
         let sent = self.sent.get_mut(&place).expect("they were sent");
         for record in &mut sent[records] {
-            record.given_up = true;
+            record.abandoned = true;
         }
     }
 
     /// Records that a consumer read `record`. If the partition is `durable`, the record must equal
     /// any earlier read of that offset.
-    pub fn saw(&mut self, place: Place, durable: bool, record: Read) {
+    pub fn record_read(&mut self, place: TopicPartition, durable: bool, record: ReadRecord) {
         self.records_read += 1;
         let seen = self.read.entry(place).or_default();
         match seen.get(&record.offset) {

@@ -9,7 +9,7 @@ use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
 
 /// The detection of a planted bug.
-pub struct Catch {
+pub struct Detection {
     /// Number of schedules that were run, including the failing one.
     pub runs: usize,
     /// The run that detected the bug.
@@ -26,9 +26,9 @@ pub fn mutants(quick: bool, jobs: u64) -> u8 {
         for _ in 0..jobs {
             scope.spawn(|| {
                 while let Some(mutant) = all.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                    let found = hunt(*mutant, quick);
+                    let found = detect(*mutant, quick);
                     missed.fetch_add(u64::from(found.is_err()), Ordering::Relaxed);
-                    line(&told(*mutant, found));
+                    line(&report_line(*mutant, found));
                 }
             });
         }
@@ -40,11 +40,11 @@ pub fn mutants(quick: bool, jobs: u64) -> u8 {
 
 /// Formats one report line: the number of runs until detection, the scenario and the violated
 /// property.
-fn told(mutant: Mutant, found: Result<Catch, String>) -> String {
-    let (name, story) = (mutant.name(), mutant.story().name);
+fn report_line(mutant: Mutant, found: Result<Detection, String>) -> String {
+    let (name, story) = (mutant.name(), mutant.scenario().name);
     let budget = plans(mutant).len();
     match found {
-        Ok(Catch { runs, outcome }) => {
+        Ok(Detection { runs, outcome }) => {
             let property = outcome.failure.map(|failure| failure.property);
             let property = property.unwrap_or_default();
             format!("{name:<32} run {runs:>2} of at most {budget}, {story}.toml: {property}")
@@ -57,7 +57,7 @@ fn told(mutant: Mutant, found: Result<Catch, String>) -> String {
 ///
 /// # Errors
 /// No schedule detects it, or (unless `quick`) the failing schedule also fails without the bug.
-pub fn hunt(mutant: Mutant, quick: bool) -> Result<Catch, String> {
+pub fn detect(mutant: Mutant, quick: bool) -> Result<Detection, String> {
     let fails = |plan: &Plan, mutant| {
         let print = false;
         let outcome = run::run_plan(plan.clone(), Options { print, mutant });
@@ -71,14 +71,14 @@ pub fn hunt(mutant: Mutant, quick: bool) -> Result<Catch, String> {
         if !quick && fails(plan, None).is_some() {
             return Err(format!("schedule {} also fails without the bug", plan.seed));
         }
-        return Ok(Catch { runs, outcome });
+        return Ok(Detection { runs, outcome });
     }
     Err(format!("all {} schedules pass", plans.len()))
 }
 
 /// The plans of all schedules of the scenario for `mutant`.
 fn plans(mutant: Mutant) -> Vec<Plan> {
-    let scenario = Scenario::parse(mutant.story().text).expect("a test parses every scenario");
+    let scenario = Scenario::parse(mutant.scenario().text).expect("a test parses every scenario");
     let schedules = 1..=scenario.schedules;
     schedules.map(|seed| scenario.plan(seed)).collect()
 }

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use highwater_sim_disk::{Fate, Framing, Passing, SimNet};
+use highwater_sim_disk::{Delivery, Framing, InFlightMessage, SimNet};
 
 use crate::exec;
-use crate::plan::{Act, Astray, Message, Plan, Post, Step};
+use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step};
 use crate::process::{PEER_PORT, PORT};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
@@ -15,31 +15,31 @@ use crate::world::CLIENTS;
 
 /// Lengths in bytes of the handshakes that the connecting and the listening side send before their
 /// first frame. See `docs/format/peer.md`.
-const GREETINGS: (usize, usize) = (57 + 32, 57 + 33);
+const HANDSHAKE_LENS: (usize, usize) = (57 + 32, 57 + 33);
 
 /// The message kinds of peer replies. Replies may arrive in any order.
 const REPLIES: std::ops::Range<u8> = 64..128;
 
 /// The active message faults. Clones share the same state.
 #[derive(Clone)]
-pub struct Strays(Arc<Mutex<State>>);
+pub struct MessageFaults(Arc<Mutex<State>>);
 
 struct State {
     trace: Trace,
     marks: Marks,
-    all: Vec<Stray>,
+    all: Vec<ActiveFault>,
     /// API keys of in-flight client requests, by connection and correlation id. A response does not
     /// carry its API key.
-    asked: BTreeMap<(u16, i32), i16>,
+    in_flight: BTreeMap<(u16, i32), i16>,
 }
 
-struct Stray {
-    message: Message,
+struct ActiveFault {
+    message: MessageRule,
     from: Option<u8>,
     seen: u32,
 }
 
-impl Strays {
+impl MessageFaults {
     /// Installs message filters on `net`, only on the ports for which `plan` has message faults.
     /// Each injected fault is added to `trace` and counted in `marks`.
     pub fn new(plan: &Plan, net: &SimNet, trace: &Trace, marks: &Marks) -> Self {
@@ -47,46 +47,48 @@ impl Strays {
             trace: trace.clone(),
             marks: marks.clone(),
             all: Vec::new(),
-            asked: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
         })));
-        let has = |is_meant: fn(&Post) -> bool| {
+        let has = |is_meant: fn(&MessageKind) -> bool| {
             let is_hit =
-                |step: &Step| matches!(&step.act, Act::Messages(one) if is_meant(&one.post));
+                |step: &Step| matches!(&step.action, Action::Messages(one) if is_meant(&one.kind));
             plan.steps.iter().any(is_hit)
         };
-        if has(|post| matches!(post, Post::Peer(_))) {
+        if has(|post| matches!(post, MessageKind::Peer(_))) {
             let judged = strays.clone();
-            net.judge(Framing {
+            net.intercept(Framing {
                 port: PEER_PORT,
-                caller_greeting: GREETINGS.0,
-                listener_greeting: GREETINGS.1,
-                judge: Arc::new(move |passing: &Passing<'_>| {
-                    judged.lock().between_brokers(passing)
+                caller_greeting: HANDSHAKE_LENS.0,
+                listener_greeting: HANDSHAKE_LENS.1,
+                interceptor: Arc::new(move |passing: &InFlightMessage<'_>| {
+                    judged.lock().filter_peer_message(passing)
                 }),
             });
         }
-        if has(|post| !matches!(post, Post::Peer(_))) {
+        if has(|post| !matches!(post, MessageKind::Peer(_))) {
             let judged = strays.clone();
-            net.judge(Framing {
+            net.intercept(Framing {
                 port: PORT,
                 caller_greeting: 0,
                 listener_greeting: 0,
-                judge: Arc::new(move |passing: &Passing<'_>| judged.lock().of_client(passing)),
+                interceptor: Arc::new(move |passing: &InFlightMessage<'_>| {
+                    judged.lock().filter_client_message(passing)
+                }),
             });
         }
         strays
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no panic holds this lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 
     /// Activates a fault for the messages that match `message`. `from` limits it to one sending
     /// broker or, for client messages, to the broker that receives the request or sends the
     /// response.
-    pub fn add(&self, message: Message, from: Option<u8>) {
+    pub fn add(&self, message: MessageRule, from: Option<u8>) {
         let seen = 0;
-        self.lock().all.push(Stray {
+        self.lock().all.push(ActiveFault {
             message,
             from,
             seen,
@@ -94,29 +96,29 @@ impl Strays {
     }
 
     /// Ends all message faults.
-    pub fn end(&self) {
+    pub fn clear(&self) {
         self.lock().all.clear();
     }
 }
 
 impl State {
-    fn between_brokers(&mut self, passing: &Passing<'_>) -> Fate {
+    fn filter_peer_message(&mut self, passing: &InFlightMessage<'_>) -> Delivery {
         let Some(kind) = passing.message.first() else {
-            return Fate::Arrives;
+            return Delivery::Normal;
         };
-        match self.fate_of(Post::Peer(*kind), passing.from) {
-            None => Fate::Arrives,
-            Some(Astray::Lost) => Fate::Lost,
-            Some(Astray::Twice) => Fate::Twice,
-            Some(Astray::Late(by)) if REPLIES.contains(kind) => Fate::Overtaken(by),
-            Some(Astray::Late(by)) => Fate::Late(by),
+        match self.fault_for(MessageKind::Peer(*kind), passing.from) {
+            None => Delivery::Normal,
+            Some(MessageFault::Drop) => Delivery::Lost,
+            Some(MessageFault::Duplicate) => Delivery::Duplicated,
+            Some(MessageFault::Delay(by)) if REPLIES.contains(kind) => Delivery::Reordered(by),
+            Some(MessageFault::Delay(by)) => Delivery::Delayed(by),
         }
     }
 
     /// Decides what happens to a client request or response. A client connection delivers in order
     /// or breaks, so a lost message resets it. A duplicated request models a client retry; only the
     /// first response reaches the client.
-    fn of_client(&mut self, passing: &Passing<'_>) -> Fate {
+    fn filter_client_message(&mut self, passing: &InFlightMessage<'_>) -> Delivery {
         let is_request = passing.from == CLIENTS;
         // A request starts with its API key and version, a response with its correlation id.
         let number_at = if is_request { 4 } else { 0 };
@@ -125,51 +127,55 @@ impl State {
             passing.message.get(number_at..number_at + 4),
         );
         let (Some(key), Some(number)) = (key, number) else {
-            return Fate::Arrives;
+            return Delivery::Normal;
         };
         let number = i32::from_be_bytes(number.try_into().expect("four bytes"));
         let place = (passing.connection, number);
         let (post, broker) = if is_request {
-            (Post::Request(i16::from_be_bytes(*key)), passing.to)
+            (MessageKind::Request(i16::from_be_bytes(*key)), passing.to)
         } else {
-            let Some(api) = self.asked.remove(&place) else {
+            let Some(api) = self.in_flight.remove(&place) else {
                 // The second response to a duplicated request.
-                return Fate::Lost;
+                return Delivery::Lost;
             };
-            (Post::Answer(api), passing.from)
+            (MessageKind::Response(api), passing.from)
         };
-        let fate = self.fate_of(post, broker);
-        if let Post::Request(api) = post {
-            self.asked.insert(place, api);
+        let fate = self.fault_for(post, broker);
+        if let MessageKind::Request(api) = post {
+            self.in_flight.insert(place, api);
         }
         match fate {
-            None => Fate::Arrives,
-            Some(Astray::Lost) => Fate::Breaks,
-            Some(Astray::Twice) => Fate::Twice,
-            Some(Astray::Late(by)) => Fate::Late(by),
+            None => Delivery::Normal,
+            Some(MessageFault::Drop) => Delivery::Reset,
+            Some(MessageFault::Duplicate) => Delivery::Duplicated,
+            Some(MessageFault::Delay(by)) => Delivery::Delayed(by),
         }
     }
 
-    fn fate_of(&mut self, post: Post, from: u8) -> Option<Astray> {
-        let meant = |stray: &&mut Stray| {
-            stray.message.post == post && stray.from.is_none_or(|other| other == from)
+    fn fault_for(&mut self, post: MessageKind, from: u8) -> Option<MessageFault> {
+        let meant = |stray: &&mut ActiveFault| {
+            stray.message.kind == post && stray.from.is_none_or(|other| other == from)
         };
         let stray = self.all.iter_mut().find(meant)?;
         stray.seen += 1;
-        let Message {
-            after, count, fate, ..
+        let MessageRule {
+            after,
+            count,
+            fault: fate,
+            ..
         } = stray.message;
         if stray.seen <= after {
             return None;
         }
         if stray.seen >= after + count {
-            let is_due = |stray: &Stray| stray.seen < stray.message.after + stray.message.count;
+            let is_due =
+                |stray: &ActiveFault| stray.seen < stray.message.after + stray.message.count;
             self.all.retain(is_due);
         }
         self.marks.add(match fate {
-            Astray::Lost => "message.lost",
-            Astray::Twice => "message.duplicated",
-            Astray::Late(_) => "message.delayed",
+            MessageFault::Drop => "message.lost",
+            MessageFault::Duplicate => "message.duplicated",
+            MessageFault::Delay(_) => "message.delayed",
         });
         let what = format!("{post:?} of broker {from}: {fate:?}");
         self.trace.add(exec::now(), Event::Fault(what.into()));

@@ -33,7 +33,7 @@ pub enum Mutant {
 
 /// A scenario file, embedded at compile time.
 #[derive(Clone, Copy, Debug)]
-pub struct Story {
+pub struct ScenarioFile {
     /// The file name without its extension.
     pub name: &'static str,
     /// The file's content.
@@ -42,7 +42,7 @@ pub struct Story {
 
 macro_rules! planted {
     ($($mutant:expr => $name:literal,)*) => {
-        &[$(($mutant, Story {
+        &[$(($mutant, ScenarioFile {
             name: $name,
             text: include_str!(concat!("../../scenarios/", $name, ".toml")),
         })),*]
@@ -51,7 +51,7 @@ macro_rules! planted {
 
 /// Every planted bug, with the scenario that must detect it under at least one schedule. A fixed
 /// seed would be too fragile: any change to the random draws could make it miss the bug.
-const PLANTED: &[(Mutant, Story)] = planted! {
+const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::NoFsync => "power-loss/all-brokers",
     Mutant::NoDirSync => "power-loss/all-brokers",
     Mutant::IgnoreSyncError => "disk-faults/fsync-errors-on-all-brokers",
@@ -124,7 +124,7 @@ impl Mutant {
     }
 
     /// The scenario that must detect this bug.
-    pub fn story(self) -> Story {
+    pub fn scenario(self) -> ScenarioFile {
         let mut planted = PLANTED.iter();
         let (_, story) = planted
             .find(|(mutant, _)| *mutant == self)

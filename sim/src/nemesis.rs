@@ -12,11 +12,11 @@ use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::Disk;
 use highwater_sim_disk::Tear;
 
-use crate::corruption::{self, Damage, Files};
+use crate::corruption::{self, Corruption, Files};
 use crate::exec;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 use crate::node::{Node, Status};
-use crate::plan::{Fault, Strike};
+use crate::plan::{Fault, SequentialFault};
 use crate::trace::Event;
 use crate::workload::Workload;
 
@@ -30,33 +30,33 @@ const START_TURN: Duration = Duration::from_secs(1);
 const SETTLE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Timeout for a broker that cannot start to exit with an error.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
+const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of injected faults, by kind.
-pub type Strikes = BTreeMap<&'static str, u64>;
+pub type FaultCounts = BTreeMap<&'static str, u64>;
 
 /// Injects the plan's faults until the safety phase ends, and returns their counts by kind.
-pub async fn run(workload: &Rc<Workload>) -> Strikes {
-    if !workload.world.is_lone() {
+pub async fn run(workload: &Rc<Workload>) -> FaultCounts {
+    if !workload.cluster.is_single_node() {
         return storm::run(workload).await;
     }
-    let node = &workload.world.nodes()[0];
-    let mut strikes = Strikes::new();
+    let node = &workload.cluster.nodes()[0];
+    let mut strikes = FaultCounts::new();
     let until = exec::now() + workload.plan.safety;
-    for Strike { after, fault } in &workload.plan.strikes {
+    for SequentialFault { after, fault } in &workload.plan.sequential_faults {
         wait(workload, node, *after, until).await;
         if exec::now() >= until {
             break;
         }
         *strikes.entry(fault.kind()).or_default() += 1;
-        tell(workload, format!("{fault:?}"));
-        strike(workload, node, fault).await;
+        trace_fault(workload, format!("{fault:?}"));
+        inject(workload, node, fault).await;
     }
     wait(workload, node, until.saturating_sub(exec::now()), until).await;
     strikes
 }
 
-fn tell(workload: &Workload, what: String) {
+fn trace_fault(workload: &Workload, what: String) {
     workload.trace.add(exec::now(), Event::Fault(what.into()));
 }
 
@@ -66,7 +66,7 @@ async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration)
     while exec::now() < until {
         if let Status::Ended(_) = node.status() {
             exec::sleep(Duration::from_millis(100)).await;
-            start_again(workload, node);
+            restart(workload, node);
         }
         let left = until.saturating_sub(exec::now());
         exec::sleep(left.min(Duration::from_millis(50))).await;
@@ -74,20 +74,20 @@ async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration)
 }
 
 /// Restarts the process and records the exit of the previous one in the history.
-fn start_again(workload: &Workload, node: &Node) {
+fn restart(workload: &Workload, node: &Node) {
     workload.history.borrow_mut().deaths.push(exec::now());
     node.start();
 }
 
 fn lose_power(workload: &Workload, node: &Node, tear: Tear) {
-    workload.note_memory_lost(node.number());
+    workload.note_unsynced_lost(node.number());
     node.power_loss(tear);
     workload.history.borrow_mut().power_losses.push(exec::now());
 }
 
 /// Waits until all metadata changes are committed. Only then may a disk be lost.
-async fn settle(workload: &Workload) {
-    let is_busy = || (!workload.world.has_settled()).then_some(());
+async fn await_metadata_commit(workload: &Workload) {
+    let is_busy = || (!workload.cluster.is_metadata_committed()).then_some(());
     exec::wait(SETTLE_LIMIT, is_busy).await;
 }
 
@@ -102,16 +102,16 @@ async fn stop(node: &Node) {
 
 /// Checks that a broker with an unreadable quorum log fails to start, then replaces its disk with
 /// an empty one.
-async fn give_disk_up(workload: &Workload, node: &Node, spoilt: &[String]) {
+async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[String]) {
     let has_not_ended = || (!matches!(node.status(), Status::Ended(_))).then(|| node.status());
-    if let Some(status) = exec::wait(REFUSAL_LIMIT, has_not_ended).await {
+    if let Some(status) = exec::wait(FAILED_START_TIMEOUT, has_not_ended).await {
         let what = format!("broker {}: {status:?} with {spoilt:?}", node.number());
         let property = "fail-stop: a broker with an unreadable quorum log does not start";
         workload.fail(Failure::safety(property, what));
     }
     node.kill();
     node.replace_disk();
-    start_again(workload, node);
+    restart(workload, node);
 }
 
 /// Kills the process, calls `change`, and restarts the process after `down`. Returns the result of
@@ -125,7 +125,7 @@ async fn while_down<T>(
     node.kill();
     let changed = change();
     exec::sleep(down).await;
-    start_again(workload, node);
+    restart(workload, node);
     changed
 }
 
@@ -140,20 +140,20 @@ fn trusts_page_cache(node: &Node) -> bool {
 }
 
 /// Injects `fault` into `node` and returns when the fault has ended.
-async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
+async fn inject(workload: &Workload, node: &Node, fault: &Fault) {
     match fault {
         Fault::Kill { down } => {
             // The page cache outlives the process. The next process trusts it unless an fsync
             // failed or was slow.
             if !trusts_page_cache(node) {
-                workload.note_memory_lost(node.number());
+                workload.note_unsynced_lost(node.number());
             }
             while_down(workload, node, *down, || ()).await;
         }
         Fault::Power { down, tear } => {
             lose_power(workload, node, *tear);
             exec::sleep(*down).await;
-            start_again(workload, node);
+            restart(workload, node);
         }
         Fault::PowerAt {
             trap,
@@ -162,17 +162,17 @@ async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
             tear,
         } => {
             let until = exec::now() + *limit;
-            node.disk().set_trap(Some(trap.clone()));
-            while !node.disk().is_sprung() && exec::now() < until {
+            node.disk().set_crash_point(Some(trap.clone()));
+            while !node.disk().is_crash_point_reached() && exec::now() < until {
                 exec::sleep(Duration::from_millis(1)).await;
             }
-            if node.disk().is_sprung() {
+            if node.disk().is_crash_point_reached() {
                 workload.marks.add("workload.power-lost-at-step");
                 lose_power(workload, node, *tear);
                 exec::sleep(*down).await;
-                start_again(workload, node);
+                restart(workload, node);
             } else {
-                node.disk().set_trap(None);
+                node.disk().set_crash_point(None);
             }
         }
         Fault::Stop { down } => {
@@ -181,7 +181,7 @@ async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
             if !matches!(node.status(), Status::Ended(_)) {
                 node.kill();
             }
-            start_again(workload, node);
+            restart(workload, node);
         }
         Fault::Pause { lasts } => {
             node.pause();
@@ -189,32 +189,32 @@ async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
             node.resume();
         }
         Fault::Suspend { lasts } => {
-            let net = workload.world.net();
-            let others = || workload.world.senders_to(node.number());
-            others().for_each(|other| net.cut(other, node.number()));
+            let net = workload.cluster.net();
+            let others = || workload.cluster.senders_to(node.number());
+            others().for_each(|other| net.block(other, node.number()));
             node.suspend();
             exec::sleep(*lasts).await;
             node.wake_up();
-            others().for_each(|other| net.mend(other, node.number()));
+            others().for_each(|other| net.unblock(other, node.number()));
         }
-        Fault::ClockStep { by_ms } => node.weather().step_wall_ms(*by_ms),
+        Fault::ClockStep { by_ms } => node.machine_state().step_wall_ms(*by_ms),
         Fault::Reset => node.net().reset_connections(),
         Fault::Wipe { .. }
         | Fault::OldDisk { .. }
-        | Fault::LoseFront { .. }
-        | Fault::SwapFolders { .. }
-        | Fault::Damage { .. }
-        | Fault::Spoil { .. }
+        | Fault::LoseLogHead { .. }
+        | Fault::SwapDirs { .. }
+        | Fault::CorruptSegment { .. }
+        | Fault::UnreadableFiles { .. }
         | Fault::CorruptKv => change_disk(workload, node, fault).await,
         Fault::FailSyncs { .. }
-        | Fault::FillSyncs { .. }
+        | Fault::NoSpaceOnSync { .. }
         | Fault::FailDirSyncs { .. }
         | Fault::FailAppends { .. }
         | Fault::FailReads { .. }
         | Fault::Stall { .. }
         | Fault::Slow { .. }
         | Fault::Full { .. }
-        | Fault::FullPower { .. } => hamper_disk(workload, node, fault).await,
+        | Fault::FullPower { .. } => degrade_disk(workload, node, fault).await,
     }
 }
 
@@ -222,74 +222,80 @@ async fn strike(workload: &Workload, node: &Node, fault: &Fault) {
 async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
     match fault {
         Fault::Wipe { down } => {
-            workload.note_memory_lost(node.number());
+            workload.note_unsynced_lost(node.number());
             // The broker may just have sent an AlterIsr request that shrinks the ISR. It can still
             // take effect after the disk is gone.
-            workload.note_checkpoint_doubtful(node.number());
+            workload.note_checkpoint_unreliable(node.number());
             while_down(workload, node, *down, || node.replace_disk()).await;
         }
         Fault::OldDisk { down, .. } => {
-            workload.note_memory_lost(node.number());
-            while_down(workload, node, *down, || node.put_copy_back()).await;
+            workload.note_unsynced_lost(node.number());
+            while_down(workload, node, *down, || node.restore_disk_copy()).await;
         }
-        Fault::LoseFront { down } | Fault::SwapFolders { down } => {
+        Fault::LoseLogHead { down } | Fault::SwapDirs { down } => {
             stop(node).await;
             if matches!(node.status(), Status::Ended(_)) {
-                settle(workload).await;
+                await_metadata_commit(workload).await;
                 match fault {
-                    Fault::LoseFront { .. } => workload.world.lose_front(node.number()),
-                    _ => workload.world.swap_folders(node.number()),
+                    Fault::LoseLogHead { .. } => workload.cluster.lose_log_heads(node.number()),
+                    _ => workload.cluster.swap_dirs(node.number()),
                 }
             } else {
                 node.kill();
             }
             exec::sleep(*down).await;
-            start_again(workload, node);
+            restart(workload, node);
         }
-        // Skip unreadable segments after a checkpoint was corrupted: see `Fault::Spoil` below.
-        Fault::Damage {
-            how: Damage::Unreadable,
+        // Skip unreadable segments after a checkpoint was corrupted: see `Fault::UnreadableFiles` below.
+        Fault::CorruptSegment {
+            how: Corruption::Unreadable,
             ..
-        } if workload.history.borrow().blind.contains(&node.number()) => {}
-        Fault::Damage { how, down } => {
-            workload.note_memory_lost(node.number());
+        } if workload
+            .history
+            .borrow()
+            .corrupt_checkpoints
+            .contains(&node.number()) => {}
+        Fault::CorruptSegment { how, down } => {
+            workload.note_unsynced_lost(node.number());
             let damage = || {
                 let turn = match workload.plan.any_segment {
                     true => exec::now().as_micros() as usize,
                     false => 0,
                 };
-                workload.world.damage(node.number(), *how, turn);
+                workload.cluster.corrupt_segment(node.number(), *how, turn);
             };
             while_down(workload, node, *down, damage).await;
         }
         // Recovery needs the checkpoint to distinguish a torn tail from corruption in the middle of
         // a log, so checkpoints are not corrupted while a segment is.
-        Fault::Spoil { .. } if workload.world.has_damage(node.number()) => {}
-        Fault::Spoil { what, down } => {
-            workload.note_memory_lost(node.number());
-            workload.note_checkpoint_damaged(node.number());
-            let trims = |folder: &str| {
-                let place = Place::parse(folder);
-                place.is_some_and(|place| workload.plan.topics[usize::from(place.topic)].trims)
+        Fault::UnreadableFiles { .. } if workload.cluster.has_corruption(node.number()) => {}
+        Fault::UnreadableFiles { what, down } => {
+            workload.note_unsynced_lost(node.number());
+            workload.note_checkpoint_corrupt(node.number());
+            let trims = |dir: &str| {
+                let place = TopicPartition::parse(dir);
+                place.is_some_and(|place| {
+                    workload.plan.topics[usize::from(place.topic)].deletes_records
+                })
             };
             let spoil = || {
-                let spoilt = corruption::spoil(&node.disk().reboot(), *what, &trims);
+                let spoilt = corruption::make_unreadable(&node.disk().reboot(), *what, &trims);
                 node.log(format!("made unreadable: {spoilt:?}"));
                 spoilt
             };
             let spoilt = while_down(workload, node, *down, spoil).await;
             if *what == Files::Quorum && !spoilt.is_empty() {
-                give_disk_up(workload, node, &spoilt).await;
+                replace_unreadable_disk(workload, node, &spoilt).await;
             }
         }
         Fault::CorruptKv => {
-            workload.note_memory_lost(node.number());
+            workload.note_unsynced_lost(node.number());
             // Until the broker writes a new checkpoint, it cannot determine whether records lost in
             // a power loss had been fsynced.
-            workload.note_checkpoint_damaged(node.number());
+            workload.note_checkpoint_corrupt(node.number());
             let corrupt = || {
-                node.disk().corrupt_kv(crate::process::KV_FOLDER);
-                if !workload.world.has_damage(node.number()) {
+                node.disk().corrupt_kv(crate::process::KV_DIR);
+                if !workload.cluster.has_corruption(node.number()) {
                     // Keep the checkpoint intact if segments are corrupt: recovery needs it to
                     // distinguish corruption from a torn tail.
                     node.disk().corrupt("checkpoint", 20, 3);
@@ -302,17 +308,17 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
 }
 
 /// Injects a `fault` that makes the disk fail, slow down or fill up while the process runs.
-async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
+async fn degrade_disk(workload: &Workload, node: &Node, fault: &Fault) {
     match fault {
         Fault::FailSyncs { count } => {
             workload.note_failing_syncs(node.number());
             workload.history.borrow_mut().failed_syncs.push(exec::now());
             node.disk().fail_syncs(*count);
         }
-        Fault::FillSyncs { count } => {
+        Fault::NoSpaceOnSync { count } => {
             workload.note_failing_syncs(node.number());
             workload.history.borrow_mut().failed_syncs.push(exec::now());
-            node.disk().fill_syncs(*count);
+            node.disk().fail_syncs_disk_full(*count);
         }
         Fault::FailDirSyncs { count } => {
             workload.note_failing_syncs(node.number());
@@ -322,11 +328,11 @@ async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
         // A failed append or read may take a log offline. If the broker stops before the log has
         // recovered, the next startup may consider the log incomplete.
         Fault::FailAppends { count } => {
-            workload.note_checkpoint_doubtful(node.number());
+            workload.note_checkpoint_unreliable(node.number());
             node.disk().fail_appends(*count);
         }
         Fault::FailReads { count } => {
-            workload.note_checkpoint_doubtful(node.number());
+            workload.note_checkpoint_unreliable(node.number());
             node.disk().fail_reads(*count);
         }
         Fault::Stall { lasts } => {
@@ -349,7 +355,7 @@ async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
             lose_power(workload, node, *tear);
             // The power loss has freed space: fill the disk again.
             node.disk().set_free(*free);
-            start_again(workload, node);
+            restart(workload, node);
             wait(workload, node, *lasts / 2, Duration::MAX).await;
             node.disk().set_faults(|faults| faults.capacity = u64::MAX);
         }
@@ -362,10 +368,10 @@ async fn hamper_disk(workload: &Workload, node: &Node, fault: &Fault) {
 /// # Errors
 /// A liveness failure if a broker does not start in time.
 pub async fn heal(workload: &Workload) -> Result<(), Failure> {
-    tell(workload, "healing all faults".to_owned());
-    workload.world.heal_net();
-    for node in workload.world.nodes() {
-        node.weather().calm_down();
+    trace_fault(workload, "healing all faults".to_owned());
+    workload.cluster.heal_net();
+    for node in workload.cluster.nodes() {
+        node.machine_state().disable_buggify();
         node.device().heal(workload.plan.sync_mean);
         let disk = node.disk();
         disk.end_failures();
@@ -376,9 +382,9 @@ pub async fn heal(workload: &Workload) -> Result<(), Failure> {
         // Round robin, because a broker may be waiting for another one that must be restarted
         // first.
         let mut late = None;
-        for node in workload.world.nodes() {
+        for node in workload.cluster.nodes() {
             let turn = until.saturating_sub(exec::now()).min(START_TURN);
-            if !node.comes_up(turn).await {
+            if !node.wait_until_up(turn).await {
                 late = Some(node);
             }
         }
@@ -390,8 +396,8 @@ pub async fn heal(workload: &Workload) -> Result<(), Failure> {
             return Err(Failure::liveness(property, what));
         }
     }
-    if workload.plan.minority_goes {
-        minority::go(workload).await;
+    if workload.plan.minority_fails {
+        minority::fail_permanently(workload).await;
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::latency::Device;
 use crate::mutant::Mutant;
 use crate::plan::Plan;
 use crate::process;
-use crate::runtime::{Birth, Marks, SimRuntime, Weather, seed_of};
+use crate::runtime::{MachineState, Marks, ProcessEnv, SimRuntime, seed_of};
 use crate::trace::{Event, Trace};
 
 /// The broker that runs in a simulated process.
@@ -44,13 +44,13 @@ struct Inner {
     plan: Plan,
     net: SimNet,
     device: Device,
-    weather: Weather,
+    machine_state: MachineState,
     trace: Trace,
     marks: Marks,
     disk: Mutex<SimDisk>,
     copy: Mutex<Option<Image>>,
     /// The disk was replaced, and the broker has not been up since.
-    lacks_disk: Mutex<bool>,
+    disk_replaced: Mutex<bool>,
     status: Mutex<Status>,
     broker: Mutex<Option<SimBroker>>,
     stop: Mutex<Stop>,
@@ -60,8 +60,8 @@ struct Inner {
 /// Whether a shutdown was requested, and the waker of the task that waits for the request.
 #[derive(Default)]
 struct Stop {
-    asked: bool,
-    waits: Option<Waker>,
+    requested: bool,
+    waker: Option<Waker>,
 }
 
 impl Node {
@@ -104,12 +104,12 @@ impl Node {
             plan,
             net: net.machine(number),
             device,
-            weather: Weather::default(),
+            machine_state: MachineState::default(),
             trace,
             marks,
             disk: Mutex::new(disk),
             copy: Mutex::default(),
-            lacks_disk: Mutex::default(),
+            disk_replaced: Mutex::default(),
             status: Mutex::new(Status::Down),
             broker: Mutex::new(None),
             stop: Mutex::default(),
@@ -131,8 +131,8 @@ impl Node {
     }
 
     /// The state of the machine that outlives its processes.
-    pub fn weather(&self) -> &Weather {
-        &self.inner.weather
+    pub fn machine_state(&self) -> &MachineState {
+        &self.inner.machine_state
     }
 
     /// The disk handle of the latest process.
@@ -155,7 +155,7 @@ impl Node {
         lock(&self.inner.broker).clone()
     }
 
-    fn say(&self, what: String) {
+    fn trace_line(&self, what: String) {
         let node = self.inner.number;
         let what = what.into();
         self.inner
@@ -164,7 +164,7 @@ impl Node {
     }
 
     fn set(&self, status: Status) {
-        self.say(format!("{status:?}"));
+        self.trace_line(format!("{status:?}"));
         if status != Status::Up {
             let gone = lock(&self.inner.broker).take();
             drop(gone);
@@ -176,7 +176,7 @@ impl Node {
     pub fn start(&self) {
         self.inner.net.power_on();
         if lock(&self.inner.machine).is_some() {
-            self.plant();
+            self.apply_mutant();
         }
         // Set immediately, so that no other task also starts the process.
         *lock(&self.inner.status) = Status::Starting;
@@ -195,26 +195,26 @@ impl Node {
     }
 
     /// Corrupts the disk before a restart, if the plan's planted bug calls for it.
-    fn plant(&self) {
+    fn apply_mutant(&self) {
         let gone = match self.inner.plan.mutant {
             Some(Mutant::BitFlip) => false,
             Some(Mutant::SegmentGone) => true,
             _ => return,
         };
         let disk = self.disk().reboot();
-        let folder = (0..4)
+        let dir = (0..4)
             .map(|partition| format!("t0-{partition}"))
-            .find_map(|folder| {
-                let names = disk.list(&folder).ok()?;
+            .find_map(|dir| {
+                let names = disk.list(&dir).ok()?;
                 let number = |name: &str| name.strip_suffix(".msg")?.parse::<u64>().ok();
                 let segments = names
                     .into_iter()
                     .filter(|entry| number(&entry.name).is_some());
                 let last = segments.max_by_key(|entry| number(&entry.name))?;
-                (last.len > 300).then(|| (format!("{folder}/{}", last.name), last.len))
+                (last.len > 300).then(|| (format!("{dir}/{}", last.name), last.len))
             });
-        let Some((path, len)) = folder else { return };
-        self.say(format!("mutant: corrupted {path}"));
+        let Some((path, len)) = dir else { return };
+        self.trace_line(format!("mutant: corrupted {path}"));
         if gone {
             let _ = disk.remove(&path);
         } else {
@@ -232,13 +232,13 @@ impl Node {
             disk.clone()
         };
         let inner = &*self.inner;
-        let runtime = SimRuntime::new(Birth {
+        let runtime = SimRuntime::new(ProcessEnv {
             seed: inner.plan.seed,
             node: inner.number,
             disk,
             net: inner.net.clone(),
             clock: inner.plan.clock_of(inner.number),
-            weather: inner.weather.clone(),
+            machine_state: inner.machine_state.clone(),
             buggify: inner.plan.buggify,
             bug: inner.plan.mutant.and_then(Mutant::site),
             trace: inner.trace.clone(),
@@ -251,33 +251,33 @@ impl Node {
 
     /// Marks the process as up.
     pub fn set_up(&self, broker: &SimBroker) {
-        *lock(&self.inner.lacks_disk) = false;
+        *lock(&self.inner.disk_replaced) = false;
         *lock(&self.inner.broker) = Some(Arc::clone(broker));
         self.set(Status::Up);
     }
 
     /// Adds a line about the process or its machine to the trace.
     pub fn log(&self, line: String) {
-        self.say(line);
+        self.trace_line(line);
     }
 
     /// Requests a clean shutdown.
     pub fn stop(&self) {
         let mut stop = lock(&self.inner.stop);
-        stop.asked = true;
-        if let Some(waits) = stop.waits.take() {
+        stop.requested = true;
+        if let Some(waits) = stop.waker.take() {
             waits.wake();
         }
     }
 
     /// Completes when a shutdown is requested.
-    pub async fn is_asked_to_stop(&self) {
+    pub async fn stop_requested(&self) {
         poll_fn(|cx| {
             let mut stop = lock(&self.inner.stop);
-            if stop.asked {
+            if stop.requested {
                 return Poll::Ready(());
             }
-            stop.waits = Some(cx.waker().clone());
+            stop.waker = Some(cx.waker().clone());
             Poll::Pending
         })
         .await;
@@ -301,53 +301,53 @@ impl Node {
 
     /// Replaces the disk with an empty one. The machine must be down.
     pub fn replace_disk(&self) {
-        self.say("disk replaced with an empty one".to_owned());
-        *lock(&self.inner.lacks_disk) = true;
+        self.trace_line("disk replaced with an empty one".to_owned());
+        *lock(&self.inner.disk_replaced) = true;
         self.disk().wipe();
     }
 
     /// Whether the disk was replaced and the other brokers may not know it yet.
-    pub fn lacks_disk(&self) -> bool {
-        *lock(&self.inner.lacks_disk)
+    pub fn is_disk_replaced(&self) -> bool {
+        *lock(&self.inner.disk_replaced)
     }
 
-    /// Copies the disk, for [`Node::put_copy_back`].
+    /// Copies the disk, for [`Node::restore_disk_copy`].
     pub fn copy_disk(&self) {
         *lock(&self.inner.copy) = Some(self.disk().image());
     }
 
     /// Restores the disk from the copy, if there is one. The machine must be down.
-    pub fn put_copy_back(&self) {
+    pub fn restore_disk_copy(&self) {
         if let Some(copy) = lock(&self.inner.copy).take() {
-            self.say("disk restored from an old copy".to_owned());
-            *lock(&self.inner.lacks_disk) = true;
+            self.trace_line("disk restored from an old copy".to_owned());
+            *lock(&self.inner.disk_replaced) = true;
             self.disk().restore(copy);
         }
     }
 
     /// Pauses the process until [`Node::resume`]. The machine still receives network traffic.
     pub fn pause(&self) {
-        self.say("paused".to_owned());
+        self.trace_line("paused".to_owned());
         self.machine(Machine::pause);
     }
 
     /// Resumes a paused process.
     pub fn resume(&self) {
-        self.say("resumed".to_owned());
+        self.trace_line("resumed".to_owned());
         self.machine(Machine::resume);
     }
 
     /// Suspends the whole machine until [`Node::wake_up`]; its monotonic clock stops, too.
     pub fn suspend(&self) {
-        self.say("suspended".to_owned());
-        self.inner.weather.suspend(true);
+        self.trace_line("suspended".to_owned());
+        self.inner.machine_state.suspend(true);
         self.machine(Machine::pause);
     }
 
     /// Resumes a suspended machine.
     pub fn wake_up(&self) {
-        self.say("resumed from suspend".to_owned());
-        self.inner.weather.suspend(false);
+        self.trace_line("resumed from suspend".to_owned());
+        self.inner.machine_state.suspend(false);
         self.machine(Machine::resume);
     }
 
@@ -359,7 +359,7 @@ impl Node {
 
     /// Waits at most `limit` for the process to be up, restarting it if it exits. Returns whether
     /// it is up.
-    pub async fn comes_up(&self, limit: Duration) -> bool {
+    pub async fn wait_until_up(&self, limit: Duration) -> bool {
         let until = exec::now() + limit;
         while exec::now() < until {
             match self.status() {
@@ -379,5 +379,5 @@ impl Node {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no panic holds this lock")
+    mutex.lock().expect("the lock is not poisoned")
 }

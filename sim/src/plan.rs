@@ -12,13 +12,15 @@ use kafka_protocol::records::Compression;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use crate::history::Place;
+use crate::history::TopicPartition;
 use crate::mutant::Mutant;
 use crate::runtime::{Buggify, Clock};
 
 pub use cluster::kind;
-pub use fault::{Fault, Strike};
-pub use step::{Act, Astray, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who};
+pub use fault::{Fault, SequentialFault};
+pub use step::{
+    Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step, Target,
+};
 
 /// The first cluster seed. Lower seeds generate single-node runs.
 pub const CLUSTER_SEEDS: u64 = 1_000_000;
@@ -46,7 +48,7 @@ pub struct TopicPlan {
     /// The topic's `retention.bytes`, if set.
     pub retention_bytes: Option<u64>,
     /// Whether a client calls DeleteRecords on the topic.
-    pub trims: bool,
+    pub deletes_records: bool,
     /// The replication factor.
     pub replicas: u8,
     /// The topic's `min.insync.replicas`.
@@ -57,8 +59,8 @@ pub struct TopicPlan {
 
 impl TopicPlan {
     /// Whether the log start offset may advance, through DeleteRecords or retention.
-    pub fn shortens(&self) -> bool {
-        self.trims || self.retention_ms.is_some() || self.retention_bytes.is_some()
+    pub fn may_advance_log_start(&self) -> bool {
+        self.deletes_records || self.retention_ms.is_some() || self.retention_bytes.is_some()
     }
 }
 
@@ -85,7 +87,7 @@ pub struct ProducerPlan {
 
 /// The timeouts of a cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct Timeouts {
     /// `broker.session.timeout.ms`.
     pub session: Duration,
     /// `broker.heartbeat.interval.ms`.
@@ -102,7 +104,7 @@ pub struct Plan {
     /// Number of brokers.
     pub brokers: u8,
     /// The failure detection timeouts.
-    pub pace: Pace,
+    pub timeouts: Timeouts,
     /// Topics that exist for the whole run.
     pub topics: Vec<TopicPlan>,
     /// Producers.
@@ -118,21 +120,21 @@ pub struct Plan {
     /// Whether a client creates and deletes topics.
     pub churn: bool,
     /// Whether a client reassigns partitions.
-    pub moves: bool,
+    pub reassigns: bool,
     /// Whether producers write to any broker, which forwards to the leader (`forward_writes`).
     pub forwards: bool,
     /// Whether brokers and consumers have racks, and consumers fetch from a replica in their own
     /// rack (KIP-392).
     pub racks: bool,
     /// Whether a client keeps changing `min.insync.replicas`.
-    pub rules: bool,
+    pub alters_min_isr: bool,
     /// The faults of a single-node run, injected sequentially.
-    pub strikes: Vec<Strike>,
+    pub sequential_faults: Vec<SequentialFault>,
     /// The faults of a cluster run, each with its scheduled time.
     pub steps: Vec<Step>,
     /// Whether a minority of the brokers fails permanently after the faults, provided that the rest
     /// can operate without it.
-    pub minority_goes: bool,
+    pub minority_fails: bool,
     /// Whether corruption targets a random old segment. Otherwise it targets the oldest segment of
     /// the first log that has old segments, which scenarios rely on.
     pub any_segment: bool,
@@ -168,7 +170,7 @@ pub struct Plan {
     /// Size of the tail cache, in bytes.
     pub tail_bytes: usize,
     /// The longest allowed gap between two acknowledgements of a partition.
-    pub standstill_max: Option<Duration>,
+    pub unavailability_max: Option<Duration>,
     /// A planted bug.
     pub mutant: Option<Mutant>,
 }
@@ -178,7 +180,7 @@ impl Plan {
     pub fn draw(seed: u64) -> Self {
         match seed {
             0..CLUSTER_SEEDS => {
-                let mut plan = Self::draw_lone(seed);
+                let mut plan = Self::draw_single_node(seed);
                 plan.add_rare();
                 plan
             }
@@ -193,9 +195,9 @@ impl Plan {
     }
 
     /// All partitions of the topics that exist for the whole run.
-    pub fn places(&self) -> impl Iterator<Item = Place> {
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.iter().zip(0..).flat_map(|(plan, topic)| {
-            (0..plan.partitions).map(move |partition| Place { topic, partition })
+            (0..plan.partitions).map(move |partition| TopicPartition { topic, partition })
         })
     }
 }

@@ -14,7 +14,7 @@ use crate::plan::Plan;
 use crate::runtime::SimRuntime;
 
 /// The directory of the broker's index store.
-pub const KV_FOLDER: &str = "index";
+pub const KV_DIR: &str = "index";
 
 /// The client listener port of every broker.
 pub const PORT: u16 = 9092;
@@ -35,7 +35,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
     };
     runtime.spawn("serve", server.clone().serve(runtime.clone(), listener));
     node.set_up(server.broker());
-    node.is_asked_to_stop().await;
+    node.stop_requested().await;
     match server.stop().await {
         Ok(()) => "stopped cleanly".to_owned(),
         Err(error) => format!("stopped: {error}"),
@@ -63,9 +63,9 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
     ];
     if plan.brokers > 1 {
         pairs.extend([
-            ("broker.session.timeout.ms", ms(plan.pace.session)),
-            ("broker.heartbeat.interval.ms", ms(plan.pace.heartbeat)),
-            ("replica.lag.time.max.ms", ms(plan.pace.lag_max)),
+            ("broker.session.timeout.ms", ms(plan.timeouts.session)),
+            ("broker.heartbeat.interval.ms", ms(plan.timeouts.heartbeat)),
+            ("replica.lag.time.max.ms", ms(plan.timeouts.lag_max)),
             ("offsets.topic.replication.factor", replicas),
             ("log.scrub.interval.seconds", "2".to_owned()),
             ("forward_writes", plan.forwards.to_string()),

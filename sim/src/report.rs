@@ -15,12 +15,12 @@ pub fn line(text: &str) {
 /// Prints the property violation of a seed, if there is one.
 pub fn failure(outcome: &Outcome, mutant: Option<&str>) {
     let mutant = mutant.map_or(String::new(), |name| format!(" --mutant {name}"));
-    broken(outcome, &format!("replay --seed {}{mutant}", outcome.seed));
+    violation(outcome, &format!("replay --seed {}{mutant}", outcome.seed));
 }
 
 /// Prints a violation: the property, the details, the last events, and the command `again` that
 /// reproduces it.
-pub fn broken(outcome: &Outcome, again: &str) {
+pub fn violation(outcome: &Outcome, again: &str) {
     let Some(failure) = &outcome.failure else {
         return;
     };
@@ -33,7 +33,7 @@ pub fn broken(outcome: &Outcome, again: &str) {
         "seed {}: {what}: {}.",
         outcome.seed, failure.property
     ));
-    line(&format!("  detail: {}", failure.place));
+    line(&format!("  detail: {}", failure.detail));
     line(&format!(
         "  at {:.3} s of virtual time; last events:",
         outcome.virtual_time.as_secs_f64()
@@ -63,7 +63,7 @@ pub struct Totals {
     /// Virtual time of all runs.
     pub virtual_time: Duration,
     /// Injected faults, by kind.
-    pub strikes: BTreeMap<&'static str, u64>,
+    pub fault_counts: BTreeMap<&'static str, u64>,
     /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
     /// Records acknowledged.
@@ -81,11 +81,11 @@ impl Totals {
         self.virtual_time += outcome.virtual_time;
         self.acked += outcome.acked;
         self.read += outcome.read;
-        for (kind, count) in &outcome.strikes {
-            *self.strikes.entry(kind).or_default() += count;
+        for (kind, count) in &outcome.fault_counts {
+            *self.fault_counts.entry(kind).or_default() += count;
         }
         for (event, count) in outcome.events() {
-            if !outcome.strikes.contains_key(event) {
+            if !outcome.fault_counts.contains_key(event) {
                 *self.marks.entry(event).or_default() += count;
             }
         }
@@ -93,14 +93,14 @@ impl Totals {
 
     /// The coverage events that a batch of this size must hit but did not.
     pub fn unhit(&self) -> Vec<&'static str> {
-        let lone = self.seeds - self.clusters;
+        let single_node = self.seeds - self.clusters;
         let due = |events: &'static [&'static str], there: u64, seeds: u64| {
             let events = if there < seeds { &[] } else { events };
             let never = |event: &&&str| self.marks.get(**event).is_none_or(|n| *n == 0);
             events.iter().filter(never).copied()
         };
-        due(&SOMETIMES, lone, SOMETIMES_SEEDS)
-            .chain(due(&RARELY, lone, RARELY_SEEDS))
+        due(&SOMETIMES, single_node, SOMETIMES_SEEDS)
+            .chain(due(&RARELY, single_node, RARELY_SEEDS))
             .chain(due(&IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -108,7 +108,7 @@ impl Totals {
     /// Formats the summary, the last line of a batch's output.
     pub fn summary(&self, cpu: Duration) -> String {
         let faults: Vec<String> = self
-            .strikes
+            .fault_counts
             .iter()
             .map(|(kind, count)| format!("{kind} {count}"))
             .collect();

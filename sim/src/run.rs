@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use highwater_sim_disk::{DiskCounts, SimNet};
 
-use crate::check::{self, Evidence};
+use crate::check::{self, CheckInput};
 use crate::exec::{self, VirtualTime};
 use crate::history::Failure;
 use crate::mutant::Mutant;
-use crate::nemesis::{self, Strikes};
+use crate::nemesis::{self, FaultCounts};
 use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
 use crate::workload::{Phase, Workload};
-use crate::world::World;
+use crate::world::SimCluster;
 use crate::{converge, watch};
 
 /// The virtual time after which a run fails. No healthy run comes close.
@@ -59,7 +59,7 @@ pub struct Outcome {
     /// The last events.
     pub last: Vec<String>,
     /// Injected faults, by kind.
-    pub strikes: Strikes,
+    pub fault_counts: FaultCounts,
     /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
     /// The counters of all disks, summed.
@@ -77,10 +77,10 @@ impl Outcome {
         let counted = [
             ("disk.lossy-power-loss", disk.lossy_power_losses),
             ("disk.sync-failed", disk.syncs_failed),
-            ("disk.rejected-full", disk.refused_full),
+            ("disk.rejected-full", disk.rejected_full),
             ("disk.read-failed", disk.reads_failed),
         ];
-        let both = self.marks.iter().chain(&self.strikes);
+        let both = self.marks.iter().chain(&self.fault_counts);
         both.map(|(event, count)| (*event, *count)).chain(counted)
     }
 }
@@ -106,7 +106,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
     let builder = std::thread::Builder::new().name(format!("seed {seed}"));
     let thread = builder.spawn(move || {
         crate::panic::catch_into(message);
-        let outcome = exec::run(seed, VIRTUAL_LIMIT, world(plan, inner));
+        let outcome = exec::run(seed, VIRTUAL_LIMIT, simulate(plan, inner));
         let _ = done.send(outcome);
     });
     let thread = thread.expect("the OS can spawn another thread");
@@ -122,12 +122,12 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
             let _ = thread.join();
             let why = panicked.lock().expect("set once").take();
             let why = why.unwrap_or_else(|| "a panic without a message".to_owned());
-            lost(seed, trace, Failure::safety("no panics", why))
+            aborted(seed, trace, Failure::safety("no panics", why))
         }
         Err(mpsc::RecvTimeoutError::Timeout) => {
             let what =
                 format!("no event for {WALL_LIMIT:?} of real time; the run's thread is abandoned");
-            lost(
+            aborted(
                 seed,
                 trace,
                 Failure::liveness("termination: the run finishes", what),
@@ -153,7 +153,7 @@ fn watch(
 }
 
 /// The outcome of a run that panicked or hung.
-fn lost(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
+fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
     Outcome {
         seed,
         failure: Some(failure),
@@ -161,7 +161,7 @@ fn lost(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
         hash: trace.hash(),
         events: trace.count(),
         last: trace.last(40),
-        strikes: Strikes::new(),
+        fault_counts: FaultCounts::new(),
         marks: BTreeMap::new(),
         disk: DiskCounts::default(),
         acked: 0,
@@ -186,21 +186,21 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
     );
     let node = |number| Node::new(number, plan.clone(), &net, trace.clone(), marks.clone());
     let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
-    let world = Rc::new(World::new(&plan, nodes, net, trace, marks));
+    let world = Rc::new(SimCluster::new(&plan, nodes, net, trace, marks));
     Workload::new(plan, world, trace.clone(), marks.clone())
 }
 
-async fn world(plan: Plan, trace: Trace) -> Outcome {
+async fn simulate(plan: Plan, trace: Trace) -> Outcome {
     let (seed, marks) = (plan.seed, Marks::default());
     let workload = build(plan, &trace, &marks);
-    let world = Rc::clone(&workload.world);
+    let world = Rc::clone(&workload.cluster);
     let judged = phases(&workload).await;
     let (strikes, failure) = match judged {
         Ok((strikes, failure)) => (strikes, failure),
-        Err(failure) => (Strikes::new(), Some(failure)),
+        Err(failure) => (FaultCounts::new(), Some(failure)),
     };
     if let Some(failure) = &failure {
-        let what = format!("VIOLATION: {}: {}", failure.property, failure.place);
+        let what = format!("VIOLATION: {}: {}", failure.property, failure.detail);
         trace.add(exec::now(), Event::Fault(what.into()));
         trace.freeze();
     }
@@ -218,7 +218,7 @@ async fn world(plan: Plan, trace: Trace) -> Outcome {
         hash: 0,
         events: 0,
         last: Vec::new(),
-        strikes,
+        fault_counts: strikes,
         marks: marks.counts(),
         disk,
         acked: history.acked,
@@ -234,7 +234,7 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
         sum.power_losses += one.power_losses;
         sum.lossy_power_losses += one.lossy_power_losses;
         sum.syncs_failed += one.syncs_failed;
-        sum.refused_full += one.refused_full;
+        sum.rejected_full += one.rejected_full;
         sum.fetches += one.fetches;
         sum.reads_failed += one.reads_failed;
         sum.appends_failed += one.appends_failed;
@@ -244,20 +244,20 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
 }
 
 /// Runs the phases in order: startup, faults, healing, liveness checks, final checks.
-async fn phases(workload: &Rc<Workload>) -> Result<(Strikes, Option<Failure>), Failure> {
+async fn phases(workload: &Rc<Workload>) -> Result<(FaultCounts, Option<Failure>), Failure> {
     start_brokers(workload).await?;
     workload.set_up().await?;
     workload.start();
-    let is_lone = workload.world.is_lone();
-    if !is_lone {
+    let is_single_node = workload.cluster.is_single_node();
+    if !is_single_node {
         exec::spawn(watch::run(Rc::clone(workload)));
     }
     let strikes = nemesis::run(workload).await;
-    if let Some(seen) = workload.broken() {
+    if let Some(seen) = workload.first_violation() {
         return Ok((strikes, Some(seen)));
     }
-    let failure = afterwards(workload, is_lone).await.err();
-    Ok((strikes, workload.broken().or(failure)))
+    let failure = heal_and_check(workload, is_single_node).await.err();
+    Ok((strikes, workload.first_violation().or(failure)))
 }
 
 /// Starts every broker on its empty disk.
@@ -265,10 +265,10 @@ async fn phases(workload: &Rc<Workload>) -> Result<(Strikes, Option<Failure>), F
 /// # Errors
 /// A liveness failure if a broker is not up within 30 s.
 pub(crate) async fn start_brokers(workload: &Workload) -> Result<(), Failure> {
-    let nodes = workload.world.nodes();
+    let nodes = workload.cluster.nodes();
     nodes.iter().for_each(Node::start);
     for node in nodes {
-        if !node.comes_up(Duration::from_secs(30)).await {
+        if !node.wait_until_up(Duration::from_secs(30)).await {
             let what = format!("broker {}: {:?}", node.number(), node.status());
             return Err(Failure::liveness(
                 "startup: a broker starts on an empty disk",
@@ -280,20 +280,20 @@ pub(crate) async fn start_brokers(workload: &Workload) -> Result<(), Failure> {
 }
 
 /// Ends the faults and checks that the cluster recovers and that every property holds.
-async fn afterwards(workload: &Rc<Workload>, is_lone: bool) -> Result<(), Failure> {
+async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result<(), Failure> {
     nemesis::heal(workload).await?;
-    workload.settles.set(true);
-    if !is_lone {
+    workload.reassignments_stopped.set(true);
+    if !is_single_node {
         workload.probe().await?;
-        converge::whole(workload).await?;
+        converge::await_full_isr(workload).await?;
     }
     workload.phase.set(Phase::Drain);
     let until = exec::now() + DRAIN_LIMIT;
-    let is_busy = || !workload.busy.borrow().is_empty() && workload.broken().is_none();
+    let is_busy = || !workload.busy.borrow().is_empty() && workload.first_violation().is_none();
     while is_busy() && exec::now() < until {
         exec::sleep(Duration::from_millis(50)).await;
     }
-    if let Some(seen) = workload.broken() {
+    if let Some(seen) = workload.first_violation() {
         return Err(seen);
     }
     let busy = workload.busy.borrow().clone();
@@ -302,18 +302,18 @@ async fn afterwards(workload: &Rc<Workload>, is_lone: bool) -> Result<(), Failur
         let property = "progress: clients finish their pending work after the faults end";
         return Err(Failure::liveness(property, what));
     }
-    if !is_lone {
-        converge::equal(workload).await?;
+    if !is_single_node {
+        converge::await_equal_replicas(workload).await?;
     }
     let finals = workload.read_back().await?;
     let history = workload.history.borrow();
-    let evidence = Evidence {
+    let evidence = CheckInput {
         plan: &workload.plan,
         history: &history,
-        finals: &finals,
+        final_state: &finals,
     };
     let mut failures = check::all(&evidence);
-    for node in workload.world.nodes() {
+    for node in workload.cluster.nodes() {
         let violations = node.disk().take_violations().into_iter();
         let property = "disk contract: the broker uses the disk API correctly";
         failures.extend(violations.map(|violation| Failure::safety(property, violation)));

@@ -18,7 +18,7 @@ use crate::trace::{Event, Trace};
 const WALL_MS: i64 = 1_767_225_600_000;
 
 /// How many occurrences of each mark the trace of a run shows.
-const MARKS_TOLD: u64 = 20;
+const MARKS_TRACED_MAX: u64 = 20;
 
 /// The runtime of one simulated process. Clones share the same state.
 #[derive(Clone)]
@@ -73,15 +73,15 @@ struct Suspended {
 
 /// Machine state other than the disk that outlives a process. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct Weather {
+pub struct MachineState {
     suspended: Arc<Mutex<Suspended>>,
     /// The injected wall clock offset, in milliseconds.
     stepped_ms: Arc<AtomicI64>,
     /// Set when the faults end. Disables all buggify sites.
-    calm: Arc<AtomicBool>,
+    buggify_disabled: Arc<AtomicBool>,
 }
 
-impl Weather {
+impl MachineState {
     /// Sets the wall clock to `to` milliseconds ahead of its original time.
     pub fn step_wall_ms(&self, to: i64) {
         self.stepped_ms.store(to, Ordering::Relaxed);
@@ -104,13 +104,13 @@ impl Weather {
     }
 
     /// Disables all buggify sites.
-    pub fn calm_down(&self) {
-        self.calm.store(true, Ordering::Relaxed);
+    pub fn disable_buggify(&self) {
+        self.buggify_disabled.store(true, Ordering::Relaxed);
     }
 }
 
 /// The environment of a new process.
-pub struct Birth {
+pub struct ProcessEnv {
     /// The seed of the run.
     pub seed: u64,
     /// The machine's number.
@@ -122,7 +122,7 @@ pub struct Birth {
     /// The machine's clock.
     pub clock: Clock,
     /// The state of the machine, which may change while the process runs.
-    pub weather: Weather,
+    pub machine_state: MachineState,
     /// How often the engine takes unlikely paths.
     pub buggify: Buggify,
     /// The site of a planted bug in the engine.
@@ -134,7 +134,7 @@ pub struct Birth {
 }
 
 struct Process {
-    birth: Birth,
+    env: ProcessEnv,
     seed: u64,
     /// The process's start time, in virtual time excluding suspends.
     started: Duration,
@@ -168,12 +168,12 @@ pub fn seed_of(seed: u64, node: u8) -> u64 {
 
 impl SimRuntime {
     /// Creates the runtime of a process that starts now.
-    pub fn new(birth: Birth) -> Self {
+    pub fn new(birth: ProcessEnv) -> Self {
         let start = birth.disk.incarnation().wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let process = Process {
             seed: seed_of(birth.seed, birth.node).wrapping_add(start),
-            started: birth.weather.awake(),
-            birth,
+            started: birth.machine_state.awake(),
+            env: birth,
             draws: Mutex::new(BTreeMap::new()),
             sites: Mutex::new(BTreeMap::new()),
         };
@@ -182,8 +182,8 @@ impl SimRuntime {
         }
     }
 
-    fn born(&self) -> &Birth {
-        &self.process.birth
+    fn env(&self) -> &ProcessEnv {
+        &self.process.env
     }
 }
 
@@ -193,29 +193,33 @@ impl Runtime for SimRuntime {
     type Kv = SimKv;
 
     fn net(&self) -> &SimNet {
-        &self.born().net
+        &self.env().net
     }
 
     fn disk(&self) -> &SimDisk {
-        &self.born().disk
+        &self.env().disk
     }
 
-    fn open_kv(&self, folder: &str) -> Result<SimKv, KvError> {
-        SimKv::open(&self.born().disk, folder)
+    fn open_kv(&self, dir: &str) -> Result<SimKv, KvError> {
+        SimKv::open(&self.env().disk, dir)
     }
 
-    fn destroy_kv(&self, folder: &str) -> Result<(), KvError> {
-        SimKv::destroy(&self.born().disk, folder)
+    fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
+        SimKv::destroy(&self.env().disk, dir)
     }
 
     fn mono(&self) -> Duration {
-        let Birth { clock, weather, .. } = self.born();
+        let ProcessEnv {
+            clock,
+            machine_state: weather,
+            ..
+        } = self.env();
         clock.seen(weather.awake() - self.process.started)
     }
 
     fn wall_ms(&self) -> i64 {
-        let clock = self.born().clock;
-        let stepped_ms = self.born().weather.stepped_ms.load(Ordering::Relaxed);
+        let clock = self.env().clock;
+        let stepped_ms = self.env().machine_state.stepped_ms.load(Ordering::Relaxed);
         WALL_MS + clock.offset_ms + stepped_ms + clock.seen(exec::now()).as_millis() as i64
     }
 
@@ -229,8 +233,8 @@ impl Runtime for SimRuntime {
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
         let (real, weather) = (
-            self.born().clock.real(duration),
-            self.born().weather.clone(),
+            self.env().clock.real(duration),
+            self.env().machine_state.clone(),
         );
         let (until, timer) = (weather.awake() + real, exec::sleep(real));
         async move {
@@ -250,21 +254,27 @@ impl Runtime for SimRuntime {
     }
 
     fn log(&self, line: std::fmt::Arguments<'_>) {
-        let Birth { node, trace, .. } = self.born();
+        let ProcessEnv { node, trace, .. } = self.env();
         let what = line.to_string().into();
         trace.add(exec::now(), Event::Broker { node: *node, what });
     }
 
     fn incarnation(&self) -> u64 {
-        self.born().disk.incarnation()
+        self.env().disk.incarnation()
     }
 
     fn buggify(&self, site: &'static str) -> bool {
         if site.starts_with("bug.") {
-            return self.born().bug == Some(site);
+            return self.env().bug == Some(site);
         }
-        let fire = self.born().buggify.fire_permille;
-        if fire == 0 || self.born().weather.calm.load(Ordering::Relaxed) {
+        let fire = self.env().buggify.fire_permille;
+        if fire == 0
+            || self
+                .env()
+                .machine_state
+                .buggify_disabled
+                .load(Ordering::Relaxed)
+        {
             return false;
         }
         let mut sites = self.process.sites.lock().expect("drawing never panics");
@@ -277,10 +287,10 @@ impl Runtime for SimRuntime {
 
     fn mark(&self, event: &'static str) {
         // Some events are frequent, so the trace shows only the first occurrences of each.
-        let Birth {
+        let ProcessEnv {
             node, marks, trace, ..
-        } = self.born();
-        if marks.add(event) <= MARKS_TOLD {
+        } = self.env();
+        if marks.add(event) <= MARKS_TRACED_MAX {
             trace.add(exec::now(), Event::Mark { node: *node, event });
         }
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use highwater_sim_disk::Tear;
 use kafka_protocol::records::Compression;
 
-use crate::history::Place;
-use crate::plan::{Durability, Pace, Plan, ProducerPlan, TopicPlan};
+use crate::history::TopicPartition;
+use crate::plan::{Durability, Plan, ProducerPlan, Timeouts, TopicPlan};
 use crate::runtime::{Buggify, Clock};
 
 use fields::Fields;
@@ -54,7 +54,7 @@ impl Scenario {
         let title = file.text("title")?.ok_or("the scenario has no title")?;
         let empty = toml::Table::new();
         let cluster = file.table("cluster")?;
-        let mut plan = calm(&cluster.unwrap_or_else(|| Fields::new("cluster", &empty)))?;
+        let mut plan = base_plan(&cluster.unwrap_or_else(|| Fields::new("cluster", &empty)))?;
         plan.safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
         plan.producers.clear();
         for client in file.tables("client")? {
@@ -63,7 +63,7 @@ impl Scenario {
         for step in file.tables("at")? {
             plan.steps.push(steps::step(&step)?);
         }
-        plan.minority_goes = match file.text("heal")?.as_deref() {
+        plan.minority_fails = match file.text("heal")?.as_deref() {
             None | Some("all") => false,
             Some("majority") => true,
             Some(other) => return Err(format!("heal = {other:?}: expected all or majority")),
@@ -77,7 +77,7 @@ impl Scenario {
         }
         let expect = file.table("expect")?;
         if let Some(expect) = &expect {
-            plan.standstill_max = expect.time("max_unavailable")?;
+            plan.unavailability_max = expect.time("max_unavailable")?;
         }
         let events = |key| match &expect {
             Some(expect) => expect.texts(key),
@@ -106,7 +106,7 @@ impl Scenario {
 }
 
 /// Builds a plan without clients or faults from the `[cluster]` table.
-fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
+fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
     let half_open = cluster.flag("half_open")?.unwrap_or(false);
     let cache_reverts = match cluster.text("cache")?.as_deref() {
         None | Some("keeps") => false,
@@ -139,7 +139,7 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
             .time("retention")?
             .map(|time| time.as_millis() as u64),
         retention_bytes: cluster.number("retention_bytes")?,
-        trims: false,
+        deletes_records: false,
         replicas: number("replicas", 3)? as u8,
         min_in_sync: number("min_isr", 2)? as u8,
         unclean: cluster.flag("unclean")?.unwrap_or(false),
@@ -153,7 +153,7 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
     let plan = Plan {
         seed: 0,
         brokers,
-        pace: Pace {
+        timeouts: Timeouts {
             session: time("session", 600)?,
             heartbeat: time("heartbeat", 100)?,
             lag_max: time("lag", 800)?,
@@ -165,13 +165,13 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
         members: 0,
         recreate: false,
         churn: false,
-        moves: false,
-        rules: false,
+        reassigns: false,
+        alters_min_isr: false,
         forwards: cluster.flag("forward_writes")?.unwrap_or(false),
         racks: cluster.flag("racks")?.unwrap_or(false),
-        strikes: Vec::new(),
+        sequential_faults: Vec::new(),
         steps: Vec::new(),
-        minority_goes: false,
+        minority_fails: false,
         any_segment: false,
         safety: Duration::ZERO,
         sync_mean: time("sync", 4)?,
@@ -188,7 +188,7 @@ fn calm(cluster: &Fields<'_>) -> Result<Plan, String> {
         flush: time("flush", 500)?,
         checkpoint: Duration::from_millis(500),
         tail_bytes: 10_000,
-        standstill_max: None,
+        unavailability_max: None,
         mutant: None,
     };
     cluster.done()?;
@@ -230,10 +230,10 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
         "admin" => plan.churn = true,
-        "reassign" => plan.moves = true,
-        "alter-min-isr" => plan.rules = true,
+        "reassign" => plan.reassigns = true,
+        "alter-min-isr" => plan.alters_min_isr = true,
         "recreate" => plan.recreate = true,
-        "delete-records" => plan.topics[0].trims = true,
+        "delete-records" => plan.topics[0].deletes_records = true,
         other => {
             let kinds = [
                 "producer",
@@ -253,8 +253,8 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
 }
 
 /// Parses a partition name such as `t0-2`.
-fn place(text: &str) -> Result<Place, String> {
-    Place::parse(text)
+fn parse_partition(text: &str) -> Result<TopicPartition, String> {
+    TopicPartition::parse(text)
         .ok_or_else(|| format!("{text:?} is not a partition: expected t0-0, t0-1 and so on"))
 }
 
@@ -289,9 +289,9 @@ mod tests {
         assert!(count >= 12, "{count} scenarios");
     }
 
-    /// The concatenated content of all Rust files under `folder`.
-    fn sources(folder: &Path) -> String {
-        let files = std::fs::read_dir(folder).expect("the directory exists");
+    /// The concatenated content of all Rust files under `dir`.
+    fn sources(dir: &Path) -> String {
+        let files = std::fs::read_dir(dir).expect("the directory exists");
         let paths = files.map(|file| file.expect("it can be listed").path());
         let texts = paths.map(|path| match path.extension() {
             _ if path.is_dir() => sources(&path),

@@ -7,22 +7,22 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_runtime::task::first;
+use highwater_runtime::task::select_biased;
 use highwater_sim_disk::Tear;
 use highwater_types::TopicId;
 
 use self::replica::Replica;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 use crate::node::Node;
-use crate::plan::{Plan, Who};
+use crate::plan::{Plan, Target};
 use crate::run::{build, start_brokers};
 use crate::runtime::Marks;
 use crate::trace::Trace;
-use crate::workload::{Asks, Single, Workload};
+use crate::workload::{Acks, SingleProducer, Workload};
 use crate::{converge, exec};
 
 /// The partition that the script writes to.
-const PLACE: Place = Place {
+const PARTITION: TopicPartition = TopicPartition {
     topic: 0,
     partition: 0,
 };
@@ -31,7 +31,7 @@ const PLACE: Place = Place {
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Timeout for each step, such as electing a new leader or the followers catching up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The replicas by role. Which broker has which role differs between schedules.
 pub const REPLICAS: [&str; 3] = ["old_leader", "new_leader", "follower"];
@@ -53,61 +53,63 @@ pub struct Logs {
 ///
 /// # Panics
 /// If a broker panics.
-pub fn cut_off_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
+pub fn isolate_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
     // On a thread of its own: thread-local state must not leak from one run into the next.
-    let story = move || exec::run(plan.seed, LIMIT, tell(plan, power_fails));
+    let story = move || exec::run(plan.seed, LIMIT, simulate(plan, power_fails));
     let thread = std::thread::spawn(story);
     thread.join().expect("no broker panics")
 }
 
-async fn tell(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
+async fn simulate(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
     let workload = build(plan, &Trace::new(false), &Marks::default());
-    let logs = cut_off(&workload, power_fails).await;
+    let logs = run_failover(&workload, power_fails).await;
     // Kill all processes; otherwise their memory would never be freed.
-    workload.world.nodes().iter().for_each(Node::kill);
+    workload.cluster.nodes().iter().for_each(Node::kill);
     exec::sleep(Duration::from_secs(3)).await;
     logs
 }
 
-async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Failure> {
-    let world = &workload.world;
+async fn run_failover(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Failure> {
+    let world = &workload.cluster;
     let nobody = |what: &str| {
         Failure::liveness("progress: the scripted failover completes", what.to_owned())
     };
     start_brokers(workload).await?;
     workload.set_up().await?;
-    converge::whole(workload).await?;
+    converge::await_full_isr(workload).await?;
     // A quorum of two voters could not go on without one of them.
-    if exec::wait(PATIENCE, || (world.voters().len() < 3).then_some(()))
+    if exec::wait(STEP_TIMEOUT, || (world.voters().len() < 3).then_some(()))
         .await
         .is_some()
     {
         return Err(nobody("not all brokers are voters"));
     }
-    let mut producer = Single::new(workload, "producer", 1);
+    let mut producer = SingleProducer::new(workload, "producer", 1);
     write(workload, &mut producer, &["one", "two"]).await?;
-    converge::equal(workload).await?;
+    converge::await_equal_replicas(workload).await?;
 
-    let leader = || world.find(Who::Leader(PLACE));
+    let leader = || world.resolve(Target::Leader(PARTITION));
     let old = leader().ok_or_else(|| nobody("the partition has no leader"))?;
     let others: Vec<u8> = (1..=3).filter(|node| *node != old).collect();
     for other in &others {
-        world.net().cut(old, *other);
-        world.net().cut(*other, old);
+        world.net().block(old, *other);
+        world.net().block(*other, old);
     }
     for value in ["only here: one", "only here: two"] {
-        let told = producer.write(PLACE, Some(old), Asks::Leader, value).await;
+        let told = producer
+            .write(PARTITION, Some(old), Acks::Leader, value)
+            .await;
         if told != Ok(0) {
             return Err(nobody(&format!("{value:?} was rejected: {told:?}")));
         }
     }
     if power_fails {
         world.node(old).device().stall(LIMIT);
-        let unsynced = producer.write(PLACE, Some(old), Asks::Leader, "never fsynced");
-        let _ = first(unsynced, exec::sleep(Duration::from_millis(50))).await;
+        let unsynced = producer.write(PARTITION, Some(old), Acks::Leader, "never fsynced");
+        let _ = select_biased(unsynced, exec::sleep(Duration::from_millis(50))).await;
     }
     let deposed = || leader().is_none_or(|now| now == old);
-    if exec::wait(PATIENCE, || deposed().then_some(()))
+    if exec::wait(STEP_TIMEOUT, || deposed().then_some(()))
         .await
         .is_some()
     {
@@ -115,7 +117,7 @@ async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Fai
     }
     write(workload, &mut producer, &["three", "four"]).await?;
     let survivors = || differ(workload, &others);
-    if let Some(what) = exec::wait(PATIENCE, survivors).await {
+    if let Some(what) = exec::wait(STEP_TIMEOUT, survivors).await {
         return Err(nobody(&what));
     }
 
@@ -130,8 +132,8 @@ async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Fai
         node.start();
     }
     world.heal_net();
-    converge::whole(workload).await?;
-    converge::equal(workload).await?;
+    converge::await_full_isr(workload).await?;
+    converge::await_equal_replicas(workload).await?;
     let healed = logs(workload, old);
     Ok(Logs { fenced, healed })
 }
@@ -139,16 +141,16 @@ async fn cut_off(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Fai
 /// Writes until each of `values` is acknowledged.
 async fn write(
     workload: &Workload,
-    producer: &mut Single,
+    producer: &mut SingleProducer,
     values: &[&'static str],
 ) -> Result<(), Failure> {
     for value in values {
-        let until = exec::now() + PATIENCE;
+        let until = exec::now() + STEP_TIMEOUT;
         loop {
             // A rejected record was not written. A record without a response may have been, and the
             // retry then duplicates it.
-            let leader = workload.world.find(Who::Leader(PLACE));
-            match producer.write(PLACE, leader, Asks::All, *value).await {
+            let leader = workload.cluster.resolve(Target::Leader(PARTITION));
+            match producer.write(PARTITION, leader, Acks::All, *value).await {
                 Ok(0) => break,
                 told if exec::now() >= until => {
                     let what = format!("{value:?}: {told:?}");
@@ -168,7 +170,7 @@ async fn write(
 /// end.
 fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     let all = nodes.iter().map(|node| {
-        let broker = workload.world.node(*node).broker()?;
+        let broker = workload.cluster.node(*node).broker()?;
         let offsets = broker.catalog().with_key(key(workload)?)?.offsets();
         Some((offsets.high_watermark, offsets.end))
     });
@@ -178,13 +180,13 @@ fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
 }
 
 fn key(workload: &Workload) -> Option<(TopicId, u32)> {
-    let truth = workload.world.truth()?;
-    Some((truth.topic(&PLACE.topic_name())?.id, 0))
+    let truth = workload.cluster.latest_metadata()?;
+    Some((truth.topic(&PARTITION.topic_name())?.id, 0))
 }
 
 /// Dumps each replica, in the order of [`REPLICAS`].
 fn logs(workload: &Workload, old: u8) -> Vec<String> {
-    let leads = workload.world.find(Who::Leader(PLACE));
+    let leads = workload.cluster.resolve(Target::Leader(PARTITION));
     let mut nodes = [1, 2, 3];
     nodes.sort_by_key(|node| (*node != old, Some(*node) != leads));
     let replicas = nodes.map(|node| Replica::read(workload, node).expect("the broker is up"));

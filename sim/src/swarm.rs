@@ -14,7 +14,7 @@ use crate::scenario::Scenario;
 const FAILURES_MAX: u64 = 8;
 
 /// One seed in this many is rerun in a subprocess to check determinism.
-const TWIN_EVERY: u64 = 20;
+const DETERMINISM_CHECK_EVERY: u64 = 20;
 
 /// Number of seeds between progress lines.
 const PROGRESS_EVERY: u64 = 1_000;
@@ -56,7 +56,9 @@ pub fn swarm(batch: Batch) -> u8 {
                         },
                     );
                     count(&totals, &outcome, batch);
-                    if seed % TWIN_EVERY == 0 && !twin_agrees(&outcome, batch.mutant) {
+                    if seed % DETERMINISM_CHECK_EVERY == 0
+                        && !is_deterministic(&outcome, batch.mutant)
+                    {
                         diverged.store(true, Ordering::Relaxed);
                     }
                 }
@@ -105,16 +107,16 @@ fn count(totals: &Mutex<Totals>, outcome: &Outcome, batch: Batch) {
 }
 
 /// Runs the seed in another process and compares the traces.
-fn twin_agrees(outcome: &Outcome, mutant: Option<Mutant>) -> bool {
+fn is_deterministic(outcome: &Outcome, mutant: Option<Mutant>) -> bool {
     let here = crate::doctor::fingerprint(outcome);
-    match fingerprint_elsewhere(outcome.seed, mutant) {
+    match fingerprint_in_subprocess(outcome.seed, mutant) {
         Ok(there) if there == here => true,
         Ok(there) => {
             line(&format!(
                 "seed {} is not deterministic:\n  here  {here}\n  there {there}",
                 outcome.seed
             ));
-            crate::doctor::tell_leak(outcome.seed, mutant);
+            crate::doctor::print_first_difference(outcome.seed, mutant);
             false
         }
         Err(why) => {
@@ -128,8 +130,8 @@ fn twin_agrees(outcome: &Outcome, mutant: Option<Mutant>) -> bool {
 }
 
 /// The last line of a replay in another process.
-fn fingerprint_elsewhere(seed: u64, mutant: Option<Mutant>) -> Result<String, String> {
-    let printed = replay_elsewhere(seed, mutant, &["--quiet"])?;
+fn fingerprint_in_subprocess(seed: u64, mutant: Option<Mutant>) -> Result<String, String> {
+    let printed = replay_in_subprocess(seed, mutant, &["--quiet"])?;
     Ok(printed.lines().last().unwrap_or_default().to_owned())
 }
 
@@ -137,7 +139,7 @@ fn fingerprint_elsewhere(seed: u64, mutant: Option<Mutant>) -> Result<String, St
 ///
 /// # Errors
 /// The subprocess could not be started.
-pub fn replay_elsewhere(
+pub fn replay_in_subprocess(
     seed: u64,
     mutant: Option<Mutant>,
     flags: &[&str],
@@ -191,7 +193,7 @@ pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> R
         let planted = options.mutant.map(Mutant::name);
         let planted = planted.map_or_else(String::new, |name| format!(" --mutant {name}"));
         let again = format!("run {path} --schedule {}{planted}", broken.seed);
-        report::broken(broken, &again);
+        report::violation(broken, &again);
         return Ok(1);
     }
     let happened = |one: &Outcome, event: &String| {

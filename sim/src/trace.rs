@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The version of the trace format, printed in the first line. It is incremented whenever the lines
 /// change, because traces of different versions cannot be compared.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 
 /// Number of recent events kept for a failure report.
 const KEPT: usize = 4_000;
@@ -112,7 +112,7 @@ impl Text {
 }
 
 /// Formats one trace line. It shows everything that is hashed, with nanosecond timestamps.
-fn told(at: Duration, event: &Event) -> String {
+fn format_line(at: Duration, event: &Event) -> String {
     format!("{:>13.9} {event}", at.as_secs_f64())
 }
 
@@ -123,7 +123,7 @@ impl Trace {
     }
 
     /// Creates an empty trace that keeps every line, for [`Trace::text`].
-    pub fn whole() -> Self {
+    pub fn recording() -> Self {
         Self::with(Text::Kept(Vec::new()))
     }
 
@@ -152,7 +152,7 @@ impl Trace {
         at.hash(&mut inner.hash);
         event.hash(&mut inner.hash);
         inner.count += 1;
-        inner.text.add(|| told(at, &event));
+        inner.text.add(|| format_line(at, &event));
         if inner.is_frozen {
             return;
         }
@@ -172,7 +172,7 @@ impl Trace {
         self.lock().count
     }
 
-    /// Takes all lines. Empty unless the trace was created by [`Trace::whole`].
+    /// Takes all lines. Empty unless the trace was created by [`Trace::recording`].
     pub fn text(&self) -> Vec<String> {
         match &mut self.lock().text {
             Text::Kept(lines) => std::mem::take(lines),
@@ -196,7 +196,7 @@ impl Trace {
         let mut lines: Vec<String> = events
             .rev()
             .take(count)
-            .map(|(at, event)| told(*at, event))
+            .map(|(at, event)| format_line(*at, event))
             .collect();
         lines.reverse();
         lines

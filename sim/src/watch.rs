@@ -23,7 +23,7 @@ use highwater_partition::{Partition, Status};
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use crate::exec;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 use crate::node::Node;
 use crate::runtime::SimRuntime;
 use crate::workload::{Phase, Workload};
@@ -35,7 +35,7 @@ const INTERVAL: Duration = Duration::from_millis(40);
 
 /// Resource usage is checked only once in this many rounds: it is the slowest check, and leaks grow
 /// slowly.
-const COUNTED_IN: u64 = 10;
+const RESOURCE_CHECK_EVERY: u64 = 10;
 
 /// A snapshot of one replica.
 pub struct Replica<'a> {
@@ -46,26 +46,26 @@ pub struct Replica<'a> {
     /// The topic id and partition index.
     pub key: (TopicId, u32),
     /// The partition in the plan, or `None` for other topics.
-    pub place: Option<Place>,
+    pub topic_partition: Option<TopicPartition>,
     /// The newest leader epoch that the replica knows.
     pub epoch: LeaderEpoch,
     /// The leader state, if the replica is the leader in that epoch.
-    pub led: Option<Led>,
+    pub leader: Option<LeaderView>,
     /// Whether the partition is online.
     pub is_online: bool,
     /// The log start offset, log end offset and watermarks.
-    pub stand: offsets::Stand,
+    pub offsets: offsets::OffsetSnapshot,
     /// The offset up to which the replica reports its log as fsynced.
     pub synced: u64,
 }
 
 /// A snapshot of a leader's state.
-pub struct Led {
+pub struct LeaderView {
     /// The start offset of the leader epoch.
-    pub began_at: u64,
+    pub epoch_start: u64,
     /// The maximal ISR: the replicas that must have a record before the leader commits it
     /// (KIP-497).
-    pub counts: Vec<BrokerId>,
+    pub maximal_isr: Vec<BrokerId>,
 }
 
 impl std::fmt::Display for Replica<'_> {
@@ -87,19 +87,19 @@ impl<'a> Replica<'a> {
             let stand = (log.start().0, log.end().0, log.synced().0);
             (stand, began_at.map_or(0, |end| end.end_offset.0))
         });
-        let led = partition.with_leadership(|leadership| Led {
-            began_at,
-            counts: leadership.maximal().collect(),
+        let led = partition.with_leader_state(|leadership| LeaderView {
+            epoch_start: began_at,
+            maximal_isr: leadership.maximal_isr().collect(),
         });
         Self {
             node,
             partition,
             key: partition.key(),
-            place: Place::named(&name.topic, name.partition),
+            topic_partition: TopicPartition::named(&name.topic, name.partition),
             epoch,
-            led,
+            leader: led,
             is_online: partition.status() == Status::Online,
-            stand: offsets::Stand {
+            offsets: offsets::OffsetSnapshot {
                 log_start: log.0,
                 start: offsets.start.0,
                 last_stable: offsets.last_stable.0,
@@ -112,32 +112,32 @@ impl<'a> Replica<'a> {
 }
 
 /// The state that the checkers keep between rounds.
-struct Memory {
-    looks: u64,
+struct Checkers {
+    rounds: u64,
     limits: resources::Limits,
     commits: commits::Commits,
     leaders: leaders::Leaders,
     in_sync: isr::InSync,
     epochs: epochs::Epochs,
-    canon: canon::Canon,
+    metadata_history: canon::MetadataHistory,
     /// The last state of each partition that was written to the trace.
-    said: BTreeMap<Place, PartitionState>,
+    traced: BTreeMap<TopicPartition, PartitionState>,
 }
 
 /// Checks the invariants periodically until the run ends or one is violated.
 pub async fn run(workload: Rc<Workload>) {
-    let mut memory = Memory {
-        looks: 0,
+    let mut memory = Checkers {
+        rounds: 0,
         limits: resources::Limits::of(&workload.plan),
         commits: commits::Commits::default(),
         leaders: leaders::Leaders::default(),
         in_sync: isr::InSync::default(),
         epochs: epochs::Epochs::default(),
-        canon: canon::Canon::default(),
-        said: BTreeMap::new(),
+        metadata_history: canon::MetadataHistory::default(),
+        traced: BTreeMap::new(),
     };
     while workload.phase.get() != Phase::Done {
-        if let Err(failure) = memory.look(&workload) {
+        if let Err(failure) = memory.check(&workload) {
             workload.fail(failure);
             return;
         }
@@ -145,22 +145,23 @@ pub async fn run(workload: Rc<Workload>) {
     }
 }
 
-impl Memory {
-    fn look(&mut self, workload: &Workload) -> Result<(), Failure> {
-        self.looks += 1;
-        let Some(truth) = workload.world.truth() else {
+impl Checkers {
+    fn check(&mut self, workload: &Workload) -> Result<(), Failure> {
+        self.rounds += 1;
+        let Some(truth) = workload.cluster.latest_metadata() else {
             return Ok(());
         };
-        self.epochs.said(&truth)?;
-        unclean::look(workload, &truth)?;
-        for (node, broker) in workload.world.brokers() {
+        self.epochs.check_metadata(&truth)?;
+        unclean::check(workload, &truth)?;
+        for (node, broker) in workload.cluster.brokers() {
             let now = canon::Applied {
                 node: node.number(),
-                start: node.disk().incarnation(),
+                incarnation: node.disk().incarnation(),
                 index: broker.metadata().applied(),
             };
-            self.canon.look(now, || broker.metadata().state())?;
-            if self.looks % COUNTED_IN == 0 {
+            self.metadata_history
+                .check(now, || broker.metadata().state())?;
+            if self.rounds % RESOURCE_CHECK_EVERY == 0 {
                 self.limits.check(node, &broker)?;
             }
             let catalog = broker.catalog();
@@ -168,36 +169,36 @@ impl Memory {
                 let replica = Replica::of(node, partition);
                 offsets::check(&replica)?;
                 counted::check(&truth, &replica)?;
-                self.epochs.look(&replica)?;
+                self.epochs.check_replica(&replica)?;
                 if replica
-                    .place
-                    .is_some_and(|place| !is_judged(workload, place))
+                    .topic_partition
+                    .is_some_and(|place| !must_be_durable(workload, place))
                 {
                     // A fault may legitimately have lost records of this partition.
                     self.commits.forget(replica.key);
                     self.epochs.forget(replica.key);
                     continue;
                 }
-                self.leaders.look(workload, &replica)?;
-                let batches = self.commits.look(&replica)?;
-                self.epochs.wrote(&replica, &batches)?;
-                self.in_sync.look(&replica);
+                self.leaders.check(workload, &replica)?;
+                let batches = self.commits.check(&replica)?;
+                self.epochs.check_batches(&replica, &batches)?;
+                self.in_sync.observe(&replica);
             }
         }
-        self.tell_changes(workload, &truth);
+        self.trace_changes(workload, &truth);
         self.in_sync.check(workload, &truth, &self.commits)
     }
 
     /// Adds a partition's leader, ISR and ELR to the trace whenever its metadata changes.
-    fn tell_changes(&mut self, workload: &Workload, truth: &MetadataState) {
-        for place in workload.places() {
+    fn trace_changes(&mut self, workload: &Workload, truth: &MetadataState) {
+        for place in workload.partitions() {
             let topic = truth.topic(&place.topic_name());
             let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
-            let Some(state) = state.filter(|state| self.said.get(&place) != Some(state)) else {
+            let Some(state) = state.filter(|state| self.traced.get(&place) != Some(state)) else {
                 continue;
             };
             let numbers = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect::<Vec<_>>();
-            workload.tell(
+            workload.log(
                 "metadata",
                 format!(
                     "{place}: leader {:?}, epoch {}, ISR {:?}, ELR {:?}",
@@ -207,12 +208,12 @@ impl Memory {
                     numbers(&state.eligible)
                 ),
             );
-            self.said.insert(place, state.clone());
+            self.traced.insert(place, state.clone());
         }
     }
 }
 
 /// Whether `place` must retain all its committed records.
-fn is_judged(workload: &Workload, place: Place) -> bool {
+fn must_be_durable(workload: &Workload, place: TopicPartition) -> bool {
     usize::from(place.topic) < workload.plan.topics.len() && workload.is_durable(place)
 }

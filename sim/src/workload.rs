@@ -28,25 +28,25 @@ use highwater_types::LeaderEpoch;
 
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, History, Place};
+use crate::history::{Failure, History, TopicPartition};
 use crate::plan::{Durability, Plan};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
-use crate::world::{CLIENTS, World};
+use crate::world::{CLIENTS, SimCluster};
 
 pub(crate) use codec::CODECS;
-pub use finals::{FinalLog, Finals};
-pub(crate) use single::{Asks, Single};
+pub use finals::{FinalLog, FinalState};
+pub(crate) use single::{Acks, SingleProducer};
 
 /// The connect and request timeouts: first for a single-node broker, then for a cluster, where a
 /// client can fail over to another broker.
-const PATIENCE: [(Duration, Duration); 2] = [
+const CLIENT_TIMEOUTS: [(Duration, Duration); 2] = [
     (Duration::from_secs(2), Duration::from_secs(8)),
     (Duration::from_millis(700), Duration::from_secs(4)),
 ];
 
 /// How long after the next flush a failed fsync may still lose unsynced records.
-const AILING: Duration = Duration::from_secs(2);
+const SYNC_FAILURE_WINDOW: Duration = Duration::from_secs(2);
 
 /// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +64,7 @@ pub struct Workload {
     /// The plan of the run.
     pub plan: Plan,
     /// The brokers.
-    pub world: Rc<World>,
+    pub cluster: Rc<SimCluster>,
     /// The clients' machine on the network.
     pub net: SimNet,
     /// The trace of the run.
@@ -74,7 +74,7 @@ pub struct Workload {
     /// The current phase.
     pub phase: Cell<Phase>,
     /// Set when the faults end, to stop new reassignments. Each one replicates a whole log.
-    pub settles: Cell<bool>,
+    pub reassignments_stopped: Cell<bool>,
     /// The state of the topic that is deleted and recreated.
     pub recreated: RefCell<recreate::Recreated>,
     /// The coverage counters of the run.
@@ -82,27 +82,27 @@ pub struct Workload {
     /// Clients that have not finished, by name.
     pub busy: RefCell<std::collections::BTreeSet<String>>,
     /// Brokers that have lost unsynced data.
-    forgetful: RefCell<std::collections::BTreeSet<u8>>,
+    lost_unsynced: RefCell<std::collections::BTreeSet<u8>>,
     /// Brokers with injected fsync failures, and until when those may lose records.
-    ailing: RefCell<std::collections::BTreeMap<u8, Duration>>,
+    failing_syncs: RefCell<std::collections::BTreeMap<u8, Duration>>,
 }
 
 impl Workload {
     /// Creates the workload of `plan` for the brokers in `world`.
-    pub fn new(plan: Plan, world: Rc<World>, trace: Trace, marks: Marks) -> Rc<Self> {
+    pub fn new(plan: Plan, world: Rc<SimCluster>, trace: Trace, marks: Marks) -> Rc<Self> {
         Rc::new(Self {
             plan,
             net: world.net().machine(CLIENTS),
-            world,
+            cluster: world,
             trace,
             history: RefCell::new(History::default()),
             phase: Cell::new(Phase::Faults),
-            settles: Cell::new(false),
+            reassignments_stopped: Cell::new(false),
             recreated: RefCell::default(),
             marks,
             busy: RefCell::default(),
-            forgetful: RefCell::default(),
-            ailing: RefCell::default(),
+            lost_unsynced: RefCell::default(),
+            failing_syncs: RefCell::default(),
         })
     }
 
@@ -131,7 +131,7 @@ impl Workload {
             let member = group::Member::new(self.clone(), number);
             self.spawn(format!("memb{number}"), member.run());
         }
-        if self.plan.topics.iter().any(|topic| topic.trims) {
+        if self.plan.topics.iter().any(|topic| topic.deletes_records) {
             self.spawn("trim".to_owned(), delete_records::run(self.clone()));
         }
         self.spawn("lookup".to_owned(), lookup::run(self.clone()));
@@ -142,10 +142,10 @@ impl Workload {
         if self.plan.churn {
             self.spawn("admin".to_owned(), admin::churn(self.clone()));
         }
-        if self.plan.moves {
+        if self.plan.reassigns {
             self.spawn("moves".to_owned(), reassignment::run(self.clone()));
         }
-        if self.plan.rules {
+        if self.plan.alters_min_isr {
             self.spawn("rules".to_owned(), rules::run(self.clone()));
         }
     }
@@ -163,7 +163,7 @@ impl Workload {
     ///
     /// # Errors
     /// A liveness failure if it cannot be read in time.
-    pub async fn read_back(self: &Rc<Self>) -> Result<Finals, Failure> {
+    pub async fn read_back(self: &Rc<Self>) -> Result<FinalState, Failure> {
         finals::read(self).await
     }
 
@@ -177,26 +177,28 @@ impl Workload {
 
     /// Records an acks=all acknowledgement from broker `node`: all offsets of `place` below `end`
     /// are committed.
-    pub fn acknowledges(&self, node: u8, place: Place, end: i64) {
+    pub fn record_ack(&self, node: u8, place: TopicPartition, end: i64) {
         if self.plan.forwards {
             // The write may have been forwarded to another broker, whose leader epoch this one does
             // not know.
             return;
         }
         // A Produce response carries no leader epoch. The broker's current epoch is an upper bound.
-        if let Some(epoch) = self.world.epoch_at(node, place) {
-            self.history.borrow_mut().confirms(place, epoch.0, end);
+        if let Some(epoch) = self.cluster.epoch_at(node, place) {
+            self.history
+                .borrow_mut()
+                .record_committed(place, epoch.0, end);
         }
     }
 
     /// The first violation detected so far.
-    pub fn broken(&self) -> Option<Failure> {
+    pub fn first_violation(&self) -> Option<Failure> {
         self.history.borrow().failures.first().cloned()
     }
 
     /// Every partition of the plan.
-    pub fn places(&self) -> Vec<Place> {
-        self.plan.places().collect()
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        self.plan.partitions().collect()
     }
 
     /// The replication factor of topics that are not in the plan.
@@ -205,28 +207,28 @@ impl Workload {
     }
 
     /// The connect timeout and the request timeout.
-    pub fn patience(&self) -> (Duration, Duration) {
-        PATIENCE[usize::from(!self.world.is_lone())]
+    pub fn timeouts(&self) -> (Duration, Duration) {
+        CLIENT_TIMEOUTS[usize::from(!self.cluster.is_single_node())]
     }
 
     /// The `durability` setting of the topic of `place`.
-    pub fn durability(&self, place: Place) -> Durability {
+    pub fn durability(&self, place: TopicPartition) -> Durability {
         self.plan.topics[usize::from(place.topic)].durability
     }
 
     /// Whether all acknowledged or consumed records of `place` must survive, given the faults so
     /// far.
-    pub fn is_durable(&self, place: Place) -> bool {
+    pub fn is_durable(&self, place: TopicPartition) -> bool {
         // A single-node broker may lose power, and with it unsynced data, at any time.
-        let is_kept = self.durability(place) == Durability::Fsync || !self.world.is_lone();
+        let is_kept = self.durability(place) == Durability::Fsync || !self.cluster.is_single_node();
         is_kept && !self.may_lose(place)
     }
 
     /// Whether a fault so far may legitimately have lost acknowledged records of `place`.
-    pub fn may_lose(&self, place: Place) -> bool {
+    pub fn may_lose(&self, place: TopicPartition) -> bool {
         if self.plan.topics[usize::from(place.topic)].unclean {
             // A client may see the unclean election before the next invariant check does.
-            let state = self.world.partition(&place.topic_name(), place.partition);
+            let state = self.cluster.partition(&place.topic_name(), place.partition);
             if state.is_some_and(|state| state.unclean > LeaderEpoch(0)) {
                 return true;
             }
@@ -237,78 +239,83 @@ impl Workload {
     /// Records that fsyncs on `node` are about to fail. The next fsync, or even a clean shutdown,
     /// may lose unsynced data, so until then its replicas do not count towards durability.
     pub fn note_failing_syncs(&self, node: u8) {
-        let until = exec::now() + self.plan.flush + AILING;
-        self.ailing.borrow_mut().insert(node, until);
-        self.note_memory_lost(node);
+        let until = exec::now() + self.plan.flush + SYNC_FAILURE_WINDOW;
+        self.failing_syncs.borrow_mut().insert(node, until);
+        self.note_unsynced_lost(node);
     }
 
     /// Extends the fsync failure windows while links are blocked. A broker may be unable to report
     /// its data loss until the network heals.
-    pub fn wait_for_the_ailing(&self) {
-        if self.world.net().has_cuts() {
+    pub fn extend_sync_failure_windows(&self) {
+        if self.cluster.net().has_blocked_links() {
             let now = exec::now();
-            let mut ailing = self.ailing.borrow_mut();
+            let mut ailing = self.failing_syncs.borrow_mut();
             let waited_for = ailing.values_mut().filter(|until| **until > now);
-            waited_for.for_each(|until| *until = (*until).max(now + AILING));
+            waited_for.for_each(|until| *until = (*until).max(now + SYNC_FAILURE_WINDOW));
         }
     }
 
     /// Whether fsyncs on `node` have failed and the broker may not yet have reported the resulting
     /// loss.
-    pub fn is_ailing(&self, node: u8) -> bool {
-        let ailing = self.ailing.borrow();
+    pub fn has_failing_syncs(&self, node: u8) -> bool {
+        let ailing = self.failing_syncs.borrow();
         ailing.get(&node).is_some_and(|until| exec::now() < *until)
     }
 
     /// Records that broker `node` loses its unsynced data. Records acknowledged before fsync may be
     /// lost unless another replica certainly has them.
-    pub fn note_memory_lost(&self, node: u8) {
-        if self.world.is_lone() {
+    pub fn note_unsynced_lost(&self, node: u8) {
+        if self.cluster.is_single_node() {
             return;
         }
-        let mut forgetful = self.forgetful.borrow_mut();
+        let mut forgetful = self.lost_unsynced.borrow_mut();
         forgetful.insert(node);
-        for place in self.places() {
+        for place in self.partitions() {
             // Records are safe while fewer than `min.insync.replicas` replicas have lost unsynced
             // data. Otherwise the controller cannot know which replica still has them, and may
             // elect one that does not (KIP-966).
             let topic = &self.plan.topics[usize::from(place.topic)];
-            let doubted = |other: &&u8| {
-                **other == node || self.is_ailing(**other) || !self.world.is_in_sync(**other, place)
+            let may_have_lost = |other: &&u8| {
+                **other == node
+                    || self.has_failing_syncs(**other)
+                    || !self.cluster.is_in_sync(**other, place)
             };
             let replicas = forgetful
                 .iter()
-                .filter(|one| self.world.holds(**one, place));
+                .filter(|one| self.cluster.has_replica(**one, place));
             let kept_in = usize::from(topic.min_in_sync);
-            let is_kept =
-                replicas.filter(doubted).count() < kept_in && self.world.others_hold(node, place);
+            let is_kept = replicas.filter(may_have_lost).count() < kept_in
+                && self.cluster.has_other_healthy_replica(node, place);
             if topic.durability == Durability::Replicated && !is_kept {
-                self.history.borrow_mut().forgotten.insert(place);
+                self.history
+                    .borrow_mut()
+                    .may_have_lost_unsynced
+                    .insert(place);
             }
         }
     }
 
     /// Records that the checkpoint of `node` may be unusable. The metadata may then report data
     /// loss for a partition whose log is complete.
-    pub fn note_checkpoint_doubtful(&self, node: u8) {
-        let places = self.places().into_iter();
-        let held = places.filter(|place| self.world.holds(node, *place));
-        self.history.borrow_mut().doubted.extend(held);
+    pub fn note_checkpoint_unreliable(&self, node: u8) {
+        let places = self.partitions().into_iter();
+        let held = places.filter(|place| self.cluster.has_replica(node, *place));
+        self.history.borrow_mut().unverifiable.extend(held);
     }
 
     /// Records that the checkpoint of `node` is corrupt.
-    pub fn note_checkpoint_damaged(&self, node: u8) {
-        self.note_checkpoint_doubtful(node);
-        self.history.borrow_mut().blind.insert(node);
+    pub fn note_checkpoint_corrupt(&self, node: u8) {
+        self.note_checkpoint_unreliable(node);
+        self.history.borrow_mut().corrupt_checkpoints.insert(node);
     }
 
     /// Whether the log start offset of `place` may advance.
-    pub fn shortens(&self, place: Place) -> bool {
-        self.plan.topics[usize::from(place.topic)].shortens()
+    pub fn may_advance_log_start(&self, place: TopicPartition) -> bool {
+        self.plan.topics[usize::from(place.topic)].may_advance_log_start()
     }
 
     /// Adds a line from `client` to the trace.
-    pub fn tell(&self, client: &str, what: String) {
+    pub fn log(&self, client: &str, what: String) {
         let event = Event::Client {
             client: client.into(),
             what: what.into(),
@@ -327,8 +334,8 @@ impl Workload {
     }
 
     /// Logs a failed request. Only a malformed response is a violation.
-    pub fn note(&self, client: &str, error: &ClientError) {
-        self.tell(client, format!("{error:?}"));
+    pub fn log_error(&self, client: &str, error: &ClientError) {
+        self.log(client, format!("{error:?}"));
         if let ClientError::Malformed(why) = error {
             let failure = Failure::safety(
                 "protocol conformance: every response is well-formed",
@@ -340,14 +347,14 @@ impl Workload {
 }
 
 /// Whether a fault may legitimately have lost acknowledged records of `place`.
-pub(crate) fn may_lose(plan: &Plan, history: &History, place: Place) -> bool {
+pub(crate) fn may_lose(plan: &Plan, history: &History, place: TopicPartition) -> bool {
     let topic = &plan.topics[usize::from(place.topic)];
     let has_forgotten = match plan.brokers {
         1 => !(history.power_losses.is_empty() && history.failed_syncs.is_empty()),
-        _ => history.forgotten.contains(&place),
+        _ => history.may_have_lost_unsynced.contains(&place),
     };
     let is_forgotten = topic.durability == Durability::Replicated && has_forgotten;
-    is_forgotten || topic.unclean && history.declared.contains(&place)
+    is_forgotten || topic.unclean && history.declared_unclean.contains(&place)
 }
 
 /// Whether `code` is a retriable error that a broker may return during faults or startup.

@@ -10,11 +10,11 @@ use highwater_runtime::Disk as _;
 use highwater_sim_disk::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, SegmentNo, TopicId};
 
-use crate::corruption::{self, Atlas, Damage};
-use crate::history::Place;
-use crate::message_fault::Strays;
+use crate::corruption::{self, Corruption, CorruptionTracker};
+use crate::history::TopicPartition;
+use crate::message_fault::MessageFaults;
 use crate::node::{Node, SimBroker, Status};
-use crate::plan::{Durability, Message, Plan, Who};
+use crate::plan::{Durability, MessageRule, Plan, Target};
 use crate::runtime::Marks;
 use crate::trace::Trace;
 
@@ -22,45 +22,45 @@ use crate::trace::Trace;
 pub const CLIENTS: u8 = 100;
 
 /// All broker machines of a run.
-pub struct World {
+pub struct SimCluster {
     nodes: Vec<Node>,
     net: SimNet,
     /// The newest metadata observed on any broker, with its applied index. That broker may be down
     /// by now.
     newest: RefCell<Option<(u64, Arc<MetadataState>)>>,
     /// The successive leaders of each partition.
-    led: RefCell<BTreeMap<Place, Vec<u8>>>,
+    leader_history: RefCell<BTreeMap<TopicPartition, Vec<u8>>>,
     /// Machines that a fault has claimed: no other fault may stop or start them.
     claimed: RefCell<BTreeSet<u8>>,
-    astray: Strays,
+    message_faults: MessageFaults,
     /// `min.insync.replicas` of each topic.
     min_in_sync: Vec<u8>,
     /// Partitions with `durability=fsync`, whose sealed segments are durable.
-    synced: Vec<Place>,
-    atlas: RefCell<Atlas>,
+    synced: Vec<TopicPartition>,
+    corruptions: RefCell<CorruptionTracker>,
     /// Brokers that have failed permanently.
     gone: RefCell<BTreeSet<u8>>,
 }
 
-impl World {
+impl SimCluster {
     /// Creates the cluster from the machines `nodes` on `net`.
     pub fn new(plan: &Plan, nodes: Vec<Node>, net: SimNet, trace: &Trace, marks: &Marks) -> Self {
-        let astray = Strays::new(plan, &net, trace, marks);
+        let fault = MessageFaults::new(plan, &net, trace, marks);
         Self {
             nodes,
             net,
             newest: RefCell::default(),
-            led: RefCell::default(),
+            leader_history: RefCell::default(),
             claimed: RefCell::default(),
-            astray,
+            message_faults: fault,
             min_in_sync: plan.topics.iter().map(|topic| topic.min_in_sync).collect(),
             synced: plan
-                .places()
+                .partitions()
                 .filter(|place| {
                     plan.topics[usize::from(place.topic)].durability == Durability::Fsync
                 })
                 .collect(),
-            atlas: RefCell::default(),
+            corruptions: RefCell::default(),
             gone: RefCell::default(),
         }
     }
@@ -87,7 +87,7 @@ impl World {
     }
 
     /// Whether this is a single-node run.
-    pub fn is_lone(&self) -> bool {
+    pub fn is_single_node(&self) -> bool {
         self.nodes.len() == 1
     }
 
@@ -99,7 +99,7 @@ impl World {
     }
 
     /// The newest metadata observed on any broker so far.
-    pub fn truth(&self) -> Option<Arc<MetadataState>> {
+    pub fn latest_metadata(&self) -> Option<Arc<MetadataState>> {
         let mut newest = self.newest.borrow_mut();
         for (_, broker) in self.brokers() {
             let applied = broker.metadata().applied();
@@ -112,7 +112,7 @@ impl World {
 
     /// A partition's state in the newest metadata.
     pub fn partition(&self, topic: &str, partition: i32) -> Option<PartitionState> {
-        let truth = self.truth()?;
+        let truth = self.latest_metadata()?;
         let found = truth.topic(topic)?.partitions.get(partition as usize)?;
         Some(found.clone())
     }
@@ -121,11 +121,11 @@ impl World {
     /// may return stale data.
     pub fn leads(&self, node: u8, topic: &str, partition: i32) -> bool {
         let state = self.partition(topic, partition);
-        self.is_lone() || state.is_some_and(|state| state.leader == Some(id_of(node)))
+        self.is_single_node() || state.is_some_and(|state| state.leader == Some(id_of(node)))
     }
 
     /// The log start offset of `place` on broker `node`, if it is up.
-    pub fn log_start(&self, node: u8, place: Place) -> Option<i64> {
+    pub fn log_start(&self, node: u8, place: TopicPartition) -> Option<i64> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
         let partition = catalog.with_key((topic.id, place.partition as u32))?;
@@ -133,11 +133,11 @@ impl World {
     }
 
     /// The newest leader epoch of `place` that broker `node` knows, if it is up.
-    pub fn epoch_at(&self, node: u8, place: Place) -> Option<LeaderEpoch> {
+    pub fn epoch_at(&self, node: u8, place: TopicPartition) -> Option<LeaderEpoch> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
         let partition = topic.partitions.get(place.partition as usize)?;
-        Some(partition.here()?.epoch())
+        Some(partition.online()?.epoch())
     }
 
     /// The leader of the metadata quorum. If several brokers claim to be, the one with the highest
@@ -152,7 +152,7 @@ impl World {
 
     /// Whether every running broker has caught up with the controller's metadata. A broker that was
     /// isolated serves stale metadata for a while after the network heals.
-    pub fn follows_metadata(&self) -> bool {
+    pub fn is_metadata_propagated(&self) -> bool {
         let broker = self.controller().and_then(|node| self.node(node).broker());
         let newest = broker.map(|broker| broker.metadata().applied());
         let mut all = self.brokers();
@@ -169,7 +169,7 @@ impl World {
 
     /// Whether every entry of the controller's metadata log is committed. An uncommitted entry may
     /// still take effect after the controller fails.
-    pub fn has_settled(&self) -> bool {
+    pub fn is_metadata_committed(&self) -> bool {
         let broker = self.controller().and_then(|node| self.node(node).broker());
         let status = broker.map(|broker| broker.metadata().quorum().status());
         status.is_some_and(|status| status.commit == status.last)
@@ -189,8 +189,8 @@ impl World {
     }
 
     /// Records that `node` is the leader of `place`.
-    pub fn saw_leader(&self, place: Place, node: u8) {
-        let mut led = self.led.borrow_mut();
+    pub fn record_leader(&self, place: TopicPartition, node: u8) {
+        let mut led = self.leader_history.borrow_mut();
         let all = led.entry(place).or_default();
         if all.last() != Some(&node) {
             all.push(node);
@@ -198,21 +198,21 @@ impl World {
     }
 
     /// Resolves the target `who` to a broker, if there currently is one.
-    pub fn find(&self, who: Who) -> Option<u8> {
+    pub fn resolve(&self, who: Target) -> Option<u8> {
         let number = |id: BrokerId| id.0 as u8;
         match who {
-            Who::Node(node) => (usize::from(node) <= self.nodes.len()).then_some(node),
-            Who::Controller => self.controller(),
-            Who::Leader(place) => {
+            Target::Node(node) => (usize::from(node) <= self.nodes.len()).then_some(node),
+            Target::Controller => self.controller(),
+            Target::Leader(place) => {
                 let state = self.partition(&place.topic_name(), place.partition)?;
                 state.leader.map(number)
             }
-            Who::OldLeader(place) => {
-                let led = self.led.borrow();
+            Target::OldLeader(place) => {
+                let led = self.leader_history.borrow();
                 let all = led.get(&place)?;
                 all.len().checked_sub(2).map(|at| all[at])
             }
-            Who::Follower(place) => {
+            Target::Follower(place) => {
                 let state = self.partition(&place.topic_name(), place.partition)?;
                 let mut others = state.in_sync.iter().filter(|id| Some(**id) != state.leader);
                 others.next().copied().map(number)
@@ -237,7 +237,7 @@ impl World {
     }
 
     /// Whether `node` is healthy: up, registered with its current incarnation, and not fenced.
-    fn is_well(&self, node: u8, truth: &MetadataState) -> bool {
+    fn is_healthy(&self, node: u8, truth: &MetadataState) -> bool {
         let machine = self.node(node);
         let known = truth.broker(id_of(node));
         machine.status() == Status::Up
@@ -247,16 +247,19 @@ impl World {
     }
 
     /// Whether `node` is healthy and in the partition's ISR.
-    pub fn is_in_sync(&self, node: u8, place: Place) -> bool {
+    pub fn is_in_sync(&self, node: u8, place: TopicPartition) -> bool {
         let state = self.partition(&place.topic_name(), place.partition);
         let is_member = state.is_some_and(|state| state.in_sync.contains(&id_of(node)));
-        is_member && self.truth().is_some_and(|truth| self.is_well(node, &truth))
+        is_member
+            && self
+                .latest_metadata()
+                .is_some_and(|truth| self.is_healthy(node, &truth))
     }
 
     /// Whether the partition's ISR has a healthy member other than `node`. Such a replica has all
     /// committed records, at least in its page cache.
-    pub fn others_hold(&self, node: u8, place: Place) -> bool {
-        let Some(truth) = self.truth() else {
+    pub fn has_other_healthy_replica(&self, node: u8, place: TopicPartition) -> bool {
+        let Some(truth) = self.latest_metadata() else {
             return false;
         };
         let topic = truth.topic(&place.topic_name());
@@ -264,25 +267,25 @@ impl World {
         state.is_some_and(|state| {
             let others = state.in_sync.iter().map(|id| id.0 as u8);
             let mut others = others.filter(|other| *other != node);
-            others.any(|other| self.is_well(other, &truth))
+            others.any(|other| self.is_healthy(other, &truth))
         })
     }
 
     /// Whether `node` has a replica of `place`.
-    pub fn holds(&self, node: u8, place: Place) -> bool {
+    pub fn has_replica(&self, node: u8, place: TopicPartition) -> bool {
         let state = self.partition(&place.topic_name(), place.partition);
         state.is_some_and(|state| state.replicas.contains(&id_of(node)))
     }
 
     /// Whether a broker's disk was replaced and the others may not know it yet.
-    pub fn awaits_disk(&self) -> bool {
-        self.nodes.iter().any(Node::lacks_disk)
+    pub fn has_replaced_disk(&self) -> bool {
+        self.nodes.iter().any(Node::is_disk_replaced)
     }
 
     /// Whether the cluster tolerates losing the disk of `node`: all other brokers are healthy
     /// voters and hold all its data.
     pub fn may_lose_disk(&self, node: u8) -> bool {
-        let Some(truth) = self.truth() else {
+        let Some(truth) = self.latest_metadata() else {
             return false;
         };
         let others = self.nodes.iter().map(Node::number);
@@ -293,23 +296,23 @@ impl World {
             !is_here || in_sync.any(|other| other != node)
         };
         let is_whole = || {
-            let mut atlas = self.atlas.borrow_mut();
-            !atlas.has_others(node, None, |other| self.node(other).disk())
+            let mut atlas = self.corruptions.borrow_mut();
+            !atlas.is_corrupt_elsewhere(node, None, |other| self.node(other).disk())
         };
         self.nodes.len() > 2
             && is_whole()
-            && self.has_settled()
-            && !self.net.has_cuts()
+            && self.is_metadata_committed()
+            && !self.net.has_blocked_links()
             && others
                 .iter()
-                .all(|other| self.is_well(*other, &truth) && self.knows_voters(*other, &others))
+                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
             && truth.topics().flat_map(|topic| &topic.partitions).all(held)
     }
 
     /// Whether the partition's leader is in `group` or is acting as the leader. A leader whose disk
     /// failed is not: it resigns in favour of a replica that must remain available.
     fn is_led_or_in(&self, group: &BTreeSet<u8>, topic: TopicId, index: usize) -> bool {
-        let truth = self.truth();
+        let truth = self.latest_metadata();
         let state = truth.as_ref().and_then(|truth| truth.topic_by_id(topic));
         let leader = state.and_then(|topic| topic.partitions.get(index)?.leader);
         leader.is_some_and(|leader| {
@@ -324,8 +327,8 @@ impl World {
     /// Whether the other brokers can operate without `group`: they are a healthy majority without
     /// corruption, and each partition keeps an ISR member and at least `min.insync.replicas`
     /// replicas.
-    pub fn may_go(&self, group: &BTreeSet<u8>) -> bool {
-        let Some(truth) = self.truth() else {
+    pub fn tolerates_loss_of(&self, group: &BTreeSet<u8>) -> bool {
+        let Some(truth) = self.latest_metadata() else {
             return false;
         };
         let all = self.nodes.iter().map(Node::number);
@@ -338,16 +341,16 @@ impl World {
                 && replicas.filter(stays).count() >= usize::from(min_in_sync)
         };
         let min_in_sync = |name: &str| {
-            let place = Place::named(name, 0);
+            let place = TopicPartition::named(name, 0);
             place.map_or(1, |place| self.min_in_sync[usize::from(place.topic)])
         };
-        self.has_settled()
-            && self.follows_metadata()
+        self.is_metadata_committed()
+            && self.is_metadata_propagated()
             && others.len() > group.len()
-            && !others.iter().any(|other| self.has_damage(*other))
+            && !others.iter().any(|other| self.has_corruption(*other))
             && others
                 .iter()
-                .all(|other| self.is_well(*other, &truth) && self.knows_voters(*other, &others))
+                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
             && truth.topics().all(|topic| {
                 let needed = min_in_sync(&topic.name);
                 let mut partitions = topic.partitions.iter().enumerate();
@@ -358,23 +361,24 @@ impl World {
     }
 
     /// Marks the brokers in `group` as permanently failed.
-    pub fn have_gone(&self, group: BTreeSet<u8>) {
+    pub fn mark_permanently_down(&self, group: BTreeSet<u8>) {
         *self.gone.borrow_mut() = group;
     }
 
     /// Whether `node` has failed permanently.
-    pub fn is_gone(&self, node: u8) -> bool {
+    pub fn is_permanently_down(&self, node: u8) -> bool {
         self.gone.borrow().contains(&node)
     }
 
     /// Corrupts an old segment on the disk of `node`, whose process must be down, if another
     /// replica has an intact copy. `turn` selects the segment. Returns whether a segment was
     /// corrupted.
-    pub fn damage(&self, node: u8, how: Damage, turn: usize) -> bool {
-        let mut atlas = self.atlas.borrow_mut();
+    pub fn corrupt_segment(&self, node: u8, how: Corruption, turn: usize) -> bool {
+        let mut atlas = self.corruptions.borrow_mut();
         let machine = self.node(node);
         let disk = machine.disk().reboot();
-        let (Some(truth), Ok((checkpoints, _))) = (self.truth(), read_checkpoints(&disk)) else {
+        let (Some(truth), Ok((checkpoints, _))) = (self.latest_metadata(), read_checkpoints(&disk))
+        else {
             return false;
         };
         let all = self.synced.iter().cycle();
@@ -382,15 +386,16 @@ impl World {
             .skip(turn % self.synced.len().max(1))
             .take(self.synced.len());
         let struck = all.find_map(|place| {
-            let folder = place.to_string();
+            let dir = place.to_string();
             let topic = truth.topic(&place.topic_name())?.id;
             let synced = checkpoints.get(&(topic, place.partition as u32))?.segment;
-            let is_whole = !atlas.has_others(node, Some(&folder), |other| self.node(other).disk());
+            let is_whole =
+                !atlas.is_corrupt_elsewhere(node, Some(&dir), |other| self.node(other).disk());
             // Cancelling a reassignment removes the replicas that it added.
             let state = truth.partition_by_id((topic, place.partition as u32))?;
-            let has_another = state.replica_count_before_move() > 1;
-            let may = is_whole && has_another && self.others_hold(node, *place);
-            may.then(|| atlas.strike(node, &disk, &folder, synced, (how, turn)))?
+            let has_another = state.original_replica_count() > 1;
+            let may = is_whole && has_another && self.has_other_healthy_replica(node, *place);
+            may.then(|| atlas.corrupt_segment(node, &disk, &dir, synced, (how, turn)))?
         });
         let is_struck = struck.is_some();
         struck.into_iter().for_each(|what| machine.log(what));
@@ -399,10 +404,11 @@ impl World {
 
     /// Flips a bit after the checkpoint of every log on the disk of `node`, which must be powered
     /// off.
-    pub fn rot_ends(&self, node: u8) {
+    pub fn corrupt_tails(&self, node: u8) {
         let machine = self.node(node);
         let disk = machine.disk().reboot();
-        let (Some(truth), Ok((checkpoints, _))) = (self.truth(), read_checkpoints(&disk)) else {
+        let (Some(truth), Ok((checkpoints, _))) = (self.latest_metadata(), read_checkpoints(&disk))
+        else {
             return;
         };
         for place in &self.synced {
@@ -410,39 +416,39 @@ impl World {
             let key = topic.map(|topic| (topic.id, place.partition as u32));
             let checkpoint = key.and_then(|key| checkpoints.get(&key));
             let rotted =
-                checkpoint.and_then(|at| corruption::rot_end(&disk, &place.to_string(), at));
+                checkpoint.and_then(|at| corruption::corrupt_tail(&disk, &place.to_string(), at));
             rotted.into_iter().for_each(|what| machine.log(what));
         }
     }
 
     /// Deletes the oldest segment of every multi-segment log on the disk of `node`, whose process
-    /// has exited. Does nothing unless [`World::may_lose_disk`] holds.
-    pub fn lose_front(&self, node: u8) {
+    /// has exited. Does nothing unless [`SimCluster::may_lose_disk`] holds.
+    pub fn lose_log_heads(&self, node: u8) {
         if !self.may_lose_disk(node) {
             return;
         }
         let machine = self.node(node);
         let disk = machine.disk().reboot();
-        for folder in self.synced.iter().map(Place::to_string) {
-            if let [oldest, _, ..] = corruption::segments(&disk, &folder)[..] {
-                let path = format!("{folder}/{oldest}.msg");
-                disk.lose(&path);
+        for dir in self.synced.iter().map(TopicPartition::to_string) {
+            if let [oldest, _, ..] = corruption::segments(&disk, &dir)[..] {
+                let path = format!("{dir}/{oldest}.msg");
+                disk.lose_file(&path);
                 machine.log(format!("deleted {path}"));
             }
         }
     }
 
     /// Swaps the directories of the first two partitions on the disk of `node`, under the same
-    /// conditions as [`World::lose_front`].
-    pub fn swap_folders(&self, node: u8) {
+    /// conditions as [`SimCluster::lose_log_heads`].
+    pub fn swap_dirs(&self, node: u8) {
         if !self.may_lose_disk(node) {
             return;
         }
         let machine = self.node(node);
         let disk = machine.disk().reboot();
-        let folders = self.synced.iter().map(Place::to_string);
-        let mut folders = folders.filter(|folder| disk.list(folder).is_ok());
-        if let (Some(one), Some(other)) = (folders.next(), folders.next()) {
+        let dirs = self.synced.iter().map(TopicPartition::to_string);
+        let mut dirs = dirs.filter(|dir| disk.list(dir).is_ok());
+        if let (Some(one), Some(other)) = (dirs.next(), dirs.next()) {
             let moves = [(&*one, "aside"), (&other, &one), ("aside", &other)];
             if moves.iter().all(|(from, to)| disk.rename(from, to).is_ok()) {
                 machine.log(format!("swapped the directories {one} and {other}"));
@@ -450,26 +456,26 @@ impl World {
         }
     }
 
-    /// The first corrupt, unrepaired segment in `folder` on `node`.
-    pub fn damaged(&self, node: u8, folder: &str) -> Option<SegmentNo> {
-        let mut atlas = self.atlas.borrow_mut();
-        atlas.damaged(node, folder, |other| self.node(other).disk())
+    /// The first corrupt, unrepaired segment in `dir` on `node`.
+    pub fn first_corrupt_segment(&self, node: u8, dir: &str) -> Option<SegmentNo> {
+        let mut atlas = self.corruptions.borrow_mut();
+        atlas.first_corrupt_segment(node, dir, |other| self.node(other).disk())
     }
 
     /// Whether `node` has a corrupt, unrepaired segment.
-    pub fn has_damage(&self, node: u8) -> bool {
-        let mut folders = self.synced.iter().map(Place::to_string);
-        folders.any(|folder| self.damaged(node, &folder).is_some())
+    pub fn has_corruption(&self, node: u8) -> bool {
+        let mut dirs = self.synced.iter().map(TopicPartition::to_string);
+        dirs.any(|dir| self.first_corrupt_segment(node, &dir).is_some())
     }
 
-    /// Activates a message fault. See [`Strays::add`].
-    pub fn lead_astray(&self, message: Message, from: Option<u8>) {
-        self.astray.add(message, from);
+    /// Activates a message fault. See [`MessageFaults::add`].
+    pub fn add_message_fault(&self, message: MessageRule, from: Option<u8>) {
+        self.message_faults.add(message, from);
     }
 
     /// Ends all link and message faults.
     pub fn heal_net(&self) {
-        self.astray.end();
+        self.message_faults.clear();
         self.net.heal_links();
         self.net.set_faults(|faults| {
             faults.slow_permille = 0;

@@ -2,14 +2,14 @@
 //! every schedule.
 
 use highwater_sim::scenario::Scenario;
-use highwater_sim::story::{Logs, REPLICAS, cut_off_leader};
+use highwater_sim::story::{Logs, REPLICAS, isolate_leader};
 
 const SCHEDULES: std::ops::RangeInclusive<u64> = 1..=25;
 
 fn logs(power_fails: bool) -> Logs {
     let scenario = Scenario::parse("title = \"a leader is isolated\"").expect("it is valid");
     let tell = |schedule| {
-        let logs = cut_off_leader(scenario.plan(schedule), power_fails);
+        let logs = isolate_leader(scenario.plan(schedule), power_fails);
         logs.unwrap_or_else(|failure| panic!("schedule {schedule}: {failure:?}"))
     };
     let first = tell(*SCHEDULES.start());

@@ -33,7 +33,7 @@ const DELETE_RECORDS_MAX: i16 = 2;
 
 /// The resource that settings belong to. Kafka: ConfigResource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner<'a> {
+pub enum ConfigResource<'a> {
     /// A topic.
     Topic(&'a str),
     /// One broker.
@@ -42,7 +42,7 @@ pub enum Owner<'a> {
     AllBrokers,
 }
 
-impl Owner<'_> {
+impl ConfigResource<'_> {
     /// The resource type and resource name used in config requests.
     fn resource(self) -> (i8, String) {
         match self {
@@ -53,7 +53,7 @@ impl Owner<'_> {
     }
 }
 
-impl fmt::Display for Owner<'_> {
+impl fmt::Display for ConfigResource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(name) => write!(f, "topic {name:?}"),
@@ -103,7 +103,7 @@ impl Client {
     /// Creates `topic`, or only validates the request if `check_only` is set.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason. Others: see [`ClientError`].
+    /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
     pub fn create_topic(&mut self, topic: &NewTopic, check_only: bool) -> Result<(), ClientError> {
         let config = |(name, value): &(String, String)| {
             CreatableTopicConfig::default()
@@ -119,7 +119,7 @@ impl Client {
             .with_topics(vec![wanted])
             .with_timeout_ms(timeout_ms())
             .with_validate_only(check_only);
-        let answer = self.ask(&request, CREATE_TOPICS_MAX)?;
+        let answer = self.call(&request, CREATE_TOPICS_MAX)?;
         for result in answer.topics {
             let what = format!("create topic {:?}", topic.name);
             ClientError::check(what, result.error_code, own(result.error_message))?;
@@ -130,12 +130,12 @@ impl Client {
     /// Deletes the topic `name` and all its records.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason. Others: see [`ClientError`].
+    /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
     pub fn delete_topic(&mut self, name: &str) -> Result<(), ClientError> {
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![TopicName(text(name))])
             .with_timeout_ms(timeout_ms());
-        let answer = self.ask(&request, DELETE_TOPICS_MAX)?;
+        let answer = self.call(&request, DELETE_TOPICS_MAX)?;
         for result in answer.responses {
             let what = format!("delete topic {name:?}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
@@ -147,7 +147,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn configs(&mut self, owner: Owner<'_>) -> Result<Vec<Config>, ClientError> {
+    pub fn configs(&mut self, owner: ConfigResource<'_>) -> Result<Vec<Config>, ClientError> {
         let (kind, name) = owner.resource();
         let resource = DescribeConfigsResource::default()
             .with_resource_type(kind)
@@ -156,18 +156,21 @@ impl Client {
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let answer = match owner {
             // Only the broker itself knows its static settings.
-            Owner::Broker(id) => {
+            ConfigResource::Broker(id) => {
                 let known = self.brokers()?.brokers.remove(&id);
-                let addr = known
-                    .map(|broker| broker.addr)
-                    .ok_or_else(|| ClientError::Refused {
-                        what: format!("show the settings of {owner}"),
-                        code: BROKER_NOT_AVAILABLE,
-                        message: None,
-                    })?;
-                self.ask_at(&addr, &request, DESCRIBE_CONFIGS_MAX)?
+                let addr =
+                    known
+                        .map(|broker| broker.addr)
+                        .ok_or_else(|| ClientError::Rejected {
+                            what: format!("show the settings of {owner}"),
+                            code: BROKER_NOT_AVAILABLE,
+                            message: None,
+                        })?;
+                self.call_at(&addr, &request, DESCRIBE_CONFIGS_MAX)?
             }
-            Owner::Topic(_) | Owner::AllBrokers => self.ask(&request, DESCRIBE_CONFIGS_MAX)?,
+            ConfigResource::Topic(_) | ConfigResource::AllBrokers => {
+                self.call(&request, DESCRIBE_CONFIGS_MAX)?
+            }
         };
         let mut configs = Vec::new();
         for result in answer.results {
@@ -188,11 +191,11 @@ impl Client {
     /// Sets each key of `changes` on `owner`; `None` deletes it.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason: nothing changed. Others: see
+    /// [`ClientError::Rejected`] with the broker's reason: nothing changed. Others: see
     /// [`ClientError`].
     pub fn alter_configs(
         &mut self,
-        owner: Owner<'_>,
+        owner: ConfigResource<'_>,
         changes: &[(String, Option<String>)],
     ) -> Result<(), ClientError> {
         let change = |(key, value): &(String, Option<String>)| {
@@ -207,7 +210,7 @@ impl Client {
             .with_resource_name(text(&name))
             .with_configs(changes.iter().map(change).collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer = self.ask(&request, ALTER_CONFIGS_MAX)?;
+        let answer = self.call(&request, ALTER_CONFIGS_MAX)?;
         for result in answer.responses {
             let what = format!("change the settings of {owner}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
@@ -218,7 +221,7 @@ impl Client {
     /// Increases the partition count of the topic `name` to `count`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason. Others: see [`ClientError`].
+    /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
     pub fn create_partitions(&mut self, name: &str, count: i32) -> Result<(), ClientError> {
         let wanted = CreatePartitionsTopic::default()
             .with_name(TopicName(text(name)))
@@ -227,7 +230,7 @@ impl Client {
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(timeout_ms());
-        let answer = self.ask(&request, CREATE_PARTITIONS_MAX)?;
+        let answer = self.call(&request, CREATE_PARTITIONS_MAX)?;
         for result in answer.results {
             let what = format!("add partitions to topic {name:?}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
@@ -249,7 +252,7 @@ impl Client {
     ) -> Result<i64, ClientError> {
         let what = format!("delete records of {}-{partition}", topic.name);
         let known = topic.partitions.iter().find(|one| one.index == partition);
-        let known = known.ok_or_else(|| ClientError::Refused {
+        let known = known.ok_or_else(|| ClientError::Rejected {
             what: what.clone(),
             code: 3,
             message: Some(super::cluster::partitions_text(topic)),
@@ -265,7 +268,7 @@ impl Client {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(timeout_ms());
-        let answer = self.ask_at(&leader, &request, DELETE_RECORDS_MAX);
+        let answer = self.call_at(&leader, &request, DELETE_RECORDS_MAX);
         let answer = answer.map_err(|error| cluster.at_leader(topic, partition, error))?;
         let mut answers = answer.topics.into_iter().flat_map(|topic| topic.partitions);
         let answer = answers.next().ok_or_else(|| ClientError::Malformed {

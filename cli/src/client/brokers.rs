@@ -65,7 +65,7 @@ impl Client {
     /// See [`ClientError`]. The request is rejected while the broker is alive or hosts replicas.
     pub fn remove_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        let answer = self.ask(&request, UNREGISTER_BROKER_MAX)?;
+        let answer = self.call(&request, UNREGISTER_BROKER_MAX)?;
         let message = answer.error_message.map(|text| text.to_string());
         ClientError::check("remove the broker", answer.error_code, message)
     }
@@ -76,11 +76,11 @@ impl Client {
     /// See [`ClientError`].
     pub fn brokers(&mut self) -> Result<Brokers, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-        let answer = match self.ask(&request, DESCRIBE_CLUSTER_MAX) {
+        let answer = match self.call(&request, DESCRIBE_CLUSTER_MAX) {
             // An older broker's request version has no `include_fenced_brokers`, so it lists only
             // live brokers.
             Err(ClientError::Malformed { .. }) => {
-                self.ask(&DescribeClusterRequest::default(), DESCRIBE_CLUSTER_MAX)?
+                self.call(&DescribeClusterRequest::default(), DESCRIBE_CLUSTER_MAX)?
             }
             answer => answer?,
         };
@@ -112,14 +112,14 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub fn quorum(&mut self) -> Result<Quorum, ClientError> {
-        Quorum::read(&self.ask(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
+        Quorum::read(&self.call(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
     }
 }
 
 impl Connection {
     /// Like [`Client::quorum`], but queries this connection's broker.
     pub(super) fn quorum(&mut self) -> Result<Quorum, ClientError> {
-        Quorum::read(&self.ask(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
+        Quorum::read(&self.call(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
     }
 }
 

@@ -56,9 +56,9 @@ impl Client {
     /// See [`ClientError`].
     pub fn cluster(&mut self) -> Result<Cluster, ClientError> {
         let request = MetadataRequest::default().with_topics(None);
-        let answer = self.ask(&request, METADATA_MAX)?;
+        let answer = self.call(&request, METADATA_MAX)?;
         let cluster = read(&answer, None)?;
-        self.named = cluster.brokers.values().cloned().collect();
+        self.discovered = cluster.brokers.values().cloned().collect();
         Ok(cluster)
     }
 
@@ -66,7 +66,7 @@ impl Client {
     /// topic if it is configured to.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if the topic does not exist. Others: see [`ClientError`].
+    /// [`ClientError::Rejected`] if the topic does not exist. Others: see [`ClientError`].
     pub fn topic(&mut self, name: &str, create: bool) -> Result<(Cluster, Topic), ClientError> {
         let wanted = TopicName(StrBytes::from_string(name.to_owned()));
         let request = MetadataRequest::default()
@@ -74,11 +74,11 @@ impl Client {
                 MetadataRequestTopic::default().with_name(Some(wanted)),
             ]))
             .with_allow_auto_topic_creation(create);
-        let answer = self.ask(&request, METADATA_MAX)?;
+        let answer = self.call(&request, METADATA_MAX)?;
         let cluster = read(&answer, Some(name))?;
-        self.named = cluster.brokers.values().cloned().collect();
+        self.discovered = cluster.brokers.values().cloned().collect();
         let topic = cluster.topics.get(name).cloned();
-        let topic = topic.ok_or_else(|| ClientError::Refused {
+        let topic = topic.ok_or_else(|| ClientError::Rejected {
             what: format!("find topic {name:?}"),
             code: 3,
             message: None,
@@ -91,11 +91,11 @@ impl Topic {
     /// Returns the partition `index`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`], whose message lists the existing partitions.
+    /// [`ClientError::Rejected`], whose message lists the existing partitions.
     pub(super) fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
         let mut known = self.partitions.iter();
         let known = known.find(|partition| partition.index == index);
-        known.ok_or_else(|| ClientError::Refused {
+        known.ok_or_else(|| ClientError::Rejected {
             what: format!("find partition {index} of {:?}", self.name),
             code: 3,
             message: Some(partitions_text(self)),
@@ -107,12 +107,12 @@ impl Cluster {
     /// Returns the address of the leader of `partition`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the retriable LEADER_NOT_AVAILABLE if there is no leader.
+    /// [`ClientError::Rejected`] with the retriable LEADER_NOT_AVAILABLE if there is no leader.
     pub fn leader(&self, topic: &str, partition: &Partition) -> Result<&str, ClientError> {
         self.brokers
             .get(&partition.leader)
             .map(String::as_str)
-            .ok_or_else(|| ClientError::Refused {
+            .ok_or_else(|| ClientError::Rejected {
                 what: format!("reach the leader of {topic}-{}", partition.index),
                 code: 5,
                 message: None,
@@ -131,7 +131,7 @@ impl Cluster {
         let known = known.find(|known| known.index == partition);
         match (error, known) {
             (ClientError::Connect { addr, why }, Some(known)) if self.brokers.len() > 1 => {
-                ClientError::LeaderAway {
+                ClientError::LeaderUnreachable {
                     partition: format!("{}-{partition}", topic.name),
                     broker: known.leader,
                     addr,

@@ -33,7 +33,7 @@ const FOR_CONTROLLER: [ApiKey; 9] = [
 ];
 
 /// While such a request is pending, the client checks for a controller at this interval.
-const SILENT_MAX: Duration = Duration::from_secs(3);
+const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The client gives up after this long with neither a response nor a controller.
 const CONTROLLER_LIMIT: Duration = Duration::from_secs(9);
@@ -43,7 +43,7 @@ pub struct Connection {
     addr: String,
     stream: TcpStream,
     /// The timeout for each response.
-    patience: Duration,
+    timeout: Duration,
     correlation_id: i32,
     /// The version range that the broker supports, by API key.
     served: BTreeMap<i16, (i16, i16)>,
@@ -59,30 +59,32 @@ impl Connection {
         let mut connection = Self {
             addr: addr.to_owned(),
             stream,
-            patience: TIMEOUT,
+            timeout: TIMEOUT,
             correlation_id: 0,
             served: BTreeMap::new(),
         };
         // The kernel accepts connections even for a hung broker, so the first response gets a short
         // timeout: another broker may be available.
-        connection.wait_up_to(CONNECT_LIMIT)?;
-        connection.learn_versions().map_err(|error| match error {
-            ClientError::Broken { addr, .. } => ClientError::Closed { addr },
-            error => error,
-        })?;
-        connection.wait_up_to(TIMEOUT)?;
+        connection.set_timeout(CONNECT_LIMIT)?;
+        connection
+            .negotiate_versions()
+            .map_err(|error| match error {
+                ClientError::Broken { addr, .. } => ClientError::Closed { addr },
+                error => error,
+            })?;
+        connection.set_timeout(TIMEOUT)?;
         Ok(connection)
     }
 
     /// Sets the response timeout to `patience`.
-    pub(super) fn wait_up_to(&mut self, patience: Duration) -> Result<(), ClientError> {
+    pub(super) fn set_timeout(&mut self, patience: Duration) -> Result<(), ClientError> {
         let set = self.stream.set_read_timeout(Some(patience));
         set.map_err(|error| self.broken(&error))?;
-        self.patience = patience;
+        self.timeout = patience;
         Ok(())
     }
 
-    fn learn_versions(&mut self) -> Result<(), ClientError> {
+    fn negotiate_versions(&mut self) -> Result<(), ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("highwater"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -106,7 +108,7 @@ impl Connection {
 
     /// Sends `request` in the highest version that both sides support, up to `version_max`, and
     /// waits for the response.
-    pub(super) fn ask<Q: Request>(
+    pub(super) fn call<Q: Request>(
         &mut self,
         request: &Q,
         version_max: i16,
@@ -117,7 +119,7 @@ impl Connection {
     }
 
     /// Sends `request` without waiting for a response, for Produce with acks=0.
-    pub(super) fn tell<Q: Request>(
+    pub(super) fn send_one_way<Q: Request>(
         &mut self,
         request: &Q,
         version_max: i16,
@@ -134,7 +136,7 @@ impl Connection {
             .map(|(min, max)| (*min.max(&ours.min), (*max).min(version_max).min(ours.max)))
             .filter(|(min, max)| min <= max)
             .map(|(_, max)| max)
-            .ok_or_else(|| ClientError::NotServed {
+            .ok_or_else(|| ClientError::UnsupportedVersion {
                 addr: self.addr.clone(),
                 api: ApiKey::try_from(Q::KEY)
                     .map_or_else(|()| Q::KEY.to_string(), |k| format!("{k:?}")),
@@ -197,12 +199,12 @@ impl Connection {
     fn await_controller(&self) -> Result<(), ClientError> {
         let began = Instant::now();
         let mut told = false;
-        while self.patience > SILENT_MAX && self.is_silent()? {
+        while self.timeout > CONTROLLER_CHECK_INTERVAL && self.is_silent()? {
             let has_controller = self.has_controller();
             if !has_controller && began.elapsed() >= CONTROLLER_LIMIT {
                 return Err(ClientError::NoController);
             }
-            if began.elapsed() >= self.patience {
+            if began.elapsed() >= self.timeout {
                 return Err(self.broken(&io::ErrorKind::TimedOut.into()));
             }
             if !std::mem::replace(&mut told, true) {
@@ -218,17 +220,17 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits up to [`SILENT_MAX`] for data and returns whether none arrived.
+    /// Waits up to [`CONTROLLER_CHECK_INTERVAL`] for data and returns whether none arrived.
     fn is_silent(&self) -> Result<bool, ClientError> {
         let limit = |limit| {
             let set = self.stream.set_read_timeout(Some(limit));
             set.map_err(|error| self.broken(&error))
         };
-        limit(SILENT_MAX)?;
+        limit(CONTROLLER_CHECK_INTERVAL)?;
         let first = self.stream.peek(&mut [0]);
-        limit(self.patience)?;
+        limit(self.timeout)?;
         // Any other error surfaces when the response is read.
-        Ok(first.is_err_and(|error| is_late(&error)))
+        Ok(first.is_err_and(|error| is_timeout(&error)))
     }
 
     /// Whether the broker knows of a controller. Returns true if the query fails, since the broker
@@ -236,7 +238,7 @@ impl Connection {
     fn has_controller(&self) -> bool {
         let quorum = Self::open(&self.addr).and_then(|mut other| {
             // With this short timeout, the query does not recursively check for the controller.
-            other.wait_up_to(SILENT_MAX)?;
+            other.set_timeout(CONTROLLER_CHECK_INTERVAL)?;
             other.quorum()
         });
         quorum.map_or(true, |quorum| quorum.leader >= 0)
@@ -252,9 +254,9 @@ impl Connection {
     fn broken(&self, error: &io::Error) -> ClientError {
         let addr = self.addr.clone();
         match error.kind() {
-            _ if is_late(error) => ClientError::TimedOut {
+            _ if is_timeout(error) => ClientError::TimedOut {
                 addr,
-                seconds: self.patience.as_secs(),
+                seconds: self.timeout.as_secs(),
             },
             io::ErrorKind::UnexpectedEof => ClientError::Broken {
                 addr,
@@ -269,7 +271,7 @@ impl Connection {
 }
 
 /// Whether a read timed out.
-fn is_late(error: &io::Error) -> bool {
+fn is_timeout(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut

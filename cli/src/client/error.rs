@@ -32,7 +32,7 @@ pub enum ClientError {
          is elected once a majority of the nodes is up and one of them has an in-sync replica. \
          Check `highwater cluster status`."
     )]
-    LeaderAway {
+    LeaderUnreachable {
         /// The partition, such as `orders-0`.
         partition: String,
         /// The leader's broker id.
@@ -47,7 +47,7 @@ pub enum ClientError {
         "the coordinator of {groups}, broker {broker} at {addr}, is unreachable: {why}. Another \
          broker takes over once a majority of the nodes is up. Check `highwater cluster status`."
     )]
-    CoordinatorAway {
+    CoordinatorUnreachable {
         /// The affected groups, such as `group "billing"`.
         groups: String,
         /// The coordinator's broker id.
@@ -91,7 +91,7 @@ pub enum ClientError {
         "{addr} returned corrupt records for {why}. Try again, or run `highwater log verify` on \
          its data directory to check whether the disk is the cause."
     )]
-    Damaged {
+    Corrupt {
         /// The broker's address.
         addr: String,
         /// The partition and the decoding error.
@@ -107,7 +107,7 @@ pub enum ClientError {
     },
     /// The broker and this client have no version of the request in common.
     #[error("the broker at {addr} supports no version of {api} that this client can use")]
-    NotServed {
+    UnsupportedVersion {
         /// The broker's address.
         addr: String,
         /// The API name.
@@ -115,7 +115,7 @@ pub enum ClientError {
     },
     /// The broker responded with an error code.
     #[error("cannot {what}: {} ({code}){}", code_name(*code), explained(*code, .message.as_deref()))]
-    Refused {
+    Rejected {
         /// The attempted operation, such as `create topic "a"`.
         what: String,
         /// Kafka's error code.
@@ -135,7 +135,7 @@ impl ClientError {
         if code == 0 {
             return Ok(());
         }
-        Err(Self::Refused {
+        Err(Self::Rejected {
             what: what.into(),
             code,
             message,
@@ -150,28 +150,28 @@ impl ClientError {
             | Self::Broken { .. }
             | Self::TimedOut { .. }
             | Self::NoController => true,
-            Self::Refused { code, .. } => {
+            Self::Rejected { code, .. } => {
                 ResponseError::try_from_code(*code).is_some_and(|error| error.is_retriable())
             }
             Self::Connect { .. }
-            | Self::LeaderAway { .. }
-            | Self::CoordinatorAway { .. }
-            | Self::Damaged { .. }
+            | Self::LeaderUnreachable { .. }
+            | Self::CoordinatorUnreachable { .. }
+            | Self::Corrupt { .. }
             | Self::Malformed { .. }
-            | Self::NotServed { .. } => false,
+            | Self::UnsupportedVersion { .. } => false,
         }
     }
 
     /// Whether the error is MESSAGE_TOO_LARGE.
     #[must_use]
     pub fn is_too_large(&self) -> bool {
-        matches!(self, Self::Refused { code: 10, .. })
+        matches!(self, Self::Rejected { code: 10, .. })
     }
 
     /// Whether the error is UNKNOWN_TOPIC_OR_PARTITION.
     #[must_use]
     pub fn is_unknown_topic(&self) -> bool {
-        matches!(self, Self::Refused { code: 3, .. })
+        matches!(self, Self::Rejected { code: 3, .. })
     }
 
     /// Whether the batch may have been appended despite this error. True after a lost connection or
@@ -181,7 +181,7 @@ impl ClientError {
     pub fn may_have_written(&self) -> bool {
         match self {
             Self::Broken { .. } | Self::TimedOut { .. } => true,
-            Self::Refused { code, .. } => [6, 7, 20, 56].contains(code),
+            Self::Rejected { code, .. } => [6, 7, 20, 56].contains(code),
             _ => false,
         }
     }
@@ -193,8 +193,8 @@ impl ClientError {
             self,
             Self::Connect { .. }
                 | Self::Closed { .. }
-                | Self::LeaderAway { .. }
-                | Self::CoordinatorAway { .. }
+                | Self::LeaderUnreachable { .. }
+                | Self::CoordinatorUnreachable { .. }
         )
     }
 }

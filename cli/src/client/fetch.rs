@@ -17,7 +17,7 @@ const LIST_OFFSETS_MAX: i16 = 7;
 const FETCH_MAX: i16 = 12;
 
 /// How long to retry transient errors, such as those during a leader election.
-const PASSING_LIMIT: Duration = Duration::from_secs(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// An offset to look up with ListOffsets. Kafka: OffsetSpec.
@@ -63,7 +63,7 @@ impl Client {
         let mut found = self.look_up(cluster, topic, partitions, spec);
         while let Err(error) = &found
             && (error.is_retriable() || error.is_unreachable())
-            && began.elapsed() < PASSING_LIMIT
+            && began.elapsed() < RETRY_TIMEOUT
         {
             // The leader may have changed.
             thread::sleep(RETRY_PAUSE);
@@ -100,7 +100,7 @@ impl Client {
                 // Skip this leader's other partitions too.
                 Err(
                     ClientError::Connect { .. }
-                    | ClientError::LeaderAway { .. }
+                    | ClientError::LeaderUnreachable { .. }
                     | ClientError::TimedOut { .. }
                     | ClientError::Broken { .. },
                 ) => {
@@ -139,7 +139,7 @@ impl Client {
             let request = ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_topics(vec![asked]);
-            let answer = self.ask_at(&leader, &request, LIST_OFFSETS_MAX);
+            let answer = self.call_at(&leader, &request, LIST_OFFSETS_MAX);
             let answer = answer.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
             for found in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 let index = found.partition_index;
@@ -196,7 +196,7 @@ impl Client {
                 .with_max_bytes(32 << 20)
                 .with_session_epoch(-1)
                 .with_topics(vec![asked]);
-            let answer = self.ask_at(&leader, &request, FETCH_MAX);
+            let answer = self.call_at(&leader, &request, FETCH_MAX);
             let answer = answer.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
             ClientError::check(format!("fetch {:?}", topic.name), answer.error_code, None)?;
             for found in answer
@@ -205,7 +205,7 @@ impl Client {
                 .flat_map(|topic| topic.partitions)
             {
                 let records = found.records.unwrap_or_default();
-                let batches = batch::read(&records).map_err(|error| ClientError::Damaged {
+                let batches = batch::read(&records).map_err(|error| ClientError::Corrupt {
                     addr: leader.clone(),
                     why: format!("{}-{}: {error}", topic.name, found.partition_index),
                 })?;

@@ -77,7 +77,7 @@ impl Client {
                 addr,
             };
             let answer =
-                self.ask_coordinator(&one, &ListGroupsRequest::default(), LIST_GROUPS_MAX)?;
+                self.call_coordinator(&one, &ListGroupsRequest::default(), LIST_GROUPS_MAX)?;
             ClientError::check("list the groups", answer.error_code, None)?;
             groups.extend(answer.groups.into_iter().map(|group| Group {
                 name: group.group_id.to_string(),
@@ -97,7 +97,7 @@ impl Client {
         let coordinator = self.coordinator(name)?;
         let id = GroupId(StrBytes::from_string(name.to_owned()));
         let request = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
-        let answer = self.ask_coordinator(&coordinator, &request, DESCRIBE_GROUPS_MAX)?;
+        let answer = self.call_coordinator(&coordinator, &request, DESCRIBE_GROUPS_MAX)?;
         let mut detail = GroupDetail {
             name: name.to_owned(),
             state: "Dead".to_owned(),
@@ -122,7 +122,7 @@ impl Client {
         let request = OffsetFetchRequest::default()
             .with_group_id(id)
             .with_topics(None);
-        let answer = self.ask_coordinator(&coordinator, &request, OFFSET_FETCH_MAX)?;
+        let answer = self.call_coordinator(&coordinator, &request, OFFSET_FETCH_MAX)?;
         ClientError::check(
             format!("read the offsets of {name:?}"),
             answer.error_code,
@@ -144,13 +144,13 @@ impl Client {
     /// Deletes the group `name` and its committed offsets.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if the group has members or does not exist. Others: see
+    /// [`ClientError::Rejected`] if the group has members or does not exist. Others: see
     /// [`ClientError`].
     pub fn delete_group(&mut self, name: &str) -> Result<(), ClientError> {
         let coordinator = self.coordinator(name)?;
         let id = GroupId(StrBytes::from_string(name.to_owned()));
         let request = DeleteGroupsRequest::default().with_groups_names(vec![id]);
-        let answer = self.ask_coordinator(&coordinator, &request, DELETE_GROUPS_MAX)?;
+        let answer = self.call_coordinator(&coordinator, &request, DELETE_GROUPS_MAX)?;
         for result in answer.results {
             ClientError::check(format!("delete group {name:?}"), result.error_code, None)?;
         }
@@ -161,7 +161,7 @@ impl Client {
     /// it.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] when it has members. Others: see [`ClientError`].
+    /// [`ClientError::Rejected`] when it has members. Others: see [`ClientError`].
     pub fn set_offsets(
         &mut self,
         name: &str,
@@ -183,7 +183,7 @@ impl Client {
             .with_group_id(GroupId(StrBytes::from_string(name.to_owned())))
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![wanted]);
-        let answer = self.ask_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
+        let answer = self.call_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
         for found in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             let what = format!(
                 "set an offset of group {name:?} in {topic}-{}",
@@ -197,7 +197,7 @@ impl Client {
     fn coordinator(&mut self, group: &str) -> Result<Coordinator, ClientError> {
         let request =
             FindCoordinatorRequest::default().with_key(StrBytes::from_string(group.to_owned()));
-        let answer = self.ask(&request, FIND_COORDINATOR_MAX)?;
+        let answer = self.call(&request, FIND_COORDINATOR_MAX)?;
         let message = answer.error_message.map(|text| text.to_string());
         let what = format!("find the coordinator of group {group:?}");
         ClientError::check(what, answer.error_code, message)?;
@@ -215,14 +215,14 @@ impl Client {
     }
 
     /// Sends `request` to `coordinator`. In a multi-broker cluster, a connection failure becomes
-    /// [`ClientError::CoordinatorAway`].
-    fn ask_coordinator<Q: Request>(
+    /// [`ClientError::CoordinatorUnreachable`].
+    fn call_coordinator<Q: Request>(
         &mut self,
         coordinator: &Coordinator,
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
-        let answer = self.ask_at(&coordinator.addr, request, version_max);
+        let answer = self.call_at(&coordinator.addr, request, version_max);
         let Err(ClientError::Connect { addr, why }) = answer else {
             return answer;
         };
@@ -233,7 +233,7 @@ impl Client {
         if !has_others {
             return Err(ClientError::Connect { addr, why });
         }
-        Err(ClientError::CoordinatorAway {
+        Err(ClientError::CoordinatorUnreachable {
             groups: coordinator.groups.clone(),
             broker: coordinator.broker,
             addr,

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use kafka_protocol::protocol::Request;
 
-pub use admin::{Config, NewTopic, Owner};
+pub use admin::{Config, ConfigResource, NewTopic};
 #[cfg(test)]
 pub use brokers::QuorumMember;
 pub use brokers::{Brokers, Quorum};
@@ -28,7 +28,7 @@ pub use error::ClientError;
 pub use fetch::{Fetched, OffsetSpec};
 pub use groups::{Group, GroupDetail, GroupMember};
 pub use producer::{Acks, Producer};
-pub use replicas::{Election, Move, Outcome};
+pub use replicas::{Election, Outcome, Reassignment};
 
 /// The response timeout. Requests that have a timeout field derive it from this value.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 pub struct Client {
     bootstrap: Vec<String>,
     /// Brokers discovered from metadata; used when no bootstrap broker responds.
-    named: Vec<String>,
+    discovered: Vec<String>,
     connections: BTreeMap<String, Connection>,
 }
 
@@ -52,19 +52,19 @@ impl Client {
     pub fn connect(bootstrap: &[String]) -> Result<Self, ClientError> {
         let mut client = Self {
             bootstrap: bootstrap.to_owned(),
-            named: Vec::new(),
+            discovered: Vec::new(),
             connections: BTreeMap::new(),
         };
-        client.first_that_answers()?;
+        client.first_reachable()?;
         Ok(client)
     }
 
     /// Returns the address of the first reachable broker. An existing connection is reused without
     /// being checked.
-    fn first_that_answers(&mut self) -> Result<String, ClientError> {
+    fn first_reachable(&mut self) -> Result<String, ClientError> {
         let mut refusals = Vec::new();
         let bootstrap = self.bootstrap.iter();
-        let named = self.named.iter();
+        let named = self.discovered.iter();
         let named = named.filter(|addr| !self.bootstrap.contains(addr));
         for addr in bootstrap.chain(named).cloned().collect::<Vec<_>>() {
             match self.connection(&addr) {
@@ -91,23 +91,23 @@ impl Client {
     }
 
     /// Sends `request` to the first reachable broker.
-    fn ask<Q: Request>(
+    fn call<Q: Request>(
         &mut self,
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
-        let bootstrap = self.first_that_answers()?;
-        self.ask_at(&bootstrap, request, version_max)
+        let bootstrap = self.first_reachable()?;
+        self.call_at(&bootstrap, request, version_max)
     }
 
     /// Sends `request` to the broker at `addr`. A failed connection is discarded.
-    fn ask_at<Q: Request>(
+    fn call_at<Q: Request>(
         &mut self,
         addr: &str,
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
-        let answer = self.connection(addr)?.ask(request, version_max);
+        let answer = self.connection(addr)?.call(request, version_max);
         if answer.is_err() {
             self.connections.remove(addr);
         }

@@ -31,7 +31,7 @@ const QUIET_MAX: Duration = Duration::from_secs(2);
 
 /// The response timeout and the Produce `timeout_ms`. A hung leader is replaced well within this
 /// time, and its successor deduplicates the retried batch.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACK_LIMIT_MS: i32 = 8_000;
 
 /// The producer's `acks` setting.
@@ -68,9 +68,9 @@ pub struct Producer {
     /// How long a batch is retried. Kafka: `delivery.timeout.ms`.
     retry_limit: Duration,
     /// An unacknowledged attempt may have appended the last batch.
-    in_doubt: bool,
+    outcome_unknown: bool,
     /// Whether the user has been warned about retries.
-    told: bool,
+    warned: bool,
 }
 
 impl Producer {
@@ -92,7 +92,7 @@ impl Producer {
             match client.topic(name, true) {
                 Ok(found) => break found,
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
-                    if matches!(error, ClientError::Refused { .. }) {
+                    if matches!(error, ClientError::Rejected { .. }) {
                         check_replicas(&mut client, name)?;
                     }
                     thread::sleep(RETRY_PAUSE);
@@ -106,7 +106,7 @@ impl Producer {
                 .with_transactional_id(None)
                 .with_producer_id(kafka_protocol::messages::ProducerId(-1))
                 .with_producer_epoch(-1);
-            let answer = client.ask(&request, INIT_PRODUCER_ID_MAX)?;
+            let answer = client.call(&request, INIT_PRODUCER_ID_MAX)?;
             let why = (answer.error_code == COORDINATOR_LOAD_IN_PROGRESS)
                 .then(|| NO_CONTROLLER.to_owned());
             ClientError::check("get a producer id", answer.error_code, why)?;
@@ -121,15 +121,15 @@ impl Producer {
             identity,
             sequences: BTreeMap::new(),
             retry_limit,
-            in_doubt: false,
-            told: false,
+            outcome_unknown: false,
+            warned: false,
         })
     }
 
     /// Whether the batch of the last failed [`Producer::write`] may have been appended anyway.
     #[must_use]
-    pub fn is_in_doubt(&self) -> bool {
-        self.in_doubt
+    pub fn is_outcome_unknown(&self) -> bool {
+        self.outcome_unknown
     }
 
     /// How many partitions the topic has.
@@ -160,7 +160,7 @@ impl Producer {
         let wire = batch::write(&batch, self.codec).freeze();
         let started = Instant::now();
         // The error of an earlier attempt that may have appended the batch.
-        let mut doubt = None;
+        let mut unconfirmed = None;
         loop {
             // If the refreshed metadata lacks the partition too, retrying does not help.
             if !self.has(partition) {
@@ -169,20 +169,20 @@ impl Producer {
             let error = match self.send(partition, &wire) {
                 Err(error) if self.has(partition) && self.may_retry(&error) => error,
                 Err(error) => {
-                    self.in_doubt = doubt.is_some() || error.may_have_written();
-                    if error.is_too_large() && doubt.is_none() {
+                    self.outcome_unknown = unconfirmed.is_some() || error.may_have_written();
+                    if error.is_too_large() && unconfirmed.is_none() {
                         // Nothing was appended, so smaller batches can take its sequence numbers.
                         self.sequences.insert(partition, before);
                     }
-                    return Err(doubt.unwrap_or(error));
+                    return Err(unconfirmed.unwrap_or(error));
                 }
                 written => return written,
             };
             if started.elapsed() >= self.retry_limit {
-                self.in_doubt = doubt.is_some() || error.may_have_written();
+                self.outcome_unknown = unconfirmed.is_some() || error.may_have_written();
                 return Err(error);
             }
-            if started.elapsed() >= QUIET_MAX && !std::mem::replace(&mut self.told, true) {
+            if started.elapsed() >= QUIET_MAX && !std::mem::replace(&mut self.warned, true) {
                 // Ignore write errors: there is nowhere else to report them.
                 let _ = writeln!(
                     io::stderr(),
@@ -191,7 +191,7 @@ impl Producer {
                 );
             }
             if error.may_have_written() {
-                doubt = Some(error);
+                unconfirmed = Some(error);
             }
             thread::sleep(RETRY_PAUSE);
             // The leader may have changed or come back.
@@ -224,7 +224,7 @@ impl Producer {
             .partitions
             .iter()
             .find(|known| known.index == partition);
-        let known = known.ok_or_else(|| ClientError::Refused {
+        let known = known.ok_or_else(|| ClientError::Rejected {
             what: what(),
             code: 3,
             message: Some(super::cluster::partitions_text(&self.topic)),
@@ -243,7 +243,7 @@ impl Producer {
         };
         // Without a producer id a batch is not retried, so it gets a longer timeout.
         let (answer_limit, ack_limit) = match self.identity {
-            Some(_) => (ANSWER_LIMIT, ACK_LIMIT_MS),
+            Some(_) => (RESPONSE_TIMEOUT, ACK_LIMIT_MS),
             None => (TIMEOUT, 2 * ACK_LIMIT_MS),
         };
         let request = ProduceRequest::default()
@@ -255,16 +255,16 @@ impl Producer {
             let connection = self.client.connection(&leader);
             let connection = connection
                 .map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
-            connection.tell(&request, PRODUCE_MAX)?;
+            connection.send_one_way(&request, PRODUCE_MAX)?;
             return Ok(Written {
                 partition,
                 base_offset: None,
             });
         }
         let ready = self.client.connection(&leader);
-        let ready = ready.and_then(|connection| connection.wait_up_to(answer_limit));
+        let ready = ready.and_then(|connection| connection.set_timeout(answer_limit));
         ready.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
-        let answer = self.client.ask_at(&leader, &request, PRODUCE_MAX);
+        let answer = self.client.call_at(&leader, &request, PRODUCE_MAX);
         let answer =
             answer.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
         let mut answers = answer
@@ -295,7 +295,7 @@ fn check_replicas(client: &mut Client, name: &str) -> Result<(), ClientError> {
         configs: Vec::new(),
     };
     match client.create_topic(&topic, true) {
-        Err(ClientError::Refused {
+        Err(ClientError::Rejected {
             what,
             code: code @ INVALID_REPLICATION_FACTOR,
             message,
@@ -304,7 +304,7 @@ fn check_replicas(client: &mut Client, name: &str) -> Result<(), ClientError> {
             let message = Some(format!(
                 "{why}. Add brokers, or lower the setting with `highwater config set default.replication.factor=N`"
             ));
-            Err(ClientError::Refused {
+            Err(ClientError::Rejected {
                 what,
                 code,
                 message,

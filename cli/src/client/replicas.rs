@@ -32,7 +32,7 @@ pub enum Election {
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Move {
+pub struct Reassignment {
     /// Brokers that gain a replica.
     pub adding: Vec<i32>,
     /// Brokers that lose their replica once the new replicas have caught up.
@@ -69,7 +69,7 @@ impl Client {
             })
             .with_topic_partitions(Some(wanted.collect()))
             .with_timeout_ms(timeout_ms());
-        let answer = self.ask(&request, ELECT_LEADERS_MAX)?;
+        let answer = self.call(&request, ELECT_LEADERS_MAX)?;
         ClientError::check("elect leaders", answer.error_code, None)?;
         let mut outcomes = Vec::new();
         for topic in answer.replica_election_results {
@@ -112,7 +112,7 @@ impl Client {
         let request = AlterPartitionReassignmentsRequest::default()
             .with_topics(wanted.collect())
             .with_timeout_ms(timeout_ms());
-        let answer = self.ask(&request, ALTER_REASSIGNMENTS_MAX)?;
+        let answer = self.call(&request, ALTER_REASSIGNMENTS_MAX)?;
         let message = answer.error_message.map(|text| text.to_string());
         ClientError::check("reassign partitions", answer.error_code, message)?;
         let mut outcomes = Vec::new();
@@ -131,11 +131,11 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn moves(&mut self) -> Result<BTreeMap<(String, i32), Move>, ClientError> {
+    pub fn reassignments(&mut self) -> Result<BTreeMap<(String, i32), Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default()
             .with_topics(None)
             .with_timeout_ms(timeout_ms());
-        let answer = self.ask(&request, LIST_REASSIGNMENTS_MAX)?;
+        let answer = self.call(&request, LIST_REASSIGNMENTS_MAX)?;
         let message = answer.error_message.map(|text| text.to_string());
         ClientError::check("list partition reassignments", answer.error_code, message)?;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
@@ -143,7 +143,7 @@ impl Client {
         for topic in answer.topics {
             for partition in topic.partitions {
                 let place = (topic.name.to_string(), partition.partition_index);
-                let one = Move {
+                let one = Reassignment {
                     adding: ids(&partition.adding_replicas),
                     removing: ids(&partition.removing_replicas),
                 };

@@ -74,7 +74,7 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
 
 /// Options shared by the commands that change leaders or replicas.
 #[derive(Args)]
-struct Moving {
+struct ChangeOptions {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// Show what would change, without changing it.
@@ -86,21 +86,21 @@ struct Moving {
 }
 
 /// A partition's leader or replicas, before and after a change.
-struct Moved {
+struct PartitionChange {
     topic: String,
     partition: i32,
     before: Vec<i32>,
     after: Vec<i32>,
 }
 
-impl Moving {
+impl ChangeOptions {
     /// Prints the leader changes, actual or planned, or `nothing` if there are none.
-    fn print_leaders(&self, moved: &[Moved], nothing: &str) -> Result<(), Failure> {
+    fn print_leaders(&self, moved: &[PartitionChange], nothing: &str) -> Result<(), Failure> {
         self.print("leader", "now", moved, nothing)
     }
 
     /// Prints the leader changes, followed in table output by the line `end`.
-    fn print_with(&self, moved: &[Moved], end: &str) -> Result<(), Failure> {
+    fn print_with(&self, moved: &[PartitionChange], end: &str) -> Result<(), Failure> {
         self.print_leaders(moved, end)?;
         if !moved.is_empty() && self.output == Output::Table {
             writeln!(io::stdout(), "{end}")?;
@@ -110,7 +110,13 @@ impl Moving {
 
     /// Prints the changes, actual or planned. `what` is "leader" or "replicas", `now` is the header
     /// of the column with the new state, and `nothing` replaces an empty table.
-    fn print(&self, what: &str, now: &str, moved: &[Moved], nothing: &str) -> Result<(), Failure> {
+    fn print(
+        &self,
+        what: &str,
+        now: &str,
+        moved: &[PartitionChange],
+        nothing: &str,
+    ) -> Result<(), Failure> {
         if moved.is_empty() && self.output == Output::Table {
             return Ok(writeln!(io::stdout(), "{nothing}")?);
         }
@@ -120,7 +126,7 @@ impl Moving {
             [one] if what == "leader" => one.to_string(),
             _ => output::list(brokers),
         };
-        let row = |one: &Moved| {
+        let row = |one: &PartitionChange| {
             vec![
                 one.topic.clone(),
                 one.partition.to_string(),
@@ -145,7 +151,7 @@ impl Moving {
 }
 
 /// Lists the first [`NAMED_MAX`] of `names`, followed by the count of the rest.
-fn first_of(names: &[String]) -> String {
+fn abbreviated_list(names: &[String]) -> String {
     let (first, more) = names.split_at(names.len().min(NAMED_MAX));
     match more.len() {
         0 => first.join(", "),

@@ -140,8 +140,8 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         .c
         .iter()
         .map(|(key, value)| (format!("-c {key}={value}"), key.clone(), value.clone()));
-    let file =
-        settings_file::placed(&args.file).map_err(|error| Failure::usage(error.to_string()))?;
+    let file = settings_file::read_located(&args.file)
+        .map_err(|error| Failure::usage(error.to_string()))?;
     let settings = settings_file::check(&[file, flags.collect()]).map_err(|errors| {
         let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
         Failure::usage(lines.join("\n"))
@@ -169,15 +169,15 @@ mod tests {
 
     #[test]
     fn the_default_file_is_valid_with_every_line_uncommented() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let path = folder.path().join("highwater.toml");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("highwater.toml");
         let active = |line: &str| match line.strip_prefix('#') {
             Some(rest) if !rest.starts_with(' ') => rest.to_owned(),
             _ => String::new(),
         };
         let text: Vec<String> = default_file().lines().map(active).collect();
         std::fs::write(&path, text.join("\n")).expect("the file is writable");
-        let placed = settings_file::placed(&path).expect("valid TOML");
+        let placed = settings_file::read_located(&path).expect("valid TOML");
         assert!(placed.len() > 20, "{placed:?}");
         let settings = settings_file::check(&[placed]).expect("every default is allowed");
         assert_eq!(settings.value("log.retention.ms"), None);

@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use super::Bootstrap;
 use super::failure::Failure;
 use super::format::Format;
-use super::place::{self, Place};
+use super::place::{self, StartPosition};
 use crate::client::{Client, ClientError, Cluster, Fetched, OffsetSpec, TIMEOUT, Topic};
 use sink::Sink;
 
@@ -47,7 +47,7 @@ pub struct ConsumeArgs {
     /// Start position [default: end].
     #[arg(short, long = "offset", value_name = "WHERE")]
     #[arg(allow_hyphen_values = true, value_parser = parse_o)]
-    o: Vec<O>,
+    o: Vec<OffsetOrStyle>,
     /// Output format [default: lines].
     #[arg(long, value_enum)]
     output: Option<Style>,
@@ -74,8 +74,8 @@ pub struct ConsumeArgs {
 
 /// One value of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum O {
-    Place(Place),
+enum OffsetOrStyle {
+    Place(StartPosition),
     Style(Style),
 }
 
@@ -91,10 +91,10 @@ enum Style {
     Json,
 }
 
-fn parse_o(text: &str) -> Result<O, String> {
+fn parse_o(text: &str) -> Result<OffsetOrStyle, String> {
     match Style::from_str(text, false) {
-        Ok(style) => Ok(O::Style(style)),
-        Err(_) => place::parse(text).map(O::Place),
+        Ok(style) => Ok(OffsetOrStyle::Style(style)),
+        Err(_) => place::parse(text).map(OffsetOrStyle::Place),
     }
 }
 
@@ -112,12 +112,12 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     }
     let style = args.output.or_else(|| args.style());
     let place = args.o.iter().rev().find_map(|o| match o {
-        O::Place(place) => Some(*place),
-        O::Style(_) => None,
+        OffsetOrStyle::Place(place) => Some(*place),
+        OffsetOrStyle::Style(_) => None,
     });
     let start = args
         .from_beginning
-        .then_some(Place::Named(OffsetSpec::Start));
+        .then_some(StartPosition::Named(OffsetSpec::Start));
     let place = place.or(start);
     let format = args.format.as_deref().map(Format::parse).transpose()?;
     let mut client = args.bootstrap.connect()?;
@@ -129,9 +129,9 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         args.partitions.clone()
     };
     let ends = client.offsets(&cluster, &topic, &wanted, OffsetSpec::End)?;
-    let place = place.unwrap_or(Place::Named(OffsetSpec::End));
-    if let Place::At(offset) = place {
-        refuse_outside(&mut client, &cluster, &topic, &ends, offset)?;
+    let place = place.unwrap_or(StartPosition::Named(OffsetSpec::End));
+    if let StartPosition::At(offset) = place {
+        check_offset_in_range(&mut client, &cluster, &topic, &ends, offset)?;
     }
     let positions = positions(&mut client, &cluster, &topic, &ends, place)?;
     let mut sink = Sink::new(style.unwrap_or(Style::Lines), format, &args.topic);
@@ -152,14 +152,14 @@ impl ConsumeArgs {
     /// The last output style given with `-o`.
     fn style(&self) -> Option<Style> {
         self.o.iter().rev().find_map(|o| match o {
-            O::Style(style) => Some(*style),
-            O::Place(_) => None,
+            OffsetOrStyle::Style(style) => Some(*style),
+            OffsetOrStyle::Place(_) => None,
         })
     }
 }
 
 /// Rejects an offset that is out of range for any partition, before any output is written.
-fn refuse_outside(
+fn check_offset_in_range(
     client: &mut Client,
     cluster: &Cluster,
     topic: &Topic,
@@ -171,10 +171,10 @@ fn refuse_outside(
     for (partition, end) in ends {
         let start = starts.get(partition).copied().unwrap_or(0);
         if offset < start || offset > *end {
-            return Err(ClientError::Refused {
+            return Err(ClientError::Rejected {
                 what: format!("read {}-{partition} at offset {offset}", topic.name),
                 code: OUT_OF_RANGE,
-                message: Some(held(start, *end)),
+                message: Some(offset_range_text(start, *end)),
             }
             .into());
         }
@@ -182,7 +182,7 @@ fn refuse_outside(
     Ok(())
 }
 
-fn held(start: i64, end: i64) -> String {
+fn offset_range_text(start: i64, end: i64) -> String {
     format!("the partition's offset range is [{start}, {end})")
 }
 
@@ -191,14 +191,14 @@ fn positions(
     cluster: &Cluster,
     topic: &Topic,
     ends: &BTreeMap<i32, i64>,
-    place: Place,
+    place: StartPosition,
 ) -> Result<BTreeMap<i32, i64>, Failure> {
     let wanted: Vec<i32> = ends.keys().copied().collect();
     Ok(match place {
-        Place::Named(OffsetSpec::End) => ends.clone(),
-        Place::Named(spec) => client.offsets(cluster, topic, &wanted, spec)?,
-        Place::At(offset) => wanted.into_iter().map(|index| (index, offset)).collect(),
-        Place::BeforeEnd(count) => {
+        StartPosition::Named(OffsetSpec::End) => ends.clone(),
+        StartPosition::Named(spec) => client.offsets(cluster, topic, &wanted, spec)?,
+        StartPosition::At(offset) => wanted.into_iter().map(|index| (index, offset)).collect(),
+        StartPosition::BeforeEnd(count) => {
             let starts = client.offsets(cluster, topic, &wanted, OffsetSpec::Start)?;
             let before = |(index, end): (&i32, &i64)| {
                 let start = starts.get(index).copied().unwrap_or(0);
@@ -234,7 +234,7 @@ impl Reader<'_> {
                     trouble = None;
                 }
                 // The broker may be restarting or the leader may have changed: retry for a while.
-                Err(error) if may_pass(&error) => {
+                Err(error) if is_transient(&error) => {
                     if trouble.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
                         return Err(error.into());
                     }
@@ -275,7 +275,7 @@ impl Reader<'_> {
         for found in fetched {
             let partition = found.partition;
             if found.error != 0 {
-                return Err(self.refused(&found));
+                return Err(self.fetch_error(&found));
             }
             let position = self
                 .positions
@@ -302,7 +302,7 @@ impl Reader<'_> {
         Ok(sink.flush())
     }
 
-    fn refused(&mut self, found: &Fetched) -> ClientError {
+    fn fetch_error(&mut self, found: &Fetched) -> ClientError {
         let (name, partition) = (&self.topic.name, found.partition);
         let at = self.positions.get(&partition).copied().unwrap_or(-1);
         let what = format!("read {name}-{partition} at offset {at}");
@@ -315,10 +315,10 @@ impl Reader<'_> {
                 found.ok()?.get(&partition).copied()
             };
             if let (Some(start), Some(end)) = (edge(OffsetSpec::Start), edge(OffsetSpec::End)) {
-                message = Some(held(start, end));
+                message = Some(offset_range_text(start, end));
             }
         }
-        ClientError::Refused {
+        ClientError::Rejected {
             what,
             code: found.error,
             message,
@@ -326,18 +326,18 @@ impl Reader<'_> {
     }
 }
 
-fn may_pass(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     // OFFSET_OUT_OF_RANGE is retriable only for a consumer with a reset policy. Here the user chose
     // the start position.
     let out_of_range = matches!(
         error,
-        ClientError::Refused {
+        ClientError::Rejected {
             code: OUT_OF_RANGE,
             ..
         }
     );
     // A broker returns CORRUPT_MESSAGE only if no replica has an intact copy of the records.
-    let damaged = matches!(error, ClientError::Refused { code: CORRUPT, .. });
+    let damaged = matches!(error, ClientError::Rejected { code: CORRUPT, .. });
     !out_of_range && !damaged && (error.is_retriable() || error.is_unreachable())
 }
 
@@ -347,9 +347,9 @@ mod tests {
 
     #[test]
     fn the_two_meanings_of_o_do_not_overlap() {
-        let start = Place::Named(OffsetSpec::Start);
-        assert_eq!(parse_o("start"), Ok(O::Place(start)));
-        assert_eq!(parse_o("jsonl"), Ok(O::Style(Style::Jsonl)));
+        let start = StartPosition::Named(OffsetSpec::Start);
+        assert_eq!(parse_o("start"), Ok(OffsetOrStyle::Place(start)));
+        assert_eq!(parse_o("jsonl"), Ok(OffsetOrStyle::Style(Style::Jsonl)));
         assert!(parse_o("yaml").is_err());
     }
 }

@@ -21,7 +21,7 @@ pub mod exit {
     /// The operation timed out.
     pub const TIMED_OUT: u8 = 5;
     /// Data on disk is corrupt.
-    pub const DAMAGED: u8 = highwater_real_runtime::process::EXIT_CORRUPT;
+    pub const CORRUPT: u8 = highwater_real_runtime::process::EXIT_CORRUPT;
 }
 
 /// A command that failed.
@@ -64,7 +64,7 @@ impl From<ProcessError> for Failure {
         let code = match error.kind {
             ProcessErrorKind::Failed => exit::FAILED,
             ProcessErrorKind::Usage => exit::USAGE,
-            ProcessErrorKind::Corrupt => exit::DAMAGED,
+            ProcessErrorKind::Corrupt => exit::CORRUPT,
         };
         Self {
             code,
@@ -78,14 +78,14 @@ impl From<ClientError> for Failure {
         let code = match &error {
             ClientError::Connect { .. }
             | ClientError::Closed { .. }
-            | ClientError::LeaderAway { .. }
-            | ClientError::CoordinatorAway { .. } => exit::NO_CONNECTION,
+            | ClientError::LeaderUnreachable { .. }
+            | ClientError::CoordinatorUnreachable { .. } => exit::NO_CONNECTION,
             ClientError::TimedOut { .. } | ClientError::NoController => exit::TIMED_OUT,
-            ClientError::Refused { code, .. } => refused(*code),
-            ClientError::Damaged { .. } => exit::DAMAGED,
+            ClientError::Rejected { code, .. } => exit_code_for(*code),
+            ClientError::Corrupt { .. } => exit::CORRUPT,
             ClientError::Broken { .. }
             | ClientError::Malformed { .. }
-            | ClientError::NotServed { .. } => exit::FAILED,
+            | ClientError::UnsupportedVersion { .. } => exit::FAILED,
         };
         Self {
             code,
@@ -94,10 +94,10 @@ impl From<ClientError> for Failure {
     }
 }
 
-fn refused(code: i16) -> u8 {
+fn exit_code_for(code: i16) -> u8 {
     match ResponseError::try_from_code(code) {
         Some(ResponseError::RequestTimedOut) => exit::TIMED_OUT,
-        Some(ResponseError::CorruptMessage) => exit::DAMAGED,
+        Some(ResponseError::CorruptMessage) => exit::CORRUPT,
         Some(
             ResponseError::TopicAuthorizationFailed
             | ResponseError::GroupAuthorizationFailed

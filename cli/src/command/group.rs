@@ -175,7 +175,7 @@ fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
         let (cluster, topic) = match client.topic(name, false) {
             Ok(found) => found,
             // The topic has been deleted: show its committed offsets without end offsets.
-            Err(ClientError::Refused { .. }) => continue,
+            Err(ClientError::Rejected { .. }) => continue,
             Err(error) => return Err(error.into()),
         };
         for (partition, end) in client.known_offsets(&cluster, &topic, OffsetSpec::End)? {

@@ -14,7 +14,7 @@ use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
 use serde_json::{Map, Value, json};
 
 /// An example line, appended to the error for an invalid one.
-pub const SHAPE: &str = r#"Example line: {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}."#;
+pub const EXAMPLE_LINE: &str = r#"Example line: {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}."#;
 
 /// The fields of a record. `topic` and `offset` describe where the record was read, and are ignored
 /// on input.
@@ -66,7 +66,7 @@ pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), Strin
     let Value::Object(fields) = value else {
         return Err("expected a JSON object".to_owned());
     };
-    only(FIELDS, &fields, "")?;
+    reject_unknown_fields(FIELDS, &fields, "")?;
     let timestamp = match fields.get("timestamp") {
         None | Some(Value::Null) => now_ms,
         Some(value) => value.as_i64().ok_or("timestamp is not an integer")?,
@@ -84,7 +84,7 @@ pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), Strin
         Some(Value::Array(headers)) => {
             for header in headers {
                 let header = header.as_object().ok_or("a header is not a JSON object")?;
-                only(HEADER_FIELDS, header, " of a header")?;
+                reject_unknown_fields(HEADER_FIELDS, header, " of a header")?;
                 let key = take(header, "key")?.ok_or("a header has no key")?;
                 record.headers.push(WireHeader {
                     key,
@@ -105,7 +105,7 @@ fn not_json(error: &serde_json::Error) -> String {
 }
 
 /// Rejects unknown fields, so that the content of a mistyped field is not silently dropped.
-fn only(
+fn reject_unknown_fields(
     known: &'static [&'static str],
     fields: &Map<String, Value>,
     of: &str,

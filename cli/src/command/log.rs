@@ -72,7 +72,7 @@ pub enum LogCommand {
 #[derive(Args)]
 pub struct DumpArgs {
     /// A data directory or a partition directory.
-    folder: PathBuf,
+    directory: PathBuf,
     /// Also print the records of each batch.
     #[arg(long)]
     records: bool,
@@ -94,7 +94,7 @@ enum DumpOutput {
 #[derive(Args)]
 pub struct VerifyArgs {
     /// A data directory or a partition directory.
-    folder: PathBuf,
+    directory: PathBuf,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -115,26 +115,28 @@ pub fn run(command: LogCommand) -> Result<(), Failure> {
 }
 
 /// Rejects a parent directory of several data directories, and suggests one of them.
-fn refuse_several(folder: &Path) -> Result<(), Failure> {
-    let Some(one) = inspect::data_folder_in(folder) else {
+fn reject_cluster_directory(dir: &Path) -> Result<(), Failure> {
+    let Some(one) = inspect::data_directory_in(dir) else {
         return Ok(());
     };
     Err(Failure::failed(format!(
         "{} is not a data directory, but contains some. Specify one of them, such as {}.",
-        folder.display(),
+        dir.display(),
         one.display()
     )))
 }
 
-fn open(folder: &Path) -> Result<Logs, Failure> {
-    refuse_several(folder)?;
-    Logs::open(folder).map_err(|error| {
+fn open(dir: &Path) -> Result<Logs, Failure> {
+    reject_cluster_directory(dir)?;
+    Logs::open(dir).map_err(|error| {
         let text = match &error {
             // The error's own message mentions a flag that only `start` has.
-            LogsError::Open(OpenError::Failed { why, .. } | OpenError::NoRight { why, .. }) => {
-                let folder = folder.display();
+            LogsError::Open(
+                OpenError::Failed { why, .. } | OpenError::PermissionDenied { why, .. },
+            ) => {
+                let dir = dir.display();
                 format!(
-                    "cannot read {folder}: {why}. Specify a data directory, or a partition \
+                    "cannot read {dir}: {why}. Specify a data directory, or a partition \
                      directory such as highwater-data/orders-0."
                 )
             }
@@ -145,7 +147,7 @@ fn open(folder: &Path) -> Result<Logs, Failure> {
 }
 
 fn dump(args: &DumpArgs) -> Result<(), Failure> {
-    let logs = open(&args.folder)?;
+    let logs = open(&args.directory)?;
     let mut out = BufWriter::new(io::stdout().lock());
     for segment in logs.segments() {
         let bytes = match logs.read(segment) {
@@ -181,7 +183,9 @@ fn to_text(part: &Part<'_>, with_records: bool) -> String {
             time::rfc3339(header.created_ms)
         ),
         Part::Tail { at, len } => format!("  {:>10}  tail  {len} bytes (incomplete batch)\n", at.0),
-        Part::Damage(corrupt) => format!("  {:>10}  CORRUPT  {}\n", corrupt.at.0, corrupt.reason),
+        Part::Corruption(corrupt) => {
+            format!("  {:>10}  CORRUPT  {}\n", corrupt.at.0, corrupt.reason)
+        }
         Part::Batch(batch) => {
             let facts = &batch.head.facts;
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
@@ -246,7 +250,7 @@ fn to_json(segment: &SegmentFile, part: &Part<'_>, with_records: bool) -> Value 
             }),
         ),
         Part::Tail { at, len } => with(place("tail", at.0), json!({"bytes": len})),
-        Part::Damage(corrupt) => with(
+        Part::Corruption(corrupt) => with(
             place("damage", corrupt.at.0),
             json!({"why": corrupt.reason.to_string()}),
         ),
@@ -313,7 +317,7 @@ fn codec_name(attributes: u16) -> Option<&'static str> {
 }
 
 fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let logs = open(&args.folder)?;
+    let logs = open(&args.directory)?;
     let log_starts = LogStarts::read(logs.disk());
     let (mut rows, mut json, mut damage) = (Vec::new(), Vec::new(), Vec::new());
     let mut end: Option<(&str, Option<Offset>)> = None;
@@ -324,25 +328,25 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             Ok(bytes) => {
                 let next = logs.next_start(segment);
                 let mut verdict = inspect::verify(segment, &bytes, start, next);
-                verdict.damage.extend(misplaced(segment, &bytes));
+                verdict.corruption.extend(misplaced(segment, &bytes));
                 if before.is_none() {
                     verdict
-                        .damage
-                        .extend(missing_front(&log_starts, segment, &bytes));
+                        .corruption
+                        .extend(missing_head(&log_starts, segment, &bytes));
                 }
                 verdict
             }
             // A running broker deleted the segment after the directory was listed.
             Err(error) if error.kind == DiskErrorKind::NotFound => continue,
             Err(error) => inspect::Verdict {
-                damage: vec![error.to_string()],
+                corruption: vec![error.to_string()],
                 ..Default::default()
             },
         };
         end = Some((&segment.partition, verdict.end));
         damage.extend(
             verdict
-                .damage
+                .corruption
                 .iter()
                 .map(|why| format!("{}: {why}", segment.path)),
         );
@@ -353,7 +357,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             verdict.records.to_string(),
             verdict.bytes.to_string(),
             verdict.torn_bytes.to_string(),
-            if verdict.damage.is_empty() {
+            if verdict.corruption.is_empty() {
                 "good"
             } else {
                 "CORRUPT"
@@ -368,7 +372,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             "bytes": verdict.bytes,
             "torn_bytes": verdict.torn_bytes,
             "end_offset": verdict.end.map(|end| end.0),
-            "damage": verdict.damage,
+            "damage": verdict.corruption,
         }));
     }
     let header = [
@@ -395,20 +399,20 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
          corruption. In a cluster, a running broker repairs corrupt data from another replica when \
          a client reads it; for a stopped broker, `highwater log repair` repairs sealed segments. \
          Otherwise restore the file from a backup, or delete and recreate the topic.",
-        args.folder.display()
+        args.directory.display()
     );
     Err(Failure {
-        code: exit::DAMAGED,
+        code: exit::CORRUPT,
         message,
     })
 }
 
 /// Reports records missing between the log start offset and `first`, the log's first segment.
 /// `bytes` is the segment's content.
-fn missing_front(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> Option<String> {
+fn missing_head(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> Option<String> {
     let header = SegmentHeader::decode(bytes).ok()??;
     let of = (header.topic_id, header.partition);
-    let (start, found) = match log_starts.of(folder_of(&first.path), of) {
+    let (start, found) = match log_starts.of(directory_of(&first.path), of) {
         Ok(start) => (start?, header.start_offset),
         Err(error) => return Some(error.to_string()),
     };
@@ -421,12 +425,16 @@ fn missing_front(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> O
 /// directly is not checked: it may be a copy with any name.
 fn misplaced(segment: &SegmentFile, bytes: &[u8]) -> Option<String> {
     let found = SegmentHeader::decode(bytes).ok()??.partition;
-    let named: u32 = folder_of(&segment.path).rsplit_once('-')?.1.parse().ok()?;
+    let named: u32 = directory_of(&segment.path)
+        .rsplit_once('-')?
+        .1
+        .parse()
+        .ok()?;
     (found != named).then(|| format!("segment belongs to partition {found} and is not served here"))
 }
 
 /// The directory part of a segment's path; empty if the file is directly in the inspected
 /// directory.
-fn folder_of(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(folder, _)| folder)
+fn directory_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }

@@ -14,7 +14,7 @@ const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (
 
 /// A position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum StartPosition {
     /// An offset that the broker resolves with ListOffsets.
     Named(OffsetSpec),
     /// At this offset.
@@ -27,22 +27,22 @@ pub enum Place {
 ///
 /// # Errors
 /// A message that describes the accepted syntax.
-pub fn parse(text: &str) -> Result<Place, String> {
+pub fn parse(text: &str) -> Result<StartPosition, String> {
     Ok(match text {
-        "start" | "beginning" | "earliest" => Place::Named(OffsetSpec::Start),
-        "end" | "latest" => Place::Named(OffsetSpec::End),
+        "start" | "beginning" | "earliest" => StartPosition::Named(OffsetSpec::Start),
+        "end" | "latest" => StartPosition::Named(OffsetSpec::End),
         _ => {
             if let Some(at) = text.strip_prefix('@') {
                 let ms = parse_time(at, now_ms()).ok_or(TIME_HINT)?;
-                return Ok(Place::Named(OffsetSpec::AtTime(ms)));
+                return Ok(StartPosition::Named(OffsetSpec::AtTime(ms)));
             }
             let number: i64 = text
                 .parse()
                 .map_err(|_| "expected start, end, OFFSET, -COUNT or @TIME".to_owned())?;
             if number < 0 || text.starts_with('-') {
-                Place::BeforeEnd(number.saturating_neg())
+                StartPosition::BeforeEnd(number.saturating_neg())
             } else {
-                Place::At(number)
+                StartPosition::At(number)
             }
         }
     })
@@ -84,11 +84,11 @@ mod tests {
 
     #[test]
     fn positions_are_parsed() {
-        assert_eq!(parse("start"), Ok(Place::Named(OffsetSpec::Start)));
-        assert_eq!(parse("42"), Ok(Place::At(42)));
-        assert_eq!(parse("-10"), Ok(Place::BeforeEnd(10)));
+        assert_eq!(parse("start"), Ok(StartPosition::Named(OffsetSpec::Start)));
+        assert_eq!(parse("42"), Ok(StartPosition::At(42)));
+        assert_eq!(parse("-10"), Ok(StartPosition::BeforeEnd(10)));
         let at = parse("@1970-01-01T00:01");
-        assert_eq!(at, Ok(Place::Named(OffsetSpec::AtTime(60_000))));
+        assert_eq!(at, Ok(StartPosition::Named(OffsetSpec::AtTime(60_000))));
         assert!(parse("yesterday").is_err());
     }
 

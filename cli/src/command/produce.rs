@@ -222,7 +222,7 @@ impl Session<'_> {
             batch.records.push(record);
             batch.lines.push(line_no);
             if bytes < BATCH_BYTES && count < BATCH_RECORDS {
-                next = self.lines.next_if_there();
+                next = self.lines.try_next();
             }
         }
         Ok(round)
@@ -259,7 +259,7 @@ impl Session<'_> {
                     }
                 })?;
             if is_missing {
-                tell_made(&args.topic, producer.partition_count());
+                warn_created(&args.topic, producer.partition_count());
             }
             self.producer = Some(producer);
         }
@@ -310,7 +310,7 @@ impl Session<'_> {
                     let line = line.expect("a batch has a record");
                     let ahead = acknowledged.iter().filter(|other| **other > line).count();
                     let producer = self.producer.as_ref();
-                    let is_unknown = producer.is_some_and(Producer::is_in_doubt);
+                    let is_unknown = producer.is_some_and(Producer::is_outcome_unknown);
                     return Err(Stopped {
                         failure: error.into(),
                         resume: Resume {
@@ -337,7 +337,7 @@ impl Session<'_> {
 }
 
 /// Warns that the broker auto-created `topic`, in case the name was mistyped.
-fn tell_made(topic: &str, partitions: usize) {
+fn warn_created(topic: &str, partitions: usize) {
     // Ignore write errors: there is nowhere else to report them.
     let _ = writeln!(
         io::stderr(),

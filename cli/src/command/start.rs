@@ -91,9 +91,8 @@ impl StartArgs {
     /// Merges and validates the settings from the file and the flags, reporting every invalid one.
     fn settings(&self) -> Result<StaticSettings, Failure> {
         let file = match &self.config {
-            Some(path) => {
-                settings_file::placed(path).map_err(|error| Failure::usage(error.to_string()))?
-            }
+            Some(path) => settings_file::read_located(path)
+                .map_err(|error| Failure::usage(error.to_string()))?,
             None => Vec::new(),
         };
         let single = self
@@ -126,7 +125,7 @@ impl StartArgs {
         let flags =
             flags.filter_map(|(flag, key, value)| Some((flag.to_owned(), key.to_owned(), value?)));
         settings_file::check(&[file, single.collect(), flags.collect()]).map_err(|errors| {
-            let lines: Vec<String> = errors.iter().map(refused).collect();
+            let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
             let all = "`highwater config default` lists every setting.";
             Failure::usage(format!("{}\n{all}", lines.join("\n")))
         })
@@ -135,9 +134,9 @@ impl StartArgs {
 
 /// Formats a settings error. A value passed by flag is reported under the flag's name, since the
 /// user never typed the setting's name.
-fn refused(error: &FileError) -> String {
+fn setting_error_text(error: &FileError) -> String {
     match error {
-        FileError::Refused {
+        FileError::Invalid {
             place,
             error: SettingError::BadValue { value, why, .. },
         } if place.starts_with("--") => format!("{place} {value}: {why}"),

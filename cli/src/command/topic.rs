@@ -13,7 +13,7 @@ use super::Bootstrap;
 use super::each::each;
 use super::failure::Failure;
 use super::output::{self, Output};
-use crate::client::{Client, OffsetSpec, Owner};
+use crate::client::{Client, ConfigResource, OffsetSpec};
 use highwater_types::TopicId;
 
 const EXAMPLES: &str = "\
@@ -176,7 +176,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
     let (cluster, topic) = client.topic(name, false)?;
     let starts = client.known_offsets(&cluster, &topic, OffsetSpec::Start)?;
     let ends = client.known_offsets(&cluster, &topic, OffsetSpec::End)?;
-    let configs = client.configs(Owner::Topic(name))?;
+    let configs = client.configs(ConfigResource::Topic(name))?;
     let (mut rows, mut partitions) = (Vec::new(), Vec::new());
     for partition in &topic.partitions {
         let (start, end) = (starts.get(&partition.index), ends.get(&partition.index));

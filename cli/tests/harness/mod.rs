@@ -78,41 +78,41 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts a broker with its data in `folder`, on a port that the system picks.
-    pub fn start(folder: &Path, more: &[&str]) -> Self {
-        Self::start_at(folder, "127.0.0.1:0", more)
+    /// Starts a broker with its data in `dir`, on a port that the system picks.
+    pub fn start(dir: &Path, more: &[&str]) -> Self {
+        Self::start_at(dir, "127.0.0.1:0", more)
     }
 
     /// Starts a broker at `addr`, such as the address of one that has exited.
-    pub fn start_at(folder: &Path, addr: &str, more: &[&str]) -> Self {
-        Self::start_with_log(folder, addr, more, Stdio::inherit())
+    pub fn start_at(dir: &Path, addr: &str, more: &[&str]) -> Self {
+        Self::start_with_log(dir, addr, more, Stdio::inherit())
     }
 
     /// Starts a broker whose standard error goes to `log`.
-    pub fn start_with_log(folder: &Path, addr: &str, more: &[&str], log: Stdio) -> Self {
-        Self::start_at_terminal(folder, addr, more, log, Stdio::null())
+    pub fn start_with_log(dir: &Path, addr: &str, more: &[&str], log: Stdio) -> Self {
+        Self::start_at_terminal(dir, addr, more, log, Stdio::null())
     }
 
     /// Starts a broker with `keys` as its standard input.
     pub fn start_at_terminal(
-        folder: &Path,
+        dir: &Path,
         addr: &str,
         more: &[&str],
         log: Stdio,
         keys: Stdio,
     ) -> Self {
-        let mut command = Self::command(folder, addr, more);
+        let mut command = Self::command(dir, addr, more);
         command.stdin(keys).stderr(log);
-        let launched = Self::launch(command, folder);
+        let launched = Self::launch(command, dir);
         launched.unwrap_or_else(|ended| panic!("the broker exited: {ended}"))
     }
 
-    /// Returns the command that starts a broker with its data in `folder`, for [`Broker::launch`].
-    pub fn command(folder: &Path, addr: &str, more: &[&str]) -> Command {
-        let ready = folder.join("ready.json");
+    /// Returns the command that starts a broker with its data in `dir`, for [`Broker::launch`].
+    pub fn command(dir: &Path, addr: &str, more: &[&str]) -> Command {
+        let ready = dir.join("ready.json");
         // A killed broker leaves its ready file behind. Remove it, to wait for the new broker's.
         let _ = fs::remove_file(&ready);
-        let (data, ready_arg) = (text(&folder.join("data")), text(&ready));
+        let (data, ready_arg) = (text(&dir.join("data")), text(&ready));
         let mut args = vec![
             "start",
             "--data-dir",
@@ -137,8 +137,8 @@ impl Broker {
     }
 
     /// Starts a broker and waits until it is ready. Returns the exit status if it exits first.
-    pub fn launch(mut command: Command, folder: &Path) -> Result<Self, ExitStatus> {
-        let ready = folder.join("ready.json");
+    pub fn launch(mut command: Command, dir: &Path) -> Result<Self, ExitStatus> {
+        let ready = dir.join("ready.json");
         let mut child = command.spawn().expect("the binary starts");
         let began = Instant::now();
         let content = loop {

@@ -11,16 +11,16 @@ use highwater_partition::{Partition, TailBudget};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
-use crate::catalog::{Catalog, PartitionLookupError, Place};
+use crate::catalog::{Catalog, HostedPartition, PartitionLookupError};
 use crate::cluster::Cluster;
 use crate::frontend::Frontends;
-use crate::limits::log_limiter::Seldom;
-use crate::limits::request_memory::Arriving;
-use crate::limits::response_memory::Unsent;
+use crate::limits::log_limiter::LogLimiter;
+use crate::limits::request_memory::RequestMemory;
+use crate::limits::response_memory::ResponseMemory;
 use crate::peer::Peers;
 
 /// How many corruption messages are remembered, so that each is logged once.
-const TOLD_MAX: usize = 1_000;
+const LOGGED_CORRUPTIONS_MAX: usize = 1_000;
 
 /// One broker. Shared by all cores.
 pub struct Broker<R: Runtime> {
@@ -34,22 +34,22 @@ pub struct Broker<R: Runtime> {
     pub(crate) cluster: Cluster<R>,
     pub(crate) advertised: (String, u16),
     pub(crate) tails: Arc<TailBudget>,
-    pub(crate) unsent: Unsent,
-    pub(crate) arriving: Arriving,
+    pub(crate) response_memory: ResponseMemory,
+    pub(crate) request_memory: RequestMemory,
     pub(crate) connections: AtomicUsize,
     /// Rate limit for the log line about connections rejected at `max.connections`.
-    pub(crate) full: Seldom,
+    pub(crate) max_connections_log: LogLimiter,
     pub(crate) disk_full: AtomicBool,
     /// Free disk space is so low that followers stop replicating too.
-    pub(crate) no_room: Arc<AtomicBool>,
+    pub(crate) no_space_to_replicate: Arc<AtomicBool>,
     pub(crate) page_cache: Arc<PageCacheTrust>,
     /// Names of topics that were deleted in this run.
     pub(crate) deleted: Mutex<BTreeSet<Arc<str>>>,
     /// Corruption messages that have been logged.
-    pub(crate) told: Mutex<BTreeSet<String>>,
+    pub(crate) logged_corruptions: Mutex<BTreeSet<String>>,
     pub(crate) stopping: AtomicBool,
-    /// Whether the scheduler is running its jobs: see [`Broker::end_sweep`].
-    pub(crate) sweeping: AtomicBool,
+    /// Whether the scheduler is running its jobs: see [`Broker::await_scheduler_idle`].
+    pub(crate) scheduler_busy: AtomicBool,
 }
 
 impl<R: Runtime> Broker<R> {
@@ -60,12 +60,12 @@ impl<R: Runtime> Broker<R> {
 
     /// A snapshot of this broker's effective settings.
     pub fn settings(&self) -> Arc<BrokerSettings> {
-        Arc::clone(&self.settings.lock().expect("no panic holds this lock"))
+        Arc::clone(&self.settings.lock().expect("the lock is not poisoned"))
     }
 
     /// A snapshot of the topics that this broker serves.
     pub fn catalog(&self) -> Arc<Catalog<R>> {
-        Arc::clone(&self.catalog.lock().expect("no panic holds this lock"))
+        Arc::clone(&self.catalog.lock().expect("the lock is not poisoned"))
     }
 
     /// The cluster's metadata, as far as this broker has applied it.
@@ -75,7 +75,7 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether this is a single-node broker. That can only change with a restart.
     pub fn is_alone(&self) -> bool {
-        self.cluster.is_alone()
+        self.cluster.is_single_node()
     }
 
     /// The connections to the other brokers; `None` for a single-node broker.
@@ -84,13 +84,13 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// The memory held by partially received requests, over all front ends.
-    pub fn request_memory(&self) -> &Arriving {
-        &self.arriving
+    pub fn request_memory(&self) -> &RequestMemory {
+        &self.request_memory
     }
 
     /// The memory held by responses that clients have not read yet, over all front ends.
-    pub fn response_memory(&self) -> &Unsent {
-        &self.unsent
+    pub fn response_memory(&self) -> &ResponseMemory {
+        &self.response_memory
     }
 
     /// This broker's node id.
@@ -147,19 +147,22 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Whether the tail cache is enabled.
-    pub fn keeps_tails(&self) -> bool {
-        self.tails.keeps_any()
+    pub fn has_tail_cache(&self) -> bool {
+        self.tails.is_enabled()
     }
 
     /// Logs that stored data is corrupt or unreadable, once however often clients read it.
     pub fn log_corrupt(&self, place: &str, error: &dyn std::error::Error) {
         let what = format!("{place}: {error}");
-        let mut told = self.told.lock().expect("no panic holds this lock");
-        if told.len() >= TOLD_MAX {
+        let mut told = self
+            .logged_corruptions
+            .lock()
+            .expect("the lock is not poisoned");
+        if told.len() >= LOGGED_CORRUPTIONS_MAX {
             told.clear();
         }
         if told.insert(what.clone()) {
-            let way_out = match self.cluster.is_alone() {
+            let way_out = match self.cluster.is_single_node() {
                 true => "Restore the file from a backup, or move consumers past these offsets",
                 false => "The segment will be verified and repaired from another replica",
             };
@@ -172,15 +175,15 @@ impl<R: Runtime> Broker<R> {
 }
 
 fn partition_of<R: Runtime>(
-    partitions: &[Place<R>],
+    partitions: &[HostedPartition<R>],
     index: i32,
 ) -> Result<Arc<Partition<R>>, PartitionLookupError> {
     let slot = usize::try_from(index)
         .ok()
         .and_then(|index| partitions.get(index));
     match slot.ok_or(PartitionLookupError::UnknownTopicOrPartition)? {
-        Place::Here(partition) => Ok(Arc::clone(partition)),
-        Place::Missing => Err(PartitionLookupError::Offline),
-        Place::Elsewhere => Err(PartitionLookupError::NotAReplica),
+        HostedPartition::Online(partition) => Ok(Arc::clone(partition)),
+        HostedPartition::Offline => Err(PartitionLookupError::Offline),
+        HostedPartition::None => Err(PartitionLookupError::NotAReplica),
     }
 }

@@ -20,7 +20,7 @@ pub struct TopicEntry<R: Runtime> {
     /// The effective settings.
     pub settings: TopicSettings,
     /// The partitions, by index.
-    pub partitions: Vec<Place<R>>,
+    pub partitions: Vec<HostedPartition<R>>,
 }
 
 /// Why this broker has no usable replica of a partition. The client should refresh its metadata.
@@ -42,44 +42,44 @@ pub enum PartitionLookupError {
 
 /// The state of a partition on this broker. Kafka: HostedPartition.
 #[derive(Debug)]
-pub enum Place<R: Runtime> {
+pub enum HostedPartition<R: Runtime> {
     /// This broker has an open replica, as leader or follower.
-    Here(Arc<Partition<R>>),
+    Online(Arc<Partition<R>>),
     /// This broker is assigned a replica but could not create or open it, and keeps retrying.
-    Missing,
+    Offline,
     /// Only other brokers have replicas.
-    Elsewhere,
+    None,
 }
 
-impl<R: Runtime> Clone for Place<R> {
+impl<R: Runtime> Clone for HostedPartition<R> {
     fn clone(&self) -> Self {
         match self {
-            Self::Here(partition) => Self::Here(Arc::clone(partition)),
-            Self::Missing => Self::Missing,
-            Self::Elsewhere => Self::Elsewhere,
+            Self::Online(partition) => Self::Online(Arc::clone(partition)),
+            Self::Offline => Self::Offline,
+            Self::None => Self::None,
         }
     }
 }
 
-impl<R: Runtime> Place<R> {
+impl<R: Runtime> HostedPartition<R> {
     /// The local replica, if it is open.
-    pub fn here(&self) -> Option<&Arc<Partition<R>>> {
+    pub fn online(&self) -> Option<&Arc<Partition<R>>> {
         match self {
-            Self::Here(partition) => Some(partition),
-            Self::Missing | Self::Elsewhere => None,
+            Self::Online(partition) => Some(partition),
+            Self::Offline | Self::None => None,
         }
     }
 
     /// Whether the assigned replica could not be created or opened.
-    pub fn is_missing(&self) -> bool {
-        matches!(self, Self::Missing)
+    pub fn is_offline(&self) -> bool {
+        matches!(self, Self::Offline)
     }
 }
 
 impl<R: Runtime> TopicEntry<R> {
     /// The topic's open local replicas.
-    pub fn here(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
-        self.partitions.iter().filter_map(Place::here)
+    pub fn online_partitions(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
+        self.partitions.iter().filter_map(HostedPartition::online)
     }
 }
 
@@ -138,13 +138,15 @@ impl<R: Runtime> Catalog<R> {
 
     /// All open local replicas, ordered by topic name and partition index.
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
-        self.by_name.values().flat_map(|topic| topic.here())
+        self.by_name
+            .values()
+            .flat_map(|topic| topic.online_partitions())
     }
 
     /// The local replica of a partition, by topic id and partition index.
     pub fn with_key(&self, (topic, partition): PartitionKey) -> Option<&Arc<Partition<R>>> {
         let partitions = &self.by_id.get(&topic)?.partitions;
-        partitions.get(partition as usize)?.here()
+        partitions.get(partition as usize)?.online()
     }
 
     pub(crate) fn put(&mut self, entry: TopicEntry<R>) {

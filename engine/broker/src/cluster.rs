@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_partition::Bell;
+use highwater_partition::ReadySet;
 use highwater_protocol_peer::Notice;
-use highwater_quorum::Post;
+use highwater_quorum::Transport;
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use crate::repair::Unrepaired;
-use crate::replication::follower_fetch::Supply;
+use crate::replication::follower_fetch::FollowerSession;
 
 use crate::controller::sessions::Sessions;
 use crate::peer::Peers;
@@ -40,26 +40,26 @@ pub(crate) struct Cluster<R: Runtime> {
     pub(crate) address: String,
     /// When the leadership lease expires. Until then no other broker leads this broker's
     /// partitions.
-    pub(crate) awaited_until: Mutex<Duration>,
+    pub(crate) lease_deadline: Mutex<Duration>,
     /// The leader epochs from which this broker resigned, by topic and partition.
-    pub(crate) given_away: Mutex<BTreeMap<(TopicId, u32), LeaderEpoch>>,
+    pub(crate) resigned: Mutex<BTreeMap<(TopicId, u32), LeaderEpoch>>,
     /// Set during a controlled shutdown.
     pub(crate) leaving: AtomicBool,
     /// This node was, or is about to be, demoted to learner although no operator requested that.
     pub(crate) lost_vote: AtomicBool,
     /// Set once recovery has finished and data loss is reported. Until then, queries for log end
     /// offsets are rejected.
-    pub(crate) gives_ends: AtomicBool,
+    pub(crate) serves_end_offsets: AtomicBool,
     /// The controller's broker sessions.
     pub(crate) sessions: Mutex<Sessions>,
     /// The fetch sessions of this broker's followers, by connection.
-    pub(crate) supplies: Mutex<BTreeMap<u64, Arc<Supply>>>,
+    pub(crate) follower_sessions: Mutex<BTreeMap<u64, Arc<FollowerSession>>>,
     /// The leaders that this broker fetches from, each with the ready set that wakes its fetcher.
-    pub(crate) copied: Mutex<BTreeMap<BrokerId, Arc<Bell>>>,
+    pub(crate) fetchers: Mutex<BTreeMap<BrokerId, Arc<ReadySet>>>,
     /// Partitions whose ISR may have to change now.
-    pub(crate) wishes: Arc<Bell>,
+    pub(crate) isr_changes: Arc<ReadySet>,
     /// Partitions with a sealed segment that may be corrupt.
-    pub(crate) damage: Arc<Bell>,
+    pub(crate) corruption: Arc<ReadySet>,
     /// Corrupt segments that could not be repaired from any replica yet.
     pub(crate) unrepaired: Mutex<Unrepaired>,
 }
@@ -70,30 +70,30 @@ impl<R: Runtime> Cluster<R> {
         Self {
             peers,
             address,
-            awaited_until: Mutex::default(),
-            given_away: Mutex::default(),
+            lease_deadline: Mutex::default(),
+            resigned: Mutex::default(),
             leaving: AtomicBool::new(false),
             lost_vote: AtomicBool::new(false),
-            gives_ends: AtomicBool::new(false),
+            serves_end_offsets: AtomicBool::new(false),
             sessions: Mutex::default(),
-            supplies: Mutex::default(),
-            copied: Mutex::default(),
-            wishes: Bell::new(),
-            damage: Bell::new(),
+            follower_sessions: Mutex::default(),
+            fetchers: Mutex::default(),
+            isr_changes: ReadySet::new(),
+            corruption: ReadySet::new(),
             unrepaired: Mutex::default(),
         }
     }
 
     /// Whether this is a single-node broker. It cannot join a cluster without a restart.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_single_node(&self) -> bool {
         self.peers.is_none()
     }
 }
 
 /// The quorum's transport: sends Raft messages as peer notices.
-pub(crate) struct QuorumPost<R: Runtime>(pub(crate) Arc<Peers<R>>);
+pub(crate) struct QuorumTransport<R: Runtime>(pub(crate) Arc<Peers<R>>);
 
-impl<R: Runtime> Post for QuorumPost<R> {
+impl<R: Runtime> Transport for QuorumTransport<R> {
     fn send(&self, to: BrokerId, message: Bytes) {
         self.0.notify(to, Notice::Quorum(message));
     }

@@ -19,7 +19,7 @@ const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// Below this much free space, followers stop replicating too. The limit is lower, so that
 /// followers still get the records that leaders accepted before they stopped.
-const FREE_BYTES_COPY_MIN: u64 = 32 << 20;
+const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
 
 /// Above this much free space, appends are accepted again; the gap prevents flapping.
 const FREE_BYTES_RESUME: u64 = 96 << 20;
@@ -31,7 +31,7 @@ const ROLL_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the scheduler retries partitions that could not be created or opened.
-const MISSING_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_OFFLINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the index store is synced. A power loss may lose newer entries, which a read rebuilds
 /// by scanning.
@@ -39,38 +39,38 @@ const INDEX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When each job last ran.
 #[derive(Default)]
-struct Done {
+struct LastRun {
     retention: Duration,
     roll: Duration,
     flush: Duration,
     checkpoint: Duration,
     idle: Duration,
-    missing: Duration,
+    retry_offline: Duration,
     index: Duration,
 }
 
 impl<R: Runtime> Broker<R> {
     /// Runs the scheduler until the broker stops.
-    pub(crate) async fn sweep(self: Arc<Self>) {
+    pub(crate) async fn run_scheduler(self: Arc<Self>) {
         let start = self.runtime.mono();
-        let mut done = Done {
+        let mut done = LastRun {
             retention: start,
             roll: start,
             flush: start,
             checkpoint: start,
             idle: start,
-            missing: start,
+            retry_offline: start,
             index: start,
         };
         loop {
             self.runtime.sleep(TICK).await;
             // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
             // one of them sees the other.
-            self.sweeping.store(true, Ordering::SeqCst);
+            self.scheduler_busy.store(true, Ordering::SeqCst);
             if !self.stopping.load(Ordering::SeqCst) {
-                self.do_duties(&mut done).await;
+                self.run_due_jobs(&mut done).await;
             }
-            self.sweeping.store(false, Ordering::SeqCst);
+            self.scheduler_busy.store(false, Ordering::SeqCst);
             if self.is_stopping() {
                 return;
             }
@@ -79,16 +79,16 @@ impl<R: Runtime> Broker<R> {
 
     /// Waits until the scheduler has finished its current jobs, so that nothing changes the logs
     /// while a clean shutdown checkpoints them.
-    pub(crate) async fn end_sweep(&self) {
-        while self.sweeping.load(Ordering::SeqCst) {
+    pub(crate) async fn await_scheduler_idle(&self) {
+        while self.scheduler_busy.load(Ordering::SeqCst) {
             self.runtime.sleep(TICK / 10).await;
         }
     }
 
-    async fn do_duties(self: &Arc<Self>, done: &mut Done) {
-        self.look_at_disk();
+    async fn run_due_jobs(self: &Arc<Self>, done: &mut LastRun) {
+        self.check_free_space();
         if self.metadata.has_waiting_changes() {
-            self.act_on_changes().await;
+            self.publish_metadata().await;
         }
         let settings = self.settings();
         let now = self.runtime.mono();
@@ -115,7 +115,7 @@ impl<R: Runtime> Broker<R> {
         ) {
             self.catalog()
                 .partitions()
-                .for_each(|partition| partition.sweep(now_ms));
+                .for_each(|partition| partition.apply_retention(now_ms));
         }
         if due(&mut done.roll, ROLL_INTERVAL) {
             self.catalog()
@@ -146,13 +146,13 @@ impl<R: Runtime> Broker<R> {
             // An error is ignored: lost index entries are rebuilt.
             let _ = highwater_runtime::Kv::sync(kv).await;
         }
-        if due(&mut done.missing, MISSING_INTERVAL) {
-            self.open_missing().await;
+        if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
+            self.retry_offline_partitions().await;
         }
     }
 
     /// Rejects appends while the disk is nearly full, and accepts them again once space is freed.
-    pub(crate) fn look_at_disk(&self) {
+    pub(crate) fn check_free_space(&self) {
         // Free space is unknown: on a full disk the append itself fails.
         let Ok(free) = self.runtime.disk().free_bytes() else {
             return;
@@ -163,11 +163,12 @@ impl<R: Runtime> Broker<R> {
         } else {
             free < FREE_BYTES_MIN
         };
-        let limit = match self.no_room.load(Ordering::Relaxed) {
+        let limit = match self.no_space_to_replicate.load(Ordering::Relaxed) {
             true => FREE_BYTES_MIN,
-            false => FREE_BYTES_COPY_MIN,
+            false => FREE_BYTES_REPLICATION_MIN,
         };
-        self.no_room.store(free < limit, Ordering::Relaxed);
+        self.no_space_to_replicate
+            .store(free < limit, Ordering::Relaxed);
         if is != was {
             self.disk_full.store(is, Ordering::Relaxed);
             let state = if is {

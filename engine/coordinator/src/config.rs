@@ -18,7 +18,7 @@ pub struct Config {
     pub member_bytes_max: usize,
     /// The maximum total size in bytes of member metadata in all groups; beyond it, new members are
     /// rejected.
-    pub told_bytes_max: usize,
+    pub all_members_bytes_max: usize,
     /// The maximum size in bytes of a group's record, including members and assignments. The record
     /// is replicated, together with others, in one message of at most 64 MiB.
     pub group_bytes_max: usize,
@@ -27,7 +27,7 @@ pub struct Config {
     pub unwritten_groups_max: usize,
     /// The maximum number of pending members per group: member ids that were issued but not yet
     /// used in a JoinGroup.
-    pub promised_max: usize,
+    pub pending_members_max: usize,
     /// How long an assignment may take to become durable before the members must rejoin.
     pub write_timeout_ms: u64,
     /// The maximum size in bytes of a committed offset's metadata (`offset.metadata.max.bytes`).
@@ -51,10 +51,10 @@ impl Default for Config {
             group_size_max: i32::MAX as usize,
             protocols_max: 100,
             member_bytes_max: 4 << 20,
-            told_bytes_max: 64 << 20,
+            all_members_bytes_max: 64 << 20,
             group_bytes_max: 48 << 20,
             unwritten_groups_max: 10_000,
-            promised_max: 10_000,
+            pending_members_max: 10_000,
             write_timeout_ms: 5_000,
             metadata_bytes_max: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::group::Group;
-use crate::join::{dismiss, watch};
+use crate::join::{arm_session_timer, fail_waiting_requests};
 use crate::member::Member;
 use crate::pending::{Change, Pending, PendingLog};
 use crate::step::Step;
 use crate::timers::{Timer, Timers};
 use crate::{
-    Answer, AppendId, Commit, Committed, Config, DeleteOffsets, Effect, Event, GroupError,
-    GroupState, Join, Leave, Now, Record, Token,
+    AppendId, Commit, Committed, Config, DeleteOffsets, Effect, Event, GroupError, GroupState,
+    Join, Leave, Now, Record, Response, Token,
 };
 
 /// The group coordinator for one partition of `__consumer_offsets`. Kafka: GroupCoordinator.
@@ -29,19 +29,19 @@ pub struct Coordinator {
     log: PendingLog,
     /// Offsets whose tombstones could not be written. The next expiry check retries, unless newer
     /// offsets have been committed by then.
-    owed: Vec<(Arc<str>, Vec<Owed>)>,
+    failed_deletes: Vec<(Arc<str>, Vec<FailedDelete>)>,
     is_rewriting: bool,
     /// An upper bound on the number of groups without a record: the last exact count, plus all
     /// groups created since.
     unwritten: usize,
     /// An upper bound on the total size of member metadata in bytes: the last exact sum, plus the
     /// size of every JoinGroup since.
-    told_bytes: usize,
+    all_members_bytes: usize,
 }
 
 /// An offset whose deletion must be retried: topic, partition, and its value when the deletion
 /// failed.
-pub(crate) type Owed = (Arc<str>, u32, Committed);
+pub(crate) type FailedDelete = (Arc<str>, u32, Committed);
 
 impl Coordinator {
     /// Creates a coordinator for the `groups` recovered by a replay.
@@ -51,10 +51,10 @@ impl Coordinator {
             groups,
             timers: Timers::default(),
             log: PendingLog::default(),
-            owed: Vec::new(),
+            failed_deletes: Vec::new(),
             is_rewriting: false,
             unwritten: 0,
-            told_bytes: 0,
+            all_members_bytes: 0,
         };
         let mut effects = Vec::new();
         let (groups, mut step) = coordinator.split(now, &mut effects);
@@ -63,7 +63,7 @@ impl Coordinator {
             group
                 .members
                 .values_mut()
-                .for_each(|member| watch(&mut step, &id, member));
+                .for_each(|member| arm_session_timer(&mut step, &id, member));
             group.check();
         }
         coordinator.arm_expiry(now);
@@ -91,7 +91,7 @@ impl Coordinator {
                 if let Err(error) = self.in_group(now, &id, effects, |group, step| {
                     group.sync(step, token, sync)
                 }) {
-                    effects.push(Effect::Answer(token, Answer::Sync(Err(error))));
+                    effects.push(Effect::Respond(token, Response::Sync(Err(error))));
                 }
             }
             Event::Heartbeat(token, beat) => {
@@ -99,8 +99,8 @@ impl Coordinator {
                 let result = self.in_group(now, &id, effects, |group, step| {
                     group.heartbeat(step, &beat)
                 });
-                let answer = Answer::Heartbeat(result.and_then(|result| result));
-                effects.push(Effect::Answer(token, answer));
+                let answer = Response::Heartbeat(result.and_then(|result| result));
+                effects.push(Effect::Respond(token, answer));
             }
             Event::Leave(token, leave) => self.leave(now, token, &leave, effects),
             Event::Commit(token, commit) => self.commit(now, token, &commit, effects),
@@ -108,11 +108,11 @@ impl Coordinator {
             Event::DeleteOffsets(token, delete) => self.delete_offsets(now, token, delete, effects),
             Event::TopicsDeleted(topics) => self.topics_deleted(now, topics, effects),
             Event::Durable(up_to) => self.durable(now, up_to, effects),
-            Event::Refused(id) => self.refused(now, id, effects),
+            Event::AppendFailed(id) => self.append_failed(now, id, effects),
             Event::Rewrite => self.rewrite(now, effects),
             Event::Tick => self.tick(now, effects),
-            Event::Reached => self.reached(now, effects),
-            Event::Lost => self.lost(now, effects),
+            Event::Reachable => self.reset_sessions(now, effects),
+            Event::Unload => self.unload(now, effects),
         }
     }
 
@@ -176,14 +176,14 @@ impl Coordinator {
             Some(GroupError::MemberTooLarge)
         } else if !exists && !join.member_id.is_empty() {
             Some(GroupError::UnknownMember)
-        } else if !self.may_tell(join) || (!exists && !self.may_begin_group()) {
+        } else if !self.reserve_member_bytes(join) || (!exists && !self.may_create_group()) {
             Some(GroupError::GroupFull)
         } else {
             None
         };
         let (groups, mut step) = self.split(now, effects);
         if let Some(error) = error {
-            return step.refuse_join(token, error, &join.member_id);
+            return step.reject_join(token, error, &join.member_id);
         }
         let group = groups
             .entry(Arc::clone(&join.group))
@@ -194,7 +194,7 @@ impl Coordinator {
 
     /// Whether another group may be created. Until its first record a group exists only in memory,
     /// and clients could otherwise create an unlimited number.
-    fn may_begin_group(&mut self) -> bool {
+    fn may_create_group(&mut self) -> bool {
         let max = self.config.unwritten_groups_max;
         if self.unwritten >= max {
             self.groups.retain(|_, group| !group.is_unused());
@@ -208,12 +208,12 @@ impl Coordinator {
 
     /// Whether the metadata in `join` fits within the limit for all members. Each request has its
     /// own limit, but clients can join any number of times. An existing member may always rejoin.
-    fn may_tell(&mut self, join: &Join) -> bool {
-        let max = self.config.told_bytes_max;
-        if self.told_bytes + join.bytes() > max {
+    fn reserve_member_bytes(&mut self, join: &Join) -> bool {
+        let max = self.config.all_members_bytes_max;
+        if self.all_members_bytes + join.bytes() > max {
             let groups = self.groups.values();
             let members = groups.flat_map(|group| group.members.values());
-            self.told_bytes = members.map(Member::told_bytes).sum();
+            self.all_members_bytes = members.map(Member::metadata_bytes).sum();
         }
         let group = self.groups.get(&join.group);
         let stays = group.is_some_and(|group| {
@@ -221,8 +221,8 @@ impl Coordinator {
             let is_known = instance.is_some_and(|id| group.instances.contains_key(id));
             is_known || group.members.contains_key(&join.member_id)
         });
-        let may = stays || self.told_bytes + join.bytes() <= max;
-        self.told_bytes += if may { join.bytes() } else { 0 };
+        let may = stays || self.all_members_bytes + join.bytes() <= max;
+        self.all_members_bytes += if may { join.bytes() } else { 0 };
         may
     }
 
@@ -231,7 +231,7 @@ impl Coordinator {
             group.leave(step, leave)
         });
         let results = left.unwrap_or_else(|error| vec![Err(error); leave.members.len()]);
-        effects.push(Effect::Answer(token, Answer::Leave(results)));
+        effects.push(Effect::Respond(token, Response::Leave(results)));
     }
 
     fn commit(&mut self, now: Now, token: Token, commit: &Commit, effects: &mut Vec<Effect>) {
@@ -239,7 +239,7 @@ impl Coordinator {
         let exists = groups.contains_key(&commit.group);
         if !exists && commit.generation >= 0 {
             let results = vec![Err(GroupError::IllegalGeneration); commit.offsets.len()];
-            return step.answer(token, Answer::Commit(results));
+            return step.respond(token, Response::Commit(results));
         }
         let group = groups
             .entry(Arc::clone(&commit.group))
@@ -259,7 +259,7 @@ impl Coordinator {
             Some(group) if group.state != GroupState::Empty => GroupError::GroupNotEmpty,
             Some(group) => return group.delete(&mut step, Some(token)),
         };
-        step.answer(token, Answer::DeleteGroup(Err(error)));
+        step.respond(token, Response::DeleteGroup(Err(error)));
     }
 
     fn delete_offsets(
@@ -273,12 +273,12 @@ impl Coordinator {
         match groups.get_mut(&delete.group) {
             _ if delete.group.is_empty() => {
                 let error = GroupError::InvalidGroupId;
-                step.answer(token, Answer::DeleteOffsets(Err(error)));
+                step.respond(token, Response::DeleteOffsets(Err(error)));
             }
             Some(group) => group.delete_offsets(&mut step, token, delete),
             None => {
                 let error = GroupError::GroupNotFound;
-                step.answer(token, Answer::DeleteOffsets(Err(error)));
+                step.respond(token, Response::DeleteOffsets(Err(error)));
             }
         }
     }
@@ -302,7 +302,7 @@ impl Coordinator {
             let (groups, mut step) = self.split(now, effects);
             let Some(group_id) = change.group().cloned() else {
                 self.is_rewriting = false;
-                effects.push(Effect::Trim(id));
+                effects.push(Effect::DeleteBefore(id));
                 continue;
             };
             let group = groups
@@ -318,14 +318,14 @@ impl Coordinator {
     }
 
     /// Handles a failed append by failing the request that waits for it.
-    fn refused(&mut self, now: Now, id: AppendId, effects: &mut Vec<Effect>) {
-        let Some(Pending { change, .. }) = self.log.refused(id) else {
+    fn append_failed(&mut self, now: Now, id: AppendId, effects: &mut Vec<Effect>) {
+        let Some(Pending { change, .. }) = self.log.remove(id) else {
             return;
         };
         if let Change::DropOffsets {
             group,
             keys,
-            answer: None,
+            response: None,
         } = &change
         {
             let known = self.groups.get(group);
@@ -333,20 +333,21 @@ impl Coordinator {
                 let committed = known?.offsets.get(topic)?.get(partition)?;
                 Some((Arc::clone(topic), *partition, committed.clone()))
             });
-            self.owed.push((Arc::clone(group), owed.collect()));
+            self.failed_deletes
+                .push((Arc::clone(group), owed.collect()));
         }
         let (groups, mut step) = self.split(now, effects);
         let Some(group_id) = change.group().cloned() else {
             self.is_rewriting = false;
             return;
         };
-        refuse(&mut step, &change, GroupError::NotWritten);
+        fail_change(&mut step, &change, GroupError::NotWritten);
         let group = groups
             .get_mut(&group_id)
             .expect("a group with appends is kept");
         group.appends -= 1;
         if let Change::Assign { generation, .. } = change {
-            group.assignment_refused(&mut step, generation);
+            group.assignment_failed(&mut step, generation);
         }
         group.check();
     }
@@ -388,14 +389,14 @@ impl Coordinator {
         records
     }
 
-    fn reached(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    fn reset_sessions(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let (groups, mut step) = self.split(now, effects);
         for group in groups.values_mut() {
             // A member in its first JoinGroup has a longer deadline than the session timeout.
             let members = group.members.values_mut().filter(|member| !member.is_new);
             for member in members {
-                member.heard(now.mono_ms);
-                watch(&mut step, &group.id, member);
+                member.renew_session(now.mono_ms);
+                arm_session_timer(&mut step, &group.id, member);
             }
         }
     }
@@ -413,23 +414,23 @@ impl Coordinator {
                 }
                 Timer::Join(group, number) => (
                     group,
-                    Box::new(move |group, step| group.join_wait_over(step, number)),
+                    Box::new(move |group, step| group.on_join_timeout(step, number)),
                 ),
                 Timer::Sync(group, generation) => (
                     group,
-                    Box::new(move |group, step| group.sync_over(step, generation)),
+                    Box::new(move |group, step| group.on_sync_timeout(step, generation)),
                 ),
                 Timer::Assigned(group, generation) => (
                     group,
-                    Box::new(move |group, step| group.assignment_refused(step, generation)),
+                    Box::new(move |group, step| group.assignment_failed(step, generation)),
                 ),
                 Timer::Session(group, id) => (
                     group,
-                    Box::new(move |group, step| group.session_over(step, &id, at_ms)),
+                    Box::new(move |group, step| group.on_session_timeout(step, &id, at_ms)),
                 ),
-                Timer::Promised(group, id) => (
+                Timer::PendingMember(group, id) => (
                     group,
-                    Box::new(move |group, step| group.promise_over(step, &id)),
+                    Box::new(move |group, step| group.expire_pending_member(step, &id)),
                 ),
             };
             // Timers of deleted groups are ignored.
@@ -438,11 +439,11 @@ impl Coordinator {
     }
 
     fn expire(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let owed = std::mem::take(&mut self.owed);
+        let owed = std::mem::take(&mut self.failed_deletes);
         let (groups, mut step) = self.split(now, effects);
         for (id, keys) in owed {
             if let Some(group) = groups.get_mut(&id) {
-                group.drop_owed(&mut step, keys);
+                group.retry_deletes(&mut step, keys);
             }
         }
         groups.retain(|_, group| !group.expire(&mut step));
@@ -457,16 +458,18 @@ impl Coordinator {
 
     /// Fails all waiting requests, so that their clients rediscover the coordinator, and drops all
     /// groups.
-    fn lost(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    fn unload(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let changes: Vec<Change> = self.log.drain().map(|pending| pending.change).collect();
         let mut groups = std::mem::take(&mut self.groups);
         self.timers = Timers::default();
         let (_, mut step) = self.split(now, effects);
         for change in &changes {
-            refuse(&mut step, change, GroupError::Moved);
+            fail_change(&mut step, change, GroupError::NotCoordinator);
         }
         for group in groups.values_mut() {
-            let waiting = |member: &mut Member| dismiss(&mut step, member, GroupError::Moved);
+            let waiting = |member: &mut Member| {
+                fail_waiting_requests(&mut step, member, GroupError::NotCoordinator)
+            };
             group.members.values_mut().for_each(waiting);
         }
     }
@@ -481,8 +484,8 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
             results,
             ..
         } => {
-            group.keep(offsets);
-            step.answer(token, Answer::Commit(results));
+            group.store_offsets(offsets);
+            step.respond(token, Response::Commit(results));
         }
         Change::Assign {
             generation, value, ..
@@ -492,25 +495,29 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
         }
         Change::Replace {
             token,
-            answer,
+            response: answer,
             value,
             ..
         } => {
             group.durable = Some(value);
-            step.answer(token, Answer::Join(answer));
+            step.respond(token, Response::Join(answer));
         }
         Change::Empty { value, .. } => group.durable = Some(value),
         Change::DeleteGroup { token, .. } => {
             group.durable = None;
             group.offsets.clear();
             if let Some(token) = token {
-                step.answer(token, Answer::DeleteGroup(Ok(())));
+                step.respond(token, Response::DeleteGroup(Ok(())));
             }
         }
-        Change::DropOffsets { keys, answer, .. } => {
-            group.forget(&keys);
+        Change::DropOffsets {
+            keys,
+            response: answer,
+            ..
+        } => {
+            group.remove_offsets(&keys);
             if let Some((token, results)) = answer {
-                step.answer(token, Answer::DeleteOffsets(Ok(results)));
+                step.respond(token, Response::DeleteOffsets(Ok(results)));
             }
         }
         Change::Rewrite => unreachable!("a rewrite concerns no group"),
@@ -518,27 +525,31 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
 }
 
 /// Fails the request that waits for `change`, which was not applied, with `error`.
-fn refuse(step: &mut Step<'_>, change: &Change, error: GroupError) {
+fn fail_change(step: &mut Step<'_>, change: &Change, error: GroupError) {
     match change {
         Change::Commit { token, results, .. } => {
-            step.answer(*token, Answer::Commit(vec![Err(error); results.len()]));
+            step.respond(*token, Response::Commit(vec![Err(error); results.len()]));
         }
-        Change::Replace { token, answer, .. } => {
-            step.refuse_join(*token, error, &answer.member_id);
+        Change::Replace {
+            token,
+            response: answer,
+            ..
+        } => {
+            step.reject_join(*token, error, &answer.member_id);
         }
         Change::DeleteGroup {
             token: Some(token), ..
         } => {
-            step.answer(*token, Answer::DeleteGroup(Err(error)));
+            step.respond(*token, Response::DeleteGroup(Err(error)));
         }
         Change::DropOffsets {
-            answer: Some((token, _)),
+            response: Some((token, _)),
             ..
         } => {
-            step.answer(*token, Answer::DeleteOffsets(Err(error)));
+            step.respond(*token, Response::DeleteOffsets(Err(error)));
         }
         Change::DeleteGroup { token: None, .. }
-        | Change::DropOffsets { answer: None, .. }
+        | Change::DropOffsets { response: None, .. }
         | Change::Assign { .. }
         | Change::Empty { .. }
         | Change::Rewrite => {}

@@ -10,22 +10,22 @@ use crate::{AppendId, GroupError, Record, Token};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send the response to the request identified by the token.
-    Answer(Token, Answer),
+    Respond(Token, Response),
     /// Append the records immediately, after all earlier appends. The caller reports
     /// [`crate::Event::Durable`] once they are durable. If they were not written, it reports
-    /// [`crate::Event::Refused`] before any event of another kind.
+    /// [`crate::Event::AppendFailed`] before any event of another kind.
     Append(AppendId, Vec<Record>),
     /// All log records before the first record of this append may be deleted.
-    Trim(AppendId),
+    DeleteBefore(AppendId),
 }
 
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The response to [`crate::Event::Join`].
-    Join(JoinAnswer),
+    Join(JoinResponse),
     /// The response to [`crate::Event::Sync`].
-    Sync(Result<SyncAnswer, GroupError>),
+    Sync(Result<SyncResponse, GroupError>),
     /// The response to [`crate::Event::Heartbeat`].
     Heartbeat(Result<(), GroupError>),
     /// The response to [`crate::Event::Leave`]: one result per member, in order.
@@ -40,7 +40,7 @@ pub enum Answer {
 
 /// A JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinAnswer {
+pub struct JoinResponse {
     /// The error, if the request was rejected.
     pub error: Option<GroupError>,
     /// The id that the member must use from now on; empty if it has none.
@@ -60,10 +60,10 @@ pub struct JoinAnswer {
     pub members: Vec<JoinedMember>,
 }
 
-impl JoinAnswer {
+impl JoinResponse {
     /// Creates an error response.
     #[must_use]
-    pub fn refused(error: GroupError, member_id: Arc<str>) -> Self {
+    pub fn rejected(error: GroupError, member_id: Arc<str>) -> Self {
         Self {
             error: Some(error),
             member_id,
@@ -90,7 +90,7 @@ pub struct JoinedMember {
 
 /// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SyncAnswer {
+pub struct SyncResponse {
     /// The protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
     /// The selected protocol (assignor).

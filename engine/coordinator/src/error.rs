@@ -51,5 +51,5 @@ pub enum GroupError {
     NotWritten,
     /// This broker is no longer the group's coordinator: rediscover it with FindCoordinator.
     #[error("this broker is not the group's coordinator")]
-    Moved,
+    NotCoordinator,
 }

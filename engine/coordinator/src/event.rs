@@ -36,16 +36,16 @@ pub enum Event {
     /// All appends up to and including this one are durable.
     Durable(AppendId),
     /// An append was not written at all, for example because the disk is full.
-    Refused(AppendId),
+    AppendFailed(AppendId),
     /// The partition's log has grown: write the full state again, so that older records can be
     /// deleted.
     Rewrite,
     /// A deadline may have passed; see [`crate::Coordinator::next_deadline`].
     Tick,
     /// The coordinator is reachable again after an outage: every member's session restarts.
-    Reached,
+    Reachable,
     /// This broker no longer has the partition, or its log has failed.
-    Lost,
+    Unload,
 }
 
 /// A JoinGroup request.

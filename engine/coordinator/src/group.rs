@@ -81,7 +81,7 @@ pub(crate) struct Group {
     /// Static members: instance id to member id.
     pub(crate) instances: BTreeMap<Arc<str>, Arc<str>>,
     /// Member ids that were issued with MEMBER_ID_REQUIRED and have not joined yet.
-    pub(crate) promised: BTreeSet<Arc<str>>,
+    pub(crate) pending_members: BTreeSet<Arc<str>>,
     pub(crate) join_wait: Option<JoinWait>,
     pub(crate) join_waits: u64,
     /// Whether a member was added since the initial delay was last extended.
@@ -109,7 +109,7 @@ impl Group {
             leader: None,
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
-            promised: BTreeSet::new(),
+            pending_members: BTreeSet::new(),
             join_wait: None,
             join_waits: 0,
             member_added: false,
@@ -121,14 +121,14 @@ impl Group {
     }
 
     /// Transitions to `state`.
-    pub(crate) fn enter(&mut self, state: GroupState, now_ms: i64) {
+    pub(crate) fn transition_to(&mut self, state: GroupState, now_ms: i64) {
         self.state = state;
         self.since_ms = now_ms;
     }
 
     /// Whether the group has no members, pending members or records, and so can be dropped.
     pub(crate) fn is_unused(&self) -> bool {
-        self.state == GroupState::Empty && self.promised.is_empty() && self.is_unwritten()
+        self.state == GroupState::Empty && self.pending_members.is_empty() && self.is_unwritten()
     }
 
     /// Whether the group has neither durable records nor pending appends.
@@ -177,7 +177,7 @@ impl Group {
 
     /// Returns the id of the member that `identity` refers to, or an error if it is unknown or
     /// fenced.
-    pub(crate) fn known(&self, identity: &Identity) -> Result<Arc<str>, GroupError> {
+    pub(crate) fn validate_member(&self, identity: &Identity) -> Result<Arc<str>, GroupError> {
         if let Some(instance) = &identity.instance_id {
             let holder = self
                 .instances
@@ -205,7 +205,7 @@ impl Group {
             self.instances
                 .insert(Arc::clone(instance), Arc::clone(&member.id));
         }
-        self.promised.remove(&member.id);
+        self.pending_members.remove(&member.id);
         let replaced = self.members.insert(Arc::clone(&member.id), member);
         assert!(replaced.is_none(), "a member id was issued twice");
     }
@@ -224,7 +224,7 @@ impl Group {
 
     /// Whether every member has a JoinGroup waiting and there are no pending members.
     pub(crate) fn all_joined(&self) -> bool {
-        self.promised.is_empty()
+        self.pending_members.is_empty()
             && self
                 .members
                 .values()
@@ -348,7 +348,7 @@ impl Group {
                 "{id}: {name} has an unexpected SyncGroup waiting"
             );
             assert!(
-                !self.promised.contains(name),
+                !self.pending_members.contains(name),
                 "{id}: {name} is both pending and a member"
             );
             if let Some(instance) = &member.instance_id {

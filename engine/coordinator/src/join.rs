@@ -12,19 +12,19 @@ use crate::member::Member;
 use crate::pending::Change;
 use crate::step::Step;
 use crate::timers::Timer;
-use crate::{Answer, GroupError, Identity, Join, JoinAnswer, Token};
+use crate::{GroupError, Identity, Join, JoinResponse, Response, Token};
 
 impl Group {
     /// Handles a JoinGroup request.
     pub(crate) fn join(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
         if !self.has_room_for(&join.member_id, step.config.group_size_max) {
-            step.refuse_join(token, GroupError::GroupFull, "");
+            step.reject_join(token, GroupError::GroupFull, "");
             self.drop_member(step, &join.member_id);
             return;
         }
         let names: Vec<&str> = join.protocols.iter().map(|own| &*own.name).collect();
         if !self.accepts_protocols(&join.protocol_type, &names) {
-            step.refuse_join(token, GroupError::InconsistentProtocol, &join.member_id);
+            step.reject_join(token, GroupError::InconsistentProtocol, &join.member_id);
         } else if join.member_id.is_empty() {
             self.join_new(step, token, join);
         } else {
@@ -56,14 +56,16 @@ impl Group {
                 Some(old) => self.replace_static(step, token, join, instance, &old, id),
                 None => self.add_member(step, token, join, id),
             },
-            None if join.requires_member_id && self.promised.len() >= step.config.promised_max => {
-                step.refuse_join(token, GroupError::GroupFull, "");
+            None if join.requires_member_id
+                && self.pending_members.len() >= step.config.pending_members_max =>
+            {
+                step.reject_join(token, GroupError::GroupFull, "");
             }
             None if join.requires_member_id => {
-                let timer = Timer::Promised(Arc::clone(&self.id), Arc::clone(&id));
+                let timer = Timer::PendingMember(Arc::clone(&self.id), Arc::clone(&id));
                 step.timers.arm(step.now.mono_ms + session_ms(join), timer);
-                step.refuse_join(token, GroupError::MemberIdRequired, &id);
-                self.promised.insert(id);
+                step.reject_join(token, GroupError::MemberIdRequired, &id);
+                self.pending_members.insert(id);
             }
             None => self.add_member(step, token, join, id),
         }
@@ -71,17 +73,17 @@ impl Group {
 
     /// Handles a JoinGroup with a member id.
     fn join_known(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
-        if self.promised.contains(&join.member_id) && join.instance_id.is_none() {
+        if self.pending_members.contains(&join.member_id) && join.instance_id.is_none() {
             self.add_member(step, token, join, Arc::clone(&join.member_id));
             return;
         }
         let (member_id, instance_id) = (Arc::clone(&join.member_id), join.instance_id.clone());
-        let id = match self.known(&Identity {
+        let id = match self.validate_member(&Identity {
             member_id,
             instance_id,
         }) {
             Ok(id) => id,
-            Err(error) => return step.refuse_join(token, error, &join.member_id),
+            Err(error) => return step.reject_join(token, error, &join.member_id),
         };
         let is_leader = self.leader.as_ref() == Some(&id);
         let member = self
@@ -97,9 +99,9 @@ impl Group {
             GroupState::Stable => unchanged && !is_leader,
         };
         if answer_again {
-            member.heard(step.now.mono_ms);
-            let answer = self.join_answer(&id);
-            step.answer(token, Answer::Join(answer));
+            member.renew_session(step.now.mono_ms);
+            let answer = self.join_response(&id);
+            step.respond(token, Response::Join(answer));
             return;
         }
         member.update(join);
@@ -122,7 +124,7 @@ impl Group {
         member.is_new = true;
         member.awaiting_join = Some(token);
         member.deadline_ms = step.now.mono_ms + step.config.new_member_join_timeout_ms;
-        watch(step, &self.id, &mut member);
+        arm_session_timer(step, &self.id, &mut member);
         self.add(member);
         self.rebalance_or_complete(step);
     }
@@ -146,12 +148,12 @@ impl Group {
             .members
             .remove(old_id)
             .expect("an instance has a member");
-        dismiss(step, &mut member, GroupError::FencedInstance);
+        fail_waiting_requests(step, &mut member, GroupError::FencedInstance);
         member.id = Arc::clone(&id);
         member.timer_ms = None;
         member.update(join);
-        member.heard(step.now.mono_ms);
-        watch(step, &self.id, &mut member);
+        member.renew_session(step.now.mono_ms);
+        arm_session_timer(step, &self.id, &mut member);
         self.instances.insert(Arc::clone(instance), Arc::clone(&id));
         if *old_leader == *old_id {
             self.leader = Some(Arc::clone(&id));
@@ -170,7 +172,7 @@ impl Group {
             wait_in_join(step, member, token);
             return self.rebalance_or_complete(step);
         }
-        let mut answer = self.join_answer(&id);
+        let mut answer = self.join_response(&id);
         if join.may_skip_assignment {
             answer.skip_assignment = answer.leader == id;
         } else {
@@ -187,7 +189,7 @@ impl Group {
             Change::Replace {
                 group,
                 token,
-                answer,
+                response: answer,
                 value,
             },
             vec![record],
@@ -195,14 +197,14 @@ impl Group {
     }
 
     /// Builds a member's JoinGroup response for the current generation.
-    fn join_answer(&self, id: &Arc<str>) -> JoinAnswer {
+    fn join_response(&self, id: &Arc<str>) -> JoinResponse {
         let leader = self.leader.clone().unwrap_or_else(|| Arc::from(""));
         let members = if leader == *id {
             self.joined_members()
         } else {
             Vec::new()
         };
-        JoinAnswer {
+        JoinResponse {
             error: None,
             member_id: Arc::clone(id),
             generation: self.generation,
@@ -230,7 +232,7 @@ impl Group {
             self.abandon_assignment(step, GroupError::RebalanceInProgress);
         }
         let is_first = self.state == GroupState::Empty;
-        self.enter(GroupState::PreparingRebalance, step.now.wall_ms);
+        self.transition_to(GroupState::PreparingRebalance, step.now.wall_ms);
         self.member_added = false;
         let delay_ms = step.config.initial_rebalance_delay_ms;
         if is_first && delay_ms > 0 {
@@ -265,7 +267,7 @@ impl Group {
     }
 
     /// Handles the timeout of join wait `number`.
-    pub(crate) fn join_wait_over(&mut self, step: &mut Step<'_>, number: u64) {
+    pub(crate) fn on_join_timeout(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(wait) = self.join_wait.filter(|wait| wait.number == number) else {
             return;
         };
@@ -311,7 +313,7 @@ impl Group {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol_name = self.elected_protocol();
         if self.members.is_empty() {
-            self.enter(GroupState::Empty, step.now.wall_ms);
+            self.transition_to(GroupState::Empty, step.now.wall_ms);
             let value = self.value(|_| Bytes::new());
             let record = value.record(&self.id);
             self.appends += 1;
@@ -319,7 +321,7 @@ impl Group {
             step.append(Change::Empty { group, value }, vec![record]);
             return;
         }
-        self.enter(GroupState::CompletingRebalance, step.now.wall_ms);
+        self.transition_to(GroupState::CompletingRebalance, step.now.wall_ms);
         self.announce_generation(step);
     }
 
@@ -327,15 +329,15 @@ impl Group {
     fn announce_generation(&mut self, step: &mut Step<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
-            let answer = self.join_answer(&id);
+            let answer = self.join_response(&id);
             let member = self.members.get_mut(&id).expect("the member exists");
             if let Some(token) = member.awaiting_join.take() {
-                step.answer(token, Answer::Join(answer));
-                member.heard(step.now.mono_ms);
+                step.respond(token, Response::Join(answer));
+                member.renew_session(step.now.mono_ms);
             }
             member.is_new = false;
-            member.owes_sync = true;
-            watch(step, &self.id, member);
+            member.is_pending_sync = true;
+            arm_session_timer(step, &self.id, member);
         }
         let timer = Timer::Sync(Arc::clone(&self.id), self.generation);
         step.timers
@@ -346,22 +348,22 @@ impl Group {
 /// Parks the JoinGroup request `token` of `member` until the join phase completes.
 fn wait_in_join(step: &mut Step<'_>, member: &mut Member, token: Token) {
     if let Some(earlier) = member.awaiting_join.replace(token) {
-        step.refuse_join(earlier, GroupError::RebalanceInProgress, &member.id);
+        step.reject_join(earlier, GroupError::RebalanceInProgress, &member.id);
     }
 }
 
 /// Fails the waiting JoinGroup and SyncGroup requests of `member` with `error`.
-pub(crate) fn dismiss(step: &mut Step<'_>, member: &mut Member, error: GroupError) {
+pub(crate) fn fail_waiting_requests(step: &mut Step<'_>, member: &mut Member, error: GroupError) {
     if let Some(token) = member.awaiting_join.take() {
-        step.refuse_join(token, error, &member.id);
+        step.reject_join(token, error, &member.id);
     }
     if let Some(token) = member.awaiting_sync.take() {
-        step.answer(token, Answer::Sync(Err(error)));
+        step.respond(token, Response::Sync(Err(error)));
     }
 }
 
 /// Ensures that a timer fires no later than the member's session deadline.
-pub(crate) fn watch(step: &mut Step<'_>, group: &Arc<str>, member: &mut Member) {
+pub(crate) fn arm_session_timer(step: &mut Step<'_>, group: &Arc<str>, member: &mut Member) {
     if member
         .timer_ms
         .is_none_or(|timer_ms| member.deadline_ms < timer_ms)

@@ -26,7 +26,7 @@ mod timers;
 pub use config::{Config, Now};
 pub use coordinator::Coordinator;
 pub use describe::{DescribedMember, Description, Listed};
-pub use effect::{Answer, Effect, JoinAnswer, JoinedMember, SyncAnswer};
+pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};
 pub use error::GroupError;
 pub use event::{
     AppendId, Commit, CommitOffset, DeleteOffsets, Event, Heartbeat, Identity, Join, Leave,

@@ -25,7 +25,7 @@ pub(crate) struct Member {
     /// Whether the member does not know its id yet, and so cannot send heartbeats.
     pub(crate) is_new: bool,
     /// Whether the member has yet to send a SyncGroup in the current generation.
-    pub(crate) owes_sync: bool,
+    pub(crate) is_pending_sync: bool,
     /// When the session expires unless it is renewed, in monotonic milliseconds.
     pub(crate) deadline_ms: u64,
     /// When the member's session timer fires; its timers for any other time are stale.
@@ -47,7 +47,7 @@ impl Member {
             awaiting_join: None,
             awaiting_sync: None,
             is_new: false,
-            owes_sync: false,
+            is_pending_sync: false,
             deadline_ms: 0,
             timer_ms: None,
         };
@@ -69,7 +69,7 @@ impl Member {
             awaiting_join: None,
             awaiting_sync: None,
             is_new: false,
-            owes_sync: false,
+            is_pending_sync: false,
             deadline_ms: now_ms + u64::from(value.session_timeout_ms),
             timer_ms: None,
         }
@@ -93,7 +93,7 @@ impl Member {
     }
 
     /// Returns the size in bytes of the member's metadata, summed over its protocols.
-    pub(crate) fn told_bytes(&self) -> usize {
+    pub(crate) fn metadata_bytes(&self) -> usize {
         self.protocols.iter().map(Protocol::bytes).sum()
     }
 
@@ -103,13 +103,13 @@ impl Member {
     }
 
     /// Restarts the member's session timeout.
-    pub(crate) fn heard(&mut self, now_ms: u64) {
+    pub(crate) fn renew_session(&mut self, now_ms: u64) {
         self.deadline_ms = now_ms + u64::from(self.session_timeout_ms);
     }
 
     /// Whether the session must not expire, because the member is waiting for a response from the
     /// coordinator.
-    pub(crate) fn is_shielded(&self) -> bool {
+    pub(crate) fn is_exempt_from_expiry(&self) -> bool {
         self.awaiting_sync.is_some() || (self.awaiting_join.is_some() && !self.is_new)
     }
 

@@ -6,31 +6,34 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::group::{Group, GroupState};
-use crate::join::{dismiss, watch};
+use crate::join::{arm_session_timer, fail_waiting_requests};
 use crate::pending::Change;
 use crate::step::Step;
 use crate::timers::Timer;
-use crate::{Answer, GroupError, Heartbeat, Identity, Leave, Sync, SyncAnswer, Token};
+use crate::{GroupError, Heartbeat, Identity, Leave, Response, Sync, SyncResponse, Token};
 
 impl Group {
     /// Handles a SyncGroup request.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>, token: Token, sync: Sync) {
         let id = match self.may_sync(&sync) {
             Ok(id) => id,
-            Err(error) => return step.answer(token, Answer::Sync(Err(error))),
+            Err(error) => return step.respond(token, Response::Sync(Err(error))),
         };
         let member = self
             .members
             .get_mut(&id)
             .expect("a known member is in the group");
-        member.owes_sync = false;
-        member.heard(step.now.mono_ms);
+        member.is_pending_sync = false;
+        member.renew_session(step.now.mono_ms);
         if self.state == GroupState::Stable {
-            let answer = self.sync_answer(&id);
-            return step.answer(token, Answer::Sync(Ok(answer)));
+            let answer = self.sync_response(&id);
+            return step.respond(token, Response::Sync(Ok(answer)));
         }
         if let Some(earlier) = member.awaiting_sync.replace(token) {
-            step.answer(earlier, Answer::Sync(Err(GroupError::RebalanceInProgress)));
+            step.respond(
+                earlier,
+                Response::Sync(Err(GroupError::RebalanceInProgress)),
+            );
         }
         if self.leader.as_ref() == Some(&id) && self.assignment_pending.is_none() {
             self.assign(step, sync.assignments);
@@ -38,7 +41,7 @@ impl Group {
     }
 
     fn may_sync(&self, sync: &Sync) -> Result<Arc<str>, GroupError> {
-        let id = self.known(&sync.member)?;
+        let id = self.validate_member(&sync.member)?;
         if sync.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
@@ -69,7 +72,7 @@ impl Group {
         self.assignment_pending = Some(shares);
         if record.len_bytes() > step.config.group_bytes_max {
             // The record is too large to ever be written, so no member gets this assignment.
-            return self.assignment_refused(step, self.generation);
+            return self.assignment_failed(step, self.generation);
         }
         self.appends += 1;
         let (group, generation) = (Arc::clone(&self.id), self.generation);
@@ -95,24 +98,24 @@ impl Group {
         let Some(mut shares) = self.assignment_pending.take() else {
             return;
         };
-        self.enter(GroupState::Stable, step.now.wall_ms);
+        self.transition_to(GroupState::Stable, step.now.wall_ms);
         let mut waiting = Vec::new();
         for member in self.members.values_mut() {
             member.assignment = shares.remove(&member.id).unwrap_or_default();
             if let Some(token) = member.awaiting_sync.take() {
-                member.heard(step.now.mono_ms);
+                member.renew_session(step.now.mono_ms);
                 waiting.push((token, Arc::clone(&member.id)));
             }
         }
         for (token, id) in waiting {
-            let answer = self.sync_answer(&id);
-            step.answer(token, Answer::Sync(Ok(answer)));
+            let answer = self.sync_response(&id);
+            step.respond(token, Response::Sync(Ok(answer)));
         }
     }
 
     /// Starts a new rebalance because writing the assignment of `generation` failed or timed out.
     /// If it becomes durable later, no member receives it: all must rejoin.
-    pub(crate) fn assignment_refused(&mut self, step: &mut Step<'_>, generation: i32) {
+    pub(crate) fn assignment_failed(&mut self, step: &mut Step<'_>, generation: i32) {
         if self.generation == generation && self.assignment_pending.is_some() {
             self.abandon_assignment(step, GroupError::NotWritten);
             self.rebalance_or_complete(step);
@@ -124,14 +127,14 @@ impl Group {
         self.assignment_pending = None;
         for member in self.members.values_mut() {
             if let Some(token) = member.awaiting_sync.take() {
-                step.answer(token, Answer::Sync(Err(error)));
-                member.heard(step.now.mono_ms);
+                step.respond(token, Response::Sync(Err(error)));
+                member.renew_session(step.now.mono_ms);
             }
         }
     }
 
-    fn sync_answer(&self, id: &str) -> SyncAnswer {
-        SyncAnswer {
+    fn sync_response(&self, id: &str) -> SyncResponse {
+        SyncResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
             assignment: self.members[id].assignment.clone(),
@@ -144,11 +147,11 @@ impl Group {
         step: &mut Step<'_>,
         heartbeat: &Heartbeat,
     ) -> Result<(), GroupError> {
-        let id = self.known(&heartbeat.member)?;
+        let id = self.validate_member(&heartbeat.member)?;
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        self.hear(step, &id);
+        self.renew_session(step, &id);
         match self.state {
             GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMember),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
@@ -157,14 +160,14 @@ impl Group {
     }
 
     /// Restarts the session timeout of member `id`.
-    pub(crate) fn hear(&mut self, step: &mut Step<'_>, id: &str) {
+    pub(crate) fn renew_session(&mut self, step: &mut Step<'_>, id: &str) {
         let member = self
             .members
             .get_mut(id)
             .expect("a known member is in the group");
         if !member.is_new {
-            member.heard(step.now.mono_ms);
-            watch(step, &self.id, member);
+            member.renew_session(step.now.mono_ms);
+            arm_session_timer(step, &self.id, member);
         }
     }
 
@@ -177,7 +180,7 @@ impl Group {
         let (mut member_left, mut promise_returned) = (false, false);
         let mut results = Vec::with_capacity(leave.members.len());
         for identity in &leave.members {
-            if self.promised.remove(&identity.member_id) {
+            if self.pending_members.remove(&identity.member_id) {
                 promise_returned = true;
                 results.push(Ok(()));
                 continue;
@@ -185,7 +188,7 @@ impl Group {
             let leaving = self.leaving(identity);
             if let Ok(id) = &leaving {
                 let mut member = self.remove(id).expect("a known member is in the group");
-                dismiss(step, &mut member, GroupError::UnknownMember);
+                fail_waiting_requests(step, &mut member, GroupError::UnknownMember);
                 member_left = true;
             }
             results.push(leaving.map(|_| ()));
@@ -206,27 +209,27 @@ impl Group {
                 .get(instance)
                 .cloned()
                 .ok_or(GroupError::UnknownMember),
-            _ => self.known(identity),
+            _ => self.validate_member(identity),
         }
     }
 
     /// Removes the member `id` if it exists.
     pub(crate) fn drop_member(&mut self, step: &mut Step<'_>, id: &str) {
         if let Some(mut member) = self.remove(id) {
-            dismiss(step, &mut member, GroupError::UnknownMember);
+            fail_waiting_requests(step, &mut member, GroupError::UnknownMember);
             self.rebalance_or_complete(step);
         }
     }
 
     /// Removes a pending member that did not join in time.
-    pub(crate) fn promise_over(&mut self, step: &mut Step<'_>, id: &str) {
-        if self.promised.remove(id) {
+    pub(crate) fn expire_pending_member(&mut self, step: &mut Step<'_>, id: &str) {
+        if self.pending_members.remove(id) {
             self.maybe_complete_join(step);
         }
     }
 
     /// Handles a member's session timer, which was set for `at_ms`.
-    pub(crate) fn session_over(&mut self, step: &mut Step<'_>, id: &str, at_ms: u64) {
+    pub(crate) fn on_session_timeout(&mut self, step: &mut Step<'_>, id: &str, at_ms: u64) {
         let now_ms = step.now.mono_ms;
         let Some(member) = self.members.get_mut(id) else {
             return;
@@ -235,17 +238,17 @@ impl Group {
             return;
         }
         member.timer_ms = None;
-        if member.is_shielded() {
-            member.heard(now_ms);
+        if member.is_exempt_from_expiry() {
+            member.renew_session(now_ms);
         }
         if member.deadline_ms > now_ms {
-            return watch(step, &self.id, member);
+            return arm_session_timer(step, &self.id, member);
         }
         self.drop_member(step, id);
     }
 
     /// Handles the SyncGroup timeout of `generation`: removes the members that have not sent one.
-    pub(crate) fn sync_over(&mut self, step: &mut Step<'_>, generation: i32) {
+    pub(crate) fn on_sync_timeout(&mut self, step: &mut Step<'_>, generation: i32) {
         let is_running = matches!(
             self.state,
             GroupState::CompletingRebalance | GroupState::Stable
@@ -253,7 +256,10 @@ impl Group {
         if !is_running || self.generation != generation {
             return;
         }
-        let owing = self.members.values().filter(|member| member.owes_sync);
+        let owing = self
+            .members
+            .values()
+            .filter(|member| member.is_pending_sync);
         let owing: Vec<Arc<str>> = owing.map(|member| Arc::clone(&member.id)).collect();
         for id in &owing {
             self.remove(id);

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use highwater_types::TopicId;
 
-use crate::coordinator::Owed;
+use crate::coordinator::FailedDelete;
 use crate::group::{Group, GroupState};
 use crate::pending::{Change, Pending};
 use crate::record::Key;
 use crate::step::Step;
-use crate::{Answer, Commit, CommitOffset, Committed, DeleteOffsets, GroupError, Record, Token};
+use crate::{Commit, CommitOffset, Committed, DeleteOffsets, GroupError, Record, Response, Token};
 
 /// The protocol type of consumers, whose metadata lists the subscribed topics.
 const CONSUMER: &str = "consumer";
@@ -22,7 +22,7 @@ impl Group {
     pub(crate) fn commit(&mut self, step: &mut Step<'_>, token: Token, commit: &Commit) {
         if let Err(error) = self.may_commit(step, commit) {
             let results = vec![Err(error); commit.offsets.len()];
-            return step.answer(token, Answer::Commit(results));
+            return step.respond(token, Response::Commit(results));
         }
         let mut results = Vec::with_capacity(commit.offsets.len());
         let mut offsets = Vec::with_capacity(commit.offsets.len());
@@ -38,7 +38,7 @@ impl Group {
             results.push(Ok(()));
         }
         if records.is_empty() {
-            return step.answer(token, Answer::Commit(results));
+            return step.respond(token, Response::Commit(results));
         }
         self.appends += 1;
         let group = Arc::clone(&self.id);
@@ -63,19 +63,19 @@ impl Group {
         if from_outside {
             return Err(GroupError::UnknownMember);
         }
-        let id = self.known(&commit.member)?;
+        let id = self.validate_member(&commit.member)?;
         if commit.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
         if self.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
-        self.hear(step, &id);
+        self.renew_session(step, &id);
         Ok(())
     }
 
     /// Stores offsets whose records have become durable.
-    pub(crate) fn keep(&mut self, offsets: Vec<(Arc<str>, u32, Committed)>) {
+    pub(crate) fn store_offsets(&mut self, offsets: Vec<(Arc<str>, u32, Committed)>) {
         for (topic, partition, committed) in offsets {
             self.offsets
                 .entry(topic)
@@ -85,7 +85,7 @@ impl Group {
     }
 
     /// Removes offsets from memory, ignoring missing ones.
-    pub(crate) fn forget(&mut self, keys: &[(Arc<str>, u32)]) {
+    pub(crate) fn remove_offsets(&mut self, keys: &[(Arc<str>, u32)]) {
         for (topic, partition) in keys {
             if let Some(partitions) = self.offsets.get_mut(topic) {
                 partitions.remove(partition);
@@ -105,7 +105,10 @@ impl Group {
     ) {
         let is_empty = self.state == GroupState::Empty;
         if !is_empty && self.protocol_type.as_deref() != Some(CONSUMER) {
-            return step.answer(token, Answer::DeleteOffsets(Err(GroupError::GroupNotEmpty)));
+            return step.respond(
+                token,
+                Response::DeleteOffsets(Err(GroupError::GroupNotEmpty)),
+            );
         }
         let subscribed = self.subscribed_topics();
         let is_read = |topic: &Arc<str>| {
@@ -125,7 +128,7 @@ impl Group {
             }
         }
         if keys.is_empty() {
-            return step.answer(token, Answer::DeleteOffsets(Ok(results)));
+            return step.respond(token, Response::DeleteOffsets(Ok(results)));
         }
         self.drop_offsets(step, keys, Some((token, results)));
     }
@@ -137,14 +140,17 @@ impl Group {
         keys: Vec<(Arc<str>, u32)>,
         answer: Option<(Token, Vec<Result<(), GroupError>>)>,
     ) {
-        let records = keys.iter().map(|key| self.offset_key(key).gone()).collect();
+        let records = keys
+            .iter()
+            .map(|key| self.offset_key(key).tombstone())
+            .collect();
         self.appends += 1;
         let group = Arc::clone(&self.id);
         step.append(
             Change::DropOffsets {
                 group,
                 keys,
-                answer,
+                response: answer,
             },
             records,
         );
@@ -152,9 +158,9 @@ impl Group {
 
     /// Retries the tombstones that could not be written. Skips offsets that have been committed
     /// again since, or have a pending commit.
-    pub(crate) fn drop_owed(&mut self, step: &mut Step<'_>, owed: Vec<Owed>) {
+    pub(crate) fn retry_deletes(&mut self, step: &mut Step<'_>, owed: Vec<FailedDelete>) {
         let coming = pending_keys(step.log.iter(), &self.id, |_| true);
-        let stands = |(topic, partition, before): &Owed| {
+        let stands = |(topic, partition, before): &FailedDelete| {
             let now = self.offsets.get(topic).and_then(|all| all.get(partition));
             let is_coming = |(of, number): &(Arc<str>, u32)| of == topic && number == partition;
             now == Some(before) && !coming.iter().any(is_coming)
@@ -172,8 +178,11 @@ impl Group {
     pub(crate) fn delete(&mut self, step: &mut Step<'_>, token: Option<Token>) {
         let mut keys = self.keys_where(|_, _| true);
         keys.extend(pending_keys(step.log.iter(), &self.id, |_| true));
-        let mut records: Vec<Record> = keys.iter().map(|key| self.offset_key(key).gone()).collect();
-        records.push(Key::Group(Arc::clone(&self.id)).gone());
+        let mut records: Vec<Record> = keys
+            .iter()
+            .map(|key| self.offset_key(key).tombstone())
+            .collect();
+        records.push(Key::Group(Arc::clone(&self.id)).tombstone());
         self.appends += 1;
         let group = Arc::clone(&self.id);
         step.append(Change::DeleteGroup { token, group }, records);
@@ -211,7 +220,7 @@ impl Group {
             .values()
             .map(|partitions| partitions.len())
             .sum::<usize>();
-        let is_over = self.state == GroupState::Empty && self.promised.is_empty();
+        let is_over = self.state == GroupState::Empty && self.pending_members.is_empty();
         if is_over && expired.len() == all {
             if all == 0 && self.durable.is_none() {
                 return true;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::{AppendId, Committed, GroupError, GroupValue, JoinAnswer, Record, Token};
+use crate::{AppendId, Committed, GroupError, GroupValue, JoinResponse, Record, Token};
 
 /// The state change that an append causes once it is durable, and the request that it completes.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) enum Change {
     Replace {
         group: Arc<str>,
         token: Token,
-        answer: JoinAnswer,
+        response: JoinResponse,
         value: GroupValue,
     },
     /// A group has become empty.
@@ -42,7 +42,7 @@ pub(crate) enum Change {
     DropOffsets {
         group: Arc<str>,
         keys: Vec<(Arc<str>, u32)>,
-        answer: Option<(Token, Vec<Result<(), GroupError>>)>,
+        response: Option<(Token, Vec<Result<(), GroupError>>)>,
     },
     /// The full state has been rewritten at the end of the log.
     Rewrite,
@@ -97,7 +97,7 @@ impl PendingLog {
     }
 
     /// Removes the failed append `id`; returns `None` if it is not queued.
-    pub(crate) fn refused(&mut self, id: AppendId) -> Option<Pending> {
+    pub(crate) fn remove(&mut self, id: AppendId) -> Option<Pending> {
         let at = self.queue.iter().rposition(|pending| pending.id == id)?;
         self.queue.remove(at)
     }

@@ -123,7 +123,7 @@ pub struct Committed {
 pub enum RecordError {
     /// The record is truncated, has trailing bytes, or contains invalid UTF-8.
     #[error("a group record is corrupt")]
-    Damaged,
+    Corrupt,
     /// A newer version wrote the record: run that version, or restore a backup of the data
     /// directory.
     #[error("a group record has version {0}, and this broker reads version 1")]
@@ -157,7 +157,7 @@ impl Key {
 
     /// Returns the tombstone for this key.
     #[must_use]
-    pub fn gone(&self) -> Record {
+    pub fn tombstone(&self) -> Record {
         Record {
             key: self.encode(),
             value: None,

@@ -2,7 +2,7 @@
 
 use crate::pending::{Change, PendingLog};
 use crate::timers::Timers;
-use crate::{Answer, Config, Effect, GroupError, JoinAnswer, Now, Record, Token};
+use crate::{Config, Effect, GroupError, JoinResponse, Now, Record, Response, Token};
 
 /// The coordinator state that is available while handling one event.
 pub(crate) struct Step<'a> {
@@ -15,14 +15,14 @@ pub(crate) struct Step<'a> {
 
 impl Step<'_> {
     /// Responds to a request.
-    pub(crate) fn answer(&mut self, token: Token, answer: Answer) {
-        self.effects.push(Effect::Answer(token, answer));
+    pub(crate) fn respond(&mut self, token: Token, answer: Response) {
+        self.effects.push(Effect::Respond(token, answer));
     }
 
     /// Rejects a JoinGroup request.
-    pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member_id: &str) {
-        let refused = JoinAnswer::refused(error, member_id.into());
-        self.answer(token, Answer::Join(refused));
+    pub(crate) fn reject_join(&mut self, token: Token, error: GroupError, member_id: &str) {
+        let refused = JoinResponse::rejected(error, member_id.into());
+        self.respond(token, Response::Join(refused));
     }
 
     /// Appends `records`; `change` is applied once they are durable.

@@ -15,7 +15,7 @@ pub(crate) enum Timer {
     /// A member's session may have expired.
     Session(Arc<str>, Arc<str>),
     /// A pending member did not join with its issued id in time.
-    Promised(Arc<str>, Arc<str>),
+    PendingMember(Arc<str>, Arc<str>),
     /// The periodic check for expired offsets is due.
     Expire,
 }
@@ -28,7 +28,7 @@ impl Timer {
             Self::Sync(group, _) => (1, Some(group), None),
             Self::Assigned(group, _) => (2, Some(group), None),
             Self::Session(group, member) => (3, Some(group), Some(member)),
-            Self::Promised(group, member) => (4, Some(group), Some(member)),
+            Self::PendingMember(group, member) => (4, Some(group), Some(member)),
             Self::Expire => (5, None, None),
         };
         (kind, group.cloned(), member.cloned())

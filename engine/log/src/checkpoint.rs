@@ -11,7 +11,7 @@
 use bytes::{BufMut, BytesMut};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
-use crate::coding::Take;
+use crate::coding::Decoder;
 
 /// A log's recovery point: everything before it is durable. Also holds the state that a scan from
 /// the start of the segment would rebuild. Kafka: `recovery-point-offset-checkpoint`.
@@ -53,7 +53,7 @@ impl LogCheckpoint {
         out.put_i64(self.epoch_newest.map_or(-1, |epoch| i64::from(epoch.0)));
     }
 
-    pub(crate) fn decode(take: &mut Take<'_>) -> Option<Self> {
+    pub(crate) fn decode(take: &mut Decoder<'_>) -> Option<Self> {
         Some(Self {
             clean: take.u8()? == 1,
             segment: SegmentNo(take.u64()?),

@@ -31,17 +31,17 @@ pub(crate) enum Opened<'a> {
     /// A valid file of another version.
     OtherVersion(u8),
     /// A torn write, a wrong magic or a checksum mismatch.
-    Damaged,
+    Corrupt,
 }
 
 /// Checks magic, checksum and version.
 pub(crate) fn open(magic: [u8; 4], version: u8, content: &[u8]) -> Opened<'_> {
     if content.len() < FRAME_BYTES || content[..4] != magic {
-        return Opened::Damaged;
+        return Opened::Corrupt;
     }
     let (body, crc) = content.split_at(content.len() - 4);
     if crc32c::crc32c(body).to_be_bytes() != crc {
-        return Opened::Damaged;
+        return Opened::Corrupt;
     }
     if body[4] != version {
         return Opened::OtherVersion(body[4]);
@@ -50,9 +50,9 @@ pub(crate) fn open(magic: [u8; 4], version: u8, content: &[u8]) -> Opened<'_> {
 }
 
 /// A cursor that decodes big-endian numbers. Its methods return `None` if the input is too short.
-pub(crate) struct Take<'a>(pub(crate) &'a [u8]);
+pub(crate) struct Decoder<'a>(pub(crate) &'a [u8]);
 
-impl<'a> Take<'a> {
+impl<'a> Decoder<'a> {
     pub(crate) fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
@@ -118,14 +118,14 @@ mod tests {
         for cut in 0..whole.len() {
             assert_eq!(
                 open(*b"TEST", 3, &whole[..cut]),
-                Opened::Damaged,
+                Opened::Corrupt,
                 "truncated at {cut}"
             );
         }
         for bit in 0..whole.len() * 8 {
             let mut flipped = whole.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(open(*b"TEST", 3, &flipped), Opened::Damaged, "bit {bit}");
+            assert_eq!(open(*b"TEST", 3, &flipped), Opened::Corrupt, "bit {bit}");
         }
     }
 }

@@ -6,11 +6,11 @@ use highwater_record::{Corrupt, CorruptReason, SegmentHeader, StoredBatch};
 use highwater_runtime::DiskError;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use crate::segment::{FIRST_AT, SEGMENT_BYTES_MAX};
+use crate::segment::{FIRST_BATCH_AT, SEGMENT_BYTES_MAX};
 
 /// The header, length and checksum of an intact segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Content {
+pub struct SegmentDigest {
     /// The segment header.
     pub header: SegmentHeader,
     /// The length in bytes, including the header.
@@ -22,18 +22,18 @@ pub struct Content {
 /// The first corruption in a segment. The data before it is valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("corrupt from offset {from} on, byte {at}: {reason}")]
-pub struct Damage {
+pub struct Corruption {
     /// The first offset that cannot be read.
     pub from: Offset,
     /// The file position of the corrupt frame.
     pub at: Position,
     /// The kind of corruption.
-    pub reason: DamageReason,
+    pub reason: CorruptionKind,
 }
 
 /// The kind of corruption found in a segment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DamageReason {
+pub enum CorruptionKind {
     /// A frame is invalid, or inconsistent with its neighbours.
     #[error("{0}")]
     Record(CorruptReason),
@@ -46,7 +46,7 @@ pub enum DamageReason {
     /// Every frame is valid, but the segment's checksum differs from the one in the cluster
     /// metadata.
     #[error("its checksum is {found:08x}, that of the leader's segment was {expected:08x}")]
-    Differs {
+    ChecksumMismatch {
         /// The checksum in the cluster metadata.
         expected: u32,
         /// The checksum of the local data.
@@ -56,20 +56,20 @@ pub enum DamageReason {
 
 /// Verifies the segment with offsets `[start, end)`, one chunk at a time.
 #[derive(Clone, Debug)]
-pub struct ContentCheck {
+pub struct SegmentVerifier {
     end: Offset,
     header: Option<SegmentHeader>,
     /// The offset that the next batch must start with.
     next: Offset,
     /// The total length and the checksum of the frames verified so far.
-    good: u64,
+    valid_len: u64,
     crc: u32,
     /// The buffered bytes of an incomplete batch.
     rest: Vec<u8>,
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-impl ContentCheck {
+impl SegmentVerifier {
     /// Creates a verifier for the segment with offsets `[start, end)`.
     #[must_use]
     pub fn new(start: Offset, end: Offset) -> Self {
@@ -77,7 +77,7 @@ impl ContentCheck {
             end,
             header: None,
             next: start,
-            good: 0,
+            valid_len: 0,
             crc: 0,
             rest: Vec::new(),
             epochs: Vec::new(),
@@ -106,8 +106,8 @@ impl ContentCheck {
     /// Verifies the next chunk of the segment.
     ///
     /// # Errors
-    /// [`Damage`] at the first corruption. The verifier must not be used afterwards.
-    pub fn add(&mut self, piece: &[u8]) -> Result<(), Damage> {
+    /// [`Corruption`] at the first corruption. The verifier must not be used afterwards.
+    pub fn add(&mut self, piece: &[u8]) -> Result<(), Corruption> {
         if self.is_done() {
             return Ok(());
         }
@@ -119,15 +119,15 @@ impl ContentCheck {
             &own
         };
         while !self.is_done() {
-            let Some(len) = self.front(bytes)? else {
+            let Some(len) = self.verify_next(bytes)? else {
                 break;
             };
             self.crc = crc32c::crc32c_append(self.crc, &bytes[..len]);
-            self.good += len as u64;
+            self.valid_len += len as u64;
             bytes = &bytes[len..];
         }
-        if self.good + bytes.len() as u64 > SEGMENT_BYTES_MAX {
-            return Err(self.damage(CorruptReason::Lengths));
+        if self.valid_len + bytes.len() as u64 > SEGMENT_BYTES_MAX {
+            return Err(self.corruption(CorruptReason::Lengths));
         }
         if !self.is_done() {
             self.rest = bytes.to_vec();
@@ -138,34 +138,34 @@ impl ContentCheck {
     /// Ends the input and returns the segment's header, length and checksum.
     ///
     /// # Errors
-    /// [`Damage`] if the data ended before the segment's end offset.
-    pub fn finish(self) -> Result<Content, Damage> {
+    /// [`Corruption`] if the data ended before the segment's end offset.
+    pub fn finish(self) -> Result<SegmentDigest, Corruption> {
         match self.header {
-            Some(header) if self.next >= self.end => Ok(Content {
+            Some(header) if self.next >= self.end => Ok(SegmentDigest {
                 header,
-                bytes: u32::try_from(self.good).expect("add bounds it"),
+                bytes: u32::try_from(self.valid_len).expect("add bounds it"),
                 crc: self.crc,
             }),
-            _ => Err(Damage {
+            _ => Err(Corruption {
                 from: self.next,
-                at: Position(self.good),
-                reason: DamageReason::Missing(self.end),
+                at: Position(self.valid_len),
+                reason: CorruptionKind::Missing(self.end),
             }),
         }
     }
 
     /// Verifies the header or batch at the start of `bytes`. Returns its length, or `None` if it is
     /// incomplete.
-    fn front(&mut self, bytes: &[u8]) -> Result<Option<usize>, Damage> {
-        let at = Position(self.good);
+    fn verify_next(&mut self, bytes: &[u8]) -> Result<Option<usize>, Corruption> {
+        let at = Position(self.valid_len);
         if self.header.is_none() {
-            if (bytes.len() as u64) < FIRST_AT {
+            if (bytes.len() as u64) < FIRST_BATCH_AT {
                 return Ok(None);
             }
             let header = SegmentHeader::decode(bytes).map_err(|corrupt| self.corrupt(corrupt))?;
-            let header = header.ok_or_else(|| self.damage(CorruptReason::BatchStart))?;
+            let header = header.ok_or_else(|| self.corruption(CorruptReason::BatchStart))?;
             if header.start_offset != self.next {
-                return Err(self.damage(CorruptReason::Offsets));
+                return Err(self.corruption(CorruptReason::Offsets));
             }
             self.header = Some(header);
             return Ok(Some(SegmentHeader::LEN));
@@ -176,7 +176,7 @@ impl ContentCheck {
         };
         let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
         if base != self.next || end <= base || end > self.end {
-            return Err(self.damage(CorruptReason::Offsets));
+            return Err(self.corruption(CorruptReason::Offsets));
         }
         batch.verify().map_err(|corrupt| self.corrupt(corrupt))?;
         self.next = end;
@@ -187,17 +187,17 @@ impl ContentCheck {
         Ok(Some(batch.bytes.len()))
     }
 
-    fn corrupt(&self, corrupt: Corrupt) -> Damage {
-        Damage {
+    fn corrupt(&self, corrupt: Corrupt) -> Corruption {
+        Corruption {
             from: self.next,
             at: corrupt.at,
-            reason: DamageReason::Record(corrupt.reason),
+            reason: CorruptionKind::Record(corrupt.reason),
         }
     }
 
-    fn damage(&self, reason: CorruptReason) -> Damage {
+    fn corruption(&self, reason: CorruptReason) -> Corruption {
         self.corrupt(Corrupt {
-            at: Position(self.good),
+            at: Position(self.valid_len),
             reason,
         })
     }

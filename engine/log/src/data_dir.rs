@@ -7,7 +7,7 @@
 //! clean-shutdown    written last in a clean shutdown, removed before anything is loaded
 //! no-failed-sync    exists while the page cache can be trusted
 //! starts            this broker's recent incarnation ids
-//! doubted           partitions that may have lost acknowledged records, until that is reported
+//! possible-loss     partitions that may have lost acknowledged records, until that is reported
 //! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted partition, being removed
 //!                                          +{topic id}-{n}/   of an unknown topic; kept
 //! ```
@@ -32,18 +32,18 @@ use highwater_types::{BrokerId, TopicId, TopicPartition};
 use crate::LogCheckpoint;
 
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
-use possible_loss::Doubts;
+use possible_loss::PossibleLosses;
 
 const META: &str = "highwater.meta";
 const CHECKPOINT: &str = "checkpoint";
 /// The previous checkpoint file. An older checkpoint only costs a longer scan. Without any,
 /// recovery would mistake old corruption for a torn tail and truncate the records after it.
-const CHECKPOINT_BEFORE: &str = "checkpoint.before";
+const CHECKPOINT_PREVIOUS: &str = "checkpoint.before";
 const MARKER: &str = "clean-shutdown";
 /// The name prefix of deleted partitions' directories. Topic names cannot contain this character.
 const DELETED: char = '~';
 /// Like [`DELETED`], for stray directories that are never removed automatically.
-const KEPT: char = '+';
+const STRAY: char = '+';
 
 /// Options for opening a data directory.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ pub enum DataDirError {
     },
     /// `highwater.meta` is corrupt. Restore it from a backup.
     #[error("file {file:?} is corrupt: restore it from a backup")]
-    Damaged {
+    Corrupt {
         /// The file.
         file: String,
     },
@@ -119,10 +119,10 @@ pub struct DataDir<R: Runtime> {
     page_cache_trusted: bool,
     same_boot: bool,
     created: bool,
-    starts: Arc<[u64]>,
-    checkpoint_damaged: bool,
+    incarnations: Arc<[u64]>,
+    checkpoint_corrupt: bool,
     checkpoints: Arc<Mutex<BTreeMap<(TopicId, u32), LogCheckpoint>>>,
-    doubts: Arc<Mutex<Doubts>>,
+    possible_losses: Arc<Mutex<PossibleLosses>>,
     published: Arc<Mutex<Bytes>>,
 }
 
@@ -135,7 +135,7 @@ impl<R: Runtime> DataDir<R> {
     pub async fn open(rt: &R, options: DataDirOptions) -> Result<Self, DataDirError> {
         let disk = rt.disk().clone();
         let entries = disk.list("")?;
-        let (identity, created) = identity::load_or_make(rt, &options, &entries).await?;
+        let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
         let has = |name| entries.iter().any(|entry| entry.name == name);
         let clean = has(MARKER);
         let page_cache_trusted = has(page_cache::FILE) || rt.buggify("bug.page-cache-trusted");
@@ -154,10 +154,10 @@ impl<R: Runtime> DataDir<R> {
             page_cache_trusted,
             same_boot,
             created,
-            starts: incarnations::load(&disk),
-            checkpoint_damaged,
+            incarnations: incarnations::load(&disk),
+            checkpoint_corrupt: checkpoint_damaged,
             checkpoints: Arc::new(Mutex::new(checkpoints)),
-            doubts: Arc::new(Mutex::new(possible_loss::load(&disk))),
+            possible_losses: Arc::new(Mutex::new(possible_loss::load(&disk))),
             published: Arc::default(),
             disk,
         })
@@ -191,9 +191,9 @@ impl<R: Runtime> DataDir<R> {
     /// not enough: after a disk error it may be written while records are only in memory, and
     /// without the checkpoint a missing log or log tail would go undetected.
     #[must_use]
-    pub fn kept_everything(&self) -> bool {
+    pub fn was_fully_synced(&self) -> bool {
         let is_synced = self.lock_checkpoints().values().all(|point| point.clean);
-        self.clean && !self.checkpoint_damaged && is_synced
+        self.clean && !self.checkpoint_corrupt && is_synced
     }
 
     /// Whether the machine has not rebooted since the previous run, and no fsync failed in that
@@ -213,8 +213,8 @@ impl<R: Runtime> DataDir<R> {
     /// Whether the checkpoint file was corrupt or lost. Logs are then recovered from the previous
     /// checkpoint file, or scanned in full.
     #[must_use]
-    pub fn checkpoint_was_damaged(&self) -> bool {
-        self.checkpoint_damaged
+    pub fn checkpoint_was_corrupt(&self) -> bool {
+        self.checkpoint_corrupt
     }
 
     /// A partition's entry in the previous run's checkpoint file; `None` once its directory is
@@ -227,7 +227,7 @@ impl<R: Runtime> DataDir<R> {
 
     fn lock_checkpoints(&self) -> MutexGuard<'_, BTreeMap<(TopicId, u32), LogCheckpoint>> {
         let checkpoints = self.checkpoints.lock();
-        checkpoints.expect("no panic holds this lock")
+        checkpoints.expect("the lock is not poisoned")
     }
 
     /// Lists the partitions that have a directory. A directory may be empty or hold another topic
@@ -236,9 +236,9 @@ impl<R: Runtime> DataDir<R> {
     /// # Errors
     /// An I/O error.
     pub fn partitions(&self) -> Result<Vec<TopicPartition>, DiskError> {
-        let folders = self.disk.list("")?.into_iter().filter(|entry| entry.is_dir);
-        Ok(folders
-            .filter_map(|entry| parse_folder(&entry.name))
+        let dirs = self.disk.list("")?.into_iter().filter(|entry| entry.is_dir);
+        Ok(dirs
+            .filter_map(|entry| parse_dir_name(&entry.name))
             .collect())
     }
 
@@ -256,8 +256,8 @@ impl<R: Runtime> DataDir<R> {
             return Ok(());
         }
         // A corrupt checkpoint must not replace the previous one, which this startup used.
-        if !self.checkpoint_damaged || !self.lock_published().is_empty() {
-            match self.disk.rename(CHECKPOINT, CHECKPOINT_BEFORE) {
+        if !self.checkpoint_corrupt || !self.lock_published().is_empty() {
+            match self.disk.rename(CHECKPOINT, CHECKPOINT_PREVIOUS) {
                 Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -296,7 +296,7 @@ impl<R: Runtime> DataDir<R> {
         self.lock_checkpoints().remove(&(topic_id, name.partition));
         let to = format!("{DELETED}{topic_id}-{}", name.partition);
         // A power loss may restore a directory that an earlier deletion renamed.
-        remove_folder(&self.disk, &to)?;
+        remove_dir_if_exists(&self.disk, &to)?;
         match self.disk.rename(&name.to_string(), &to) {
             Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
             _ => self.disk.sync_dir("").await,
@@ -308,13 +308,13 @@ impl<R: Runtime> DataDir<R> {
     ///
     /// # Errors
     /// An I/O error. The directory may still have its old name.
-    pub async fn set_aside(
+    pub async fn rename_stray(
         &self,
         name: &TopicPartition,
         topic_id: TopicId,
     ) -> Result<String, DiskError> {
         self.lock_checkpoints().remove(&(topic_id, name.partition));
-        let to = format!("{KEPT}{topic_id}-{}", name.partition);
+        let to = format!("{STRAY}{topic_id}-{}", name.partition);
         self.disk.rename(&name.to_string(), &to)?;
         self.disk.sync_dir("").await?;
         Ok(to)
@@ -332,7 +332,7 @@ impl<R: Runtime> DataDir<R> {
             // checkpoint it would appear to have lost records.
             self.lock_checkpoints().remove(&(*topic_id, name.partition));
             let to = format!("{DELETED}{topic_id}-{}", name.partition);
-            let moved = remove_folder(&self.disk, &to)
+            let moved = remove_dir_if_exists(&self.disk, &to)
                 .and_then(|()| self.disk.rename(&name.to_string(), &to));
             match moved {
                 Err(error) if error.kind != DiskErrorKind::NotFound => {
@@ -360,7 +360,7 @@ impl<R: Runtime> DataDir<R> {
         let mut count = 0;
         for entry in self.disk.list("")? {
             if entry.is_dir && entry.name.starts_with(DELETED) {
-                remove_folder(&self.disk, &entry.name)?;
+                remove_dir_if_exists(&self.disk, &entry.name)?;
                 count += 1;
             }
         }
@@ -368,7 +368,7 @@ impl<R: Runtime> DataDir<R> {
     }
 
     fn lock_published(&self) -> std::sync::MutexGuard<'_, Bytes> {
-        self.published.lock().expect("no panic holds this lock")
+        self.published.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -380,7 +380,7 @@ async fn remove_durably<D: Disk>(disk: &D, file: &str) -> Result<(), DiskError> 
     }
 }
 
-fn remove_folder<D: Disk>(disk: &D, path: &str) -> Result<(), DiskError> {
+fn remove_dir_if_exists<D: Disk>(disk: &D, path: &str) -> Result<(), DiskError> {
     match disk.remove_dir(path) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -400,17 +400,17 @@ pub fn read_checkpoints<D: Disk>(
     if let Checkpoints::Good(newest) = newest {
         return Ok((newest, false));
     }
-    let is_damaged = matches!(newest, Checkpoints::Damaged);
-    match read_checkpoint(disk, CHECKPOINT_BEFORE)? {
+    let is_damaged = matches!(newest, Checkpoints::Corrupt);
+    match read_checkpoint(disk, CHECKPOINT_PREVIOUS)? {
         Checkpoints::Good(before) => Ok((before, is_damaged)),
-        Checkpoints::Damaged => Ok((BTreeMap::new(), true)),
+        Checkpoints::Corrupt => Ok((BTreeMap::new(), true)),
         Checkpoints::Missing => Ok((BTreeMap::new(), is_damaged)),
     }
 }
 
 enum Checkpoints {
     Good(BTreeMap<(TopicId, u32), LogCheckpoint>),
-    Damaged,
+    Corrupt,
     Missing,
 }
 
@@ -422,19 +422,19 @@ fn read_checkpoint<D: Disk>(disk: &D, file: &str) -> Result<Checkpoints, DataDir
                 file: file.to_owned(),
                 version,
             }),
-            checkpoint_file::Read::Damaged => Ok(Checkpoints::Damaged),
+            checkpoint_file::Read::Corrupt => Ok(Checkpoints::Corrupt),
         },
         Err(error) if error.kind == DiskErrorKind::NotFound => Ok(Checkpoints::Missing),
         Err(DiskError {
             kind: DiskErrorKind::Failed(_),
             ..
-        }) => Ok(Checkpoints::Damaged),
+        }) => Ok(Checkpoints::Corrupt),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Parses a partition directory name such as `orders-3`.
-fn parse_folder(name: &str) -> Option<TopicPartition> {
+fn parse_dir_name(name: &str) -> Option<TopicPartition> {
     let (topic, digits) = name.rsplit_once('-')?;
     let partition: u32 = digits.parse().ok()?;
     let is_topic = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);

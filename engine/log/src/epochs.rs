@@ -5,26 +5,17 @@
 //! synced.
 
 use bytes::{BufMut, BytesMut};
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset};
 
-use crate::coding::Take;
-
-/// The end offset of a leader epoch, as in an OffsetsForLeaderEpoch response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EpochEnd {
-    /// The largest epoch in the log that is not greater than the requested one.
-    pub epoch: LeaderEpoch,
-    /// The offset after its last record.
-    pub end_offset: Offset,
-}
+use crate::coding::Decoder;
 
 /// A list of `(epoch, start offset)`, strictly increasing in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Epochs {
+pub(crate) struct LeaderEpochCache {
     entries: Vec<(LeaderEpoch, Offset)>,
 }
 
-impl Epochs {
+impl LeaderEpochCache {
     /// The newest epoch.
     pub(crate) fn newest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|(epoch, _)| *epoch)
@@ -53,7 +44,7 @@ impl Epochs {
 
     /// Records that the log has a batch of `epoch` at `[base, last]`. The log is authoritative:
     /// conflicting entries predate a truncation and are dropped.
-    pub(crate) fn found(&mut self, epoch: LeaderEpoch, base: Offset, last: Offset) {
+    pub(crate) fn observe_batch(&mut self, epoch: LeaderEpoch, base: Offset, last: Offset) {
         let known = (self.epoch_at(base), self.epoch_at(last));
         if known == (Some(epoch), Some(epoch)) {
             return;
@@ -71,7 +62,7 @@ impl Epochs {
     /// Epochs that do not fit between their neighbours are ignored. The segment came from the
     /// leader, and this log may have diverged without being truncated yet; adding those epochs
     /// would hide the divergence.
-    pub(crate) fn fill(
+    pub(crate) fn merge_segment(
         &mut self,
         found: &[(LeaderEpoch, Offset)],
         start: Offset,
@@ -181,7 +172,7 @@ impl Epochs {
     }
 
     /// Returns `None` if the input is too short, or the epochs or offsets do not increase.
-    pub(crate) fn decode(take: &mut Take<'_>) -> Option<Self> {
+    pub(crate) fn decode(take: &mut Decoder<'_>) -> Option<Self> {
         let count = take.u32()?;
         let mut entries: Vec<(LeaderEpoch, Offset)> = Vec::new();
         for _ in 0..count {
@@ -210,15 +201,15 @@ impl Epochs {
 mod tests {
     use super::*;
 
-    fn epochs(entries: &[(u32, u64)]) -> Epochs {
+    fn epochs(entries: &[(u32, u64)]) -> LeaderEpochCache {
         let entries = entries
             .iter()
             .map(|(e, s)| (LeaderEpoch(*e), Offset(*s)))
             .collect();
-        Epochs { entries }
+        LeaderEpochCache { entries }
     }
 
-    fn end_of(epochs: &Epochs, asked: u32) -> Option<(u32, u64)> {
+    fn end_of(epochs: &LeaderEpochCache, asked: u32) -> Option<(u32, u64)> {
         let end = epochs.end_offset_for(LeaderEpoch(asked), Offset(100));
         end.map(|end| (end.epoch.0, end.end_offset.0))
     }
@@ -240,7 +231,7 @@ mod tests {
         let list = epochs(&[(1, 0), (3, 15), (4, 30)]);
         let found = |epoch, base, last| {
             let mut list = list.clone();
-            list.found(LeaderEpoch(epoch), Offset(base), Offset(last));
+            list.observe_batch(LeaderEpoch(epoch), Offset(base), Offset(last));
             list
         };
         assert_eq!(found(1, 5, 9), list);
@@ -321,7 +312,7 @@ mod tests {
         ];
         for (what, before, (start, end), found, after) in cases {
             let mut list = epochs(before);
-            let changed = list.fill(epochs(found).entries(), Offset(start), Offset(end));
+            let changed = list.merge_segment(epochs(found).entries(), Offset(start), Offset(end));
             assert_eq!((list, changed), (epochs(after), before != after), "{what}");
         }
     }
@@ -329,7 +320,7 @@ mod tests {
     #[test]
     fn end_offset_for_matches_kafka_in_every_case() {
         let list = epochs(&[(2, 0), (4, 10), (5, 20)]);
-        assert_eq!(end_of(&Epochs::default(), 1), None);
+        assert_eq!(end_of(&LeaderEpochCache::default(), 1), None);
         assert_eq!(end_of(&list, 5), Some((5, 100)));
         assert_eq!(end_of(&list, 6), None);
         assert_eq!(end_of(&list, 1), Some((1, 0)));
@@ -364,12 +355,16 @@ mod tests {
         let list = epochs(&[(2, 0), (4, 10)]);
         let mut out = BytesMut::new();
         list.encode(&mut out);
-        assert_eq!(Epochs::decode(&mut Take(&out)), Some(list));
+        assert_eq!(LeaderEpochCache::decode(&mut Decoder(&out)), Some(list));
         for cut in 0..out.len() {
-            assert_eq!(Epochs::decode(&mut Take(&out[..cut])), None, "{cut} bytes");
+            assert_eq!(
+                LeaderEpochCache::decode(&mut Decoder(&out[..cut])),
+                None,
+                "{cut} bytes"
+            );
         }
         let mut out = BytesMut::new();
         epochs(&[(4, 0), (2, 10)]).encode(&mut out);
-        assert_eq!(Epochs::decode(&mut Take(&out)), None);
+        assert_eq!(LeaderEpochCache::decode(&mut Decoder(&out)), None);
     }
 }

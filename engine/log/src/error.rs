@@ -4,7 +4,7 @@ use highwater_record::Corrupt;
 use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, TopicId};
 
-use crate::ProducerRefusal;
+use crate::ProducerRejection;
 
 /// A log could not be created, opened or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,10 +14,10 @@ pub enum LogError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The directory holds another topic of the same name. Delete it, then create the partition.
-    #[error("directory {folder:?} holds topic {found}, expected {expected}")]
+    #[error("directory {dir:?} holds topic {found}, expected {expected}")]
     OtherTopic {
         /// The partition's directory.
-        folder: String,
+        dir: String,
         /// The topic id found in it.
         found: TopicId,
         /// The expected topic id.
@@ -43,11 +43,11 @@ pub enum LogError {
     /// An earlier write or fsync failed. Reopen the log.
     #[error("the log went offline: {0}")]
     Failed(DiskError),
-    /// The log is not empty and ends before the requested offset. Call [`crate::Log::restart`].
-    #[error("offset {asked} is past the log end {end}")]
+    /// The log is not empty and ends before the requested offset. Call [`crate::Log::reset_to`].
+    #[error("offset {requested} is past the log end {end}")]
     PastEnd {
         /// The requested offset.
-        asked: Offset,
+        requested: Offset,
         /// The log end offset.
         end: Offset,
     },
@@ -64,21 +64,21 @@ pub enum AppendError {
     Failed(DiskError),
     /// The producer's epoch or sequence number is inconsistent with its earlier batches.
     #[error(transparent)]
-    Producer(#[from] ProducerRefusal),
+    Producer(#[from] ProducerRejection),
     /// The log has a newer leader epoch, so this broker is no longer the leader.
-    #[error("leader epoch {asked} is stale: the log is at epoch {current}")]
+    #[error("leader epoch {requested} is stale: the log is at epoch {current}")]
     StaleEpoch {
         /// The newest epoch in the log.
         current: LeaderEpoch,
         /// The epoch of the append.
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
     },
 }
 
 impl AppendError {
     /// Classifies an I/O error of an append: `Full` changed nothing, any other takes the log
     /// offline.
-    pub(crate) fn of_disk(error: DiskError) -> Self {
+    pub(crate) fn from_disk(error: DiskError) -> Self {
         if error.kind == DiskErrorKind::Full {
             Self::Full(error)
         } else {
@@ -104,7 +104,7 @@ pub enum ReplicaError {
     /// A batch does not start at the end of the previous batch, or at the log end. Fetch again from
     /// the log end offset.
     #[error("the leader sent offset {found}, expected {expected}")]
-    NotNext {
+    UnexpectedOffset {
         /// The expected offset.
         expected: Offset,
         /// The batch's base offset, or the start offset of its segment.
@@ -150,10 +150,10 @@ pub enum ReplicaError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The offset is not in the log. The reader must reset its position.
-    #[error("offset {asked} is outside of the log [{start}, {end}]")]
+    #[error("offset {requested} is outside of the log [{start}, {end}]")]
     OutOfRange {
         /// The requested offset.
-        asked: Offset,
+        requested: Offset,
         /// The log start offset.
         start: Offset,
         /// The log end offset.

@@ -8,7 +8,7 @@ use highwater_types::{LeaderEpoch, Offset, SegmentNo, TopicId};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::meta::{MetaRead, PartitionMeta};
 
 const ROUNDS: u64 = 100_000;
@@ -48,7 +48,7 @@ pub(crate) fn rounds(file: &[u8], take: impl Fn(&[u8], u64) -> bool) {
 
 #[test]
 fn mutated_partition_metas_never_panic() {
-    let mut epochs = Epochs::default();
+    let mut epochs = LeaderEpochCache::default();
     for (epoch, start) in [(0, 0), (3, 10), (7, 20)] {
         epochs.assign(LeaderEpoch(epoch), Offset(start));
     }
@@ -64,7 +64,7 @@ fn mutated_partition_metas_never_panic() {
                 assert_eq!(found.encode(), bytes, "round {round}");
                 true
             }
-            MetaRead::Newer(_) | MetaRead::Damaged => false,
+            MetaRead::Newer(_) | MetaRead::Corrupt => false,
         }
     });
 }

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_runtime::{Kv, KvError, KvOp};
 use highwater_types::{Offset, SegmentNo, TopicId};
 
-use crate::coding::Take;
+use crate::coding::Decoder;
 
 /// The number of log bytes between two entries in the index store.
 pub(crate) const KV_BYTES: u64 = 128 << 10;
@@ -38,7 +38,7 @@ pub(crate) struct PositionIndex {
 
 impl PositionIndex {
     /// Adds `entry` if it is at least `every_bytes` after the last entry.
-    pub(crate) fn note(&mut self, entry: IndexEntry, every_bytes: u64) {
+    pub(crate) fn maybe_append(&mut self, entry: IndexEntry, every_bytes: u64) {
         let due = self
             .entries
             .last()
@@ -58,7 +58,7 @@ impl PositionIndex {
 
     /// Returns the positions that bound the batch containing `offset_delta`: those of the last
     /// entry with an offset `<= offset_delta` and of the next entry.
-    pub(crate) fn around(&self, offset_delta: u32) -> (Option<u64>, Option<u64>) {
+    pub(crate) fn position_bounds(&self, offset_delta: u32) -> (Option<u64>, Option<u64>) {
         let after = self
             .entries
             .partition_point(|entry| entry.offset_delta <= offset_delta);
@@ -67,7 +67,7 @@ impl PositionIndex {
     }
 
     /// The last entry with a position `<= position` and an offset `<= offset_delta`.
-    pub(crate) fn floor_place(&self, position: u64, offset_delta: u32) -> Option<IndexEntry> {
+    pub(crate) fn floor_position(&self, position: u64, offset_delta: u32) -> Option<IndexEntry> {
         let after = self.entries.partition_point(|entry| {
             u64::from(entry.position) <= position && entry.offset_delta <= offset_delta
         });
@@ -145,7 +145,7 @@ impl KvIndex {
 
     /// Returns the operation that deletes the entries of `segment` from `position` on, and its
     /// summary.
-    pub(crate) fn forget(self, segment: SegmentNo, position: u64) -> KvOp {
+    pub(crate) fn delete_from(self, segment: SegmentNo, position: u64) -> KvOp {
         KvOp::DeleteRange {
             from: self.key(segment, position),
             to: self.key(SegmentNo(segment.0 + 1), 0),
@@ -155,7 +155,7 @@ impl KvIndex {
     /// The stored largest timestamp of a sealed segment, if it was stored for this length.
     pub(crate) fn summary<K: Kv>(self, kv: &K, segment: SegmentNo, len: u64) -> Option<i64> {
         let value = kv.get(&self.key(segment, SUMMARY)).ok()??;
-        let mut take = Take(&value);
+        let mut take = Decoder(&value);
         (take.u64()? == len).then_some(())?;
         take.i64()
     }
@@ -182,8 +182,8 @@ impl KvIndex {
 }
 
 fn decode(key: &[u8], value: &[u8]) -> Option<IndexEntry> {
-    let position = Take(key.get(KEY_BYTES - 8..)?).u64()?;
-    let mut take = Take(value);
+    let position = Decoder(key.get(KEY_BYTES - 8..)?).u64()?;
+    let mut take = Decoder(value);
     Some(IndexEntry {
         offset_delta: take.u32()?,
         position: u32::try_from(position).ok()?,
@@ -201,7 +201,11 @@ pub(crate) fn delta(offset: Offset, start: Offset) -> u32 {
 ///
 /// # Errors
 /// [`KvError`]: stale keys remain. They contain a topic id that is never reused.
-pub fn forget_partition<K: Kv>(kv: &K, topic_id: TopicId, partition: u32) -> Result<(), KvError> {
+pub fn delete_partition_index<K: Kv>(
+    kv: &K,
+    topic_id: TopicId,
+    partition: u32,
+) -> Result<(), KvError> {
     let index = KvIndex {
         topic_id,
         partition,
@@ -227,15 +231,15 @@ mod tests {
     fn the_index_is_sparse_and_floor_lookups_return_the_last_match() {
         let mut index = PositionIndex::default();
         for at in 0..10 {
-            index.note(entry(at * 2, at * 50, i64::from(at) * 10), 100);
+            index.maybe_append(entry(at * 2, at * 50, i64::from(at) * 10), 100);
         }
         assert_eq!(index.entries.len(), 5);
         assert_eq!(index.floor_offset(7), Some(entry(4, 100, 20)));
-        assert_eq!(index.around(7), (Some(100), Some(200)));
-        assert_eq!(index.around(40), (Some(400), None));
-        assert_eq!(PositionIndex::default().around(7), (None, None));
-        assert_eq!(index.floor_place(399, 100), Some(entry(12, 300, 60)));
-        assert_eq!(index.floor_place(399, 9), Some(entry(8, 200, 40)));
+        assert_eq!(index.position_bounds(7), (Some(100), Some(200)));
+        assert_eq!(index.position_bounds(40), (Some(400), None));
+        assert_eq!(PositionIndex::default().position_bounds(7), (None, None));
+        assert_eq!(index.floor_position(399, 100), Some(entry(12, 300, 60)));
+        assert_eq!(index.floor_position(399, 9), Some(entry(8, 200, 40)));
         assert_eq!(
             index.floor_time(40),
             Some(entry(4, 100, 20)),

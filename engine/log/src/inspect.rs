@@ -14,10 +14,10 @@ use highwater_types::Offset;
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
 use crate::producer_state;
-use crate::scan::{Hops, ScanError, is_zero_tail, verify_batch};
-use crate::segment::{FIRST_AT, name, read_header};
+use crate::scan::{BatchScanner, ScanError, is_zero_tail, verify_batch};
+use crate::segment::{FIRST_BATCH_AT, name, read_header};
 
-pub use diff::{Comparison, Difference, Differs, Side, diff};
+pub use diff::{Comparison, Difference, DifferenceKind, Side, diff};
 
 /// A problem found in a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,42 +60,33 @@ pub enum Finding {
 ///
 /// # Errors
 /// An I/O error.
-pub fn dump<D: Disk>(disk: &D, folder: &str) -> Result<String, DiskError> {
+pub fn dump<D: Disk>(disk: &D, dir: &str) -> Result<String, DiskError> {
     let mut out = String::new();
-    walk(disk, folder, &mut out).map(|_| out)
+    walk(disk, dir, &mut out).map(|_| out)
 }
 
 /// Returns the problems in a partition directory; empty for an intact log.
 ///
 /// # Errors
 /// An I/O error.
-pub fn verify<D: Disk>(disk: &D, folder: &str) -> Result<Vec<Finding>, DiskError> {
-    walk(disk, folder, &mut String::new())
+pub fn verify<D: Disk>(disk: &D, dir: &str) -> Result<Vec<Finding>, DiskError> {
+    walk(disk, dir, &mut String::new())
 }
 
-fn walk<D: Disk>(disk: &D, folder: &str, out: &mut String) -> Result<Vec<Finding>, DiskError> {
-    let files = Files::of(&disk.list(folder)?);
+fn walk<D: Disk>(disk: &D, dir: &str, out: &mut String) -> Result<Vec<Finding>, DiskError> {
+    let files = Files::of(&disk.list(dir)?);
     let mut findings = Vec::new();
     if files.meta {
-        meta_line(
-            &disk.read(&path_in(folder, meta::FILE))?,
-            out,
-            &mut findings,
-        );
+        meta_line(&disk.read(&path_in(dir, meta::FILE))?, out, &mut findings);
     }
     let segments = files.segments.iter().map(|(no, len)| (name(*no), *len));
     let mut expected = None;
     for (file, len) in segments {
-        expected = segment_lines(disk, folder, &file, len, expected, out, &mut findings)?;
+        expected = segment_lines(disk, dir, &file, len, expected, out, &mut findings)?;
     }
     for offset in files.snapshots {
         let file = format!("{offset}{}", crate::log::SNAPSHOT_SUFFIX);
-        snapshot_line(
-            &file,
-            &disk.read(&path_in(folder, &file))?,
-            out,
-            &mut findings,
-        );
+        snapshot_line(&file, &disk.read(&path_in(dir, &file))?, out, &mut findings);
     }
     Ok(findings)
 }
@@ -116,7 +107,7 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
             out.push('\n');
         }
         MetaRead::Newer(version) => line(out, format_args!("{file}: format version {version}")),
-        MetaRead::Damaged => {
+        MetaRead::Corrupt => {
             line(out, format_args!("{file}: corrupt"));
             findings.push(Finding::Cache {
                 file: file.to_owned(),
@@ -128,14 +119,14 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
 /// Prints one segment. Returns the expected start offset of the next segment.
 fn segment_lines<D: Disk>(
     disk: &D,
-    folder: &str,
+    dir: &str,
     file_name: &str,
     len: u64,
     expected: Option<Offset>,
     out: &mut String,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Offset>, DiskError> {
-    let file = disk.open(&path_in(folder, file_name))?;
+    let file = disk.open(&path_in(dir, file_name))?;
     let corrupt_line = |corrupt: Corrupt, out: &mut String, findings: &mut Vec<Finding>| {
         line(out, format_args!("  {corrupt}"));
         findings.push(Finding::Corrupt {
@@ -181,7 +172,7 @@ fn segment_lines<D: Disk>(
             found: start,
         });
     }
-    let mut hops = Hops::new(&file, FIRST_AT, len);
+    let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len);
     let mut end = start;
     loop {
         match hops.next() {
@@ -284,9 +275,9 @@ fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
 }
 
 /// The path of `file` in a directory. The empty string is the disk's root directory.
-fn path_in(folder: &str, file: &str) -> String {
-    match folder {
+fn path_in(dir: &str, file: &str) -> String {
+    match dir {
         "" => file.to_owned(),
-        _ => format!("{folder}/{file}"),
+        _ => format!("{dir}/{file}"),
     }
 }

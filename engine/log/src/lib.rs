@@ -29,18 +29,18 @@ mod verified;
 
 pub use checkpoint::LogCheckpoint;
 pub use config::{LogConfig, OpenOptions};
-pub use content::{Content, ContentCheck, Damage, DamageReason};
+pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
     DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust, read_checkpoints,
 };
-pub use epochs::EpochEnd;
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
-pub use index::forget_partition;
-pub use inspect::{Comparison, Difference, Differs, Finding, Side, diff, dump, verify};
+pub use index::delete_partition_index;
+pub use inspect::{Comparison, Difference, DifferenceKind, Finding, Side, diff, dump, verify};
 pub use log::{
-    Appended, FoundSlice, Log, ReadSlice, ReplaceError, Replaced, Replacement, ReplicaAppended,
-    ReplicaSlice, Retained, SegmentInfo, SegmentReading, SyncDone, SyncJob,
+    Appended, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended, ReplicaSlice,
+    RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob, SyncedReplacement,
+    UnverifiedSlice,
 };
 pub use meta::stored_start;
-pub use producer_state::{BatchEntry, ProducerEntry, ProducerRefusal, Refused};
+pub use producer_state::{BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch};
 pub use report::RecoveryReport;

@@ -39,9 +39,9 @@ use highwater_runtime::{Disk, DiskError, KvOp, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
 use crate::config::LogConfig;
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::index::KvIndex;
-use crate::producer_state::Producers;
+use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 
 pub(crate) use open::Files;
@@ -49,15 +49,15 @@ pub(crate) use snapshots::SUFFIX as SNAPSHOT_SUFFIX;
 
 pub use append::Appended;
 pub use describe::SegmentInfo;
-pub use read::{FoundSlice, ReadSlice};
-pub use replace::{ReplaceError, Replaced, Replacement};
+pub use read::{ReadSlice, UnverifiedSlice};
+pub use replace::{ReplaceError, Replacement, SyncedReplacement};
 pub use replica::{ReplicaAppended, ReplicaSlice};
-pub use retain::Retained;
-pub use scrub::SegmentReading;
+pub use retain::RetentionOutcome;
+pub use scrub::SegmentScrub;
 pub use sync::{SyncDone, SyncJob};
 
 use snapshots::Snapshots;
-use state::{Active, Doomed, Left, Leftover, SyncPoint};
+use state::{Active, Leftover, LeftoverKind, PendingDelete, SyncPoint};
 
 /// The file type of a runtime's disk.
 pub(crate) type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
@@ -71,7 +71,7 @@ pub struct Log<R: Runtime> {
     kv: Option<R::Kv>,
     kv_index: KvIndex,
     name: TopicPartition,
-    folder: String,
+    dir: String,
     topic_id: TopicId,
     config: LogConfig,
     /// Ordered by number and by start offset. Never empty; the last one is active.
@@ -79,27 +79,27 @@ pub struct Log<R: Runtime> {
     active: Active,
     next_segment: SegmentNo,
     start: Offset,
-    epochs: Epochs,
-    producers: Producers,
+    epochs: LeaderEpochCache,
+    producers: ProducerState,
     snapshots: Snapshots<FileOf<R>>,
     /// The point up to which the log is durable.
     synced: SyncPoint,
     /// The checkpoint that recovery started from, or the last one before a truncation whose batch
     /// boundary was hidden by corruption. [`Log::checkpoint`] returns it until a sync job succeeds:
     /// until then nothing newer is durable, and the next startup must recover from the same point.
-    opened: Option<crate::LogCheckpoint>,
+    pinned_checkpoint: Option<crate::LogCheckpoint>,
     /// The durable log start offset.
     start_published: Offset,
     /// Segments with lower numbers were durable before the current `partition.meta` was published.
     synced_below: SegmentNo,
     /// The log start offset before the head of the log was lost. `partition.meta` keeps this old
-    /// offset until [`Log::settle_front`], so that the loss is detected again after a restart.
-    front_lost: Option<Offset>,
+    /// offset until [`Log::accept_head_loss`], so that the loss is detected again after a restart.
+    start_before_loss: Option<Offset>,
     /// Counts truncations and resets. A sync job that began before one does not advance `synced`.
     truncations: u64,
     /// The sync point from before the log was reset to another offset. Until `partition.meta` has
     /// the new log start offset, recovery begins here and no new record is durable.
-    restarted: Option<SyncPoint>,
+    synced_before_reset: Option<SyncPoint>,
     /// Appends are blocked until a sync job succeeds, because after a crash truncated records could
     /// reappear before newly appended ones.
     awaits_sync: bool,
@@ -109,11 +109,11 @@ pub struct Log<R: Runtime> {
     /// The disk was full during recovery, so records after `synced` could not be rewritten, or no
     /// new segment could be created after a torn tail. An fsync would not prove them durable, so
     /// syncs and appends are blocked until the log is reopened with more space.
-    tail_in_doubt: bool,
+    tail_unverified: bool,
     /// Segments whose files were truncated since their last fsync.
-    files_cut: Vec<SegmentNo>,
+    truncated_files: Vec<SegmentNo>,
     /// The partition directory's entries changed since its last fsync.
-    folder_dirty: bool,
+    dir_dirty: bool,
     /// The partition directory's entry in the data directory may not be durable.
     root_dirty: bool,
     /// `partition.meta` exists, or may exist.
@@ -128,7 +128,7 @@ pub struct Log<R: Runtime> {
     epochs_lag: bool,
     /// Files of deleted segments. Each is removed after its delay, once recovery from a power loss
     /// can no longer need it.
-    doomed: Vec<Doomed>,
+    pending_deletes: Vec<PendingDelete>,
     /// Bytes and files that recovery and truncation left after the log end. They are removed once
     /// the segment that replaces them is durable.
     leftovers: Vec<Leftover>,
@@ -183,6 +183,6 @@ impl<R: Runtime> Log<R> {
 }
 
 /// The directory of a partition, relative to the data directory.
-pub(crate) fn folder_of(name: &TopicPartition) -> String {
+pub(crate) fn dir_of(name: &TopicPartition) -> String {
     name.to_string()
 }

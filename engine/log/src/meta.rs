@@ -11,8 +11,8 @@
 use bytes::{BufMut, Bytes};
 use highwater_types::{Offset, SegmentNo, TopicId};
 
-use crate::coding::{self, Opened, Take};
-use crate::epochs::Epochs;
+use crate::coding::{self, Decoder, Opened};
+use crate::epochs::LeaderEpochCache;
 
 pub(crate) const FILE: &str = "partition.meta";
 const MAGIC: [u8; 4] = *b"HWPM";
@@ -24,7 +24,7 @@ pub(crate) struct PartitionMeta {
     pub(crate) log_start: Offset,
     /// The lowest segment number that was unused when the file was written.
     pub(crate) next_segment: SegmentNo,
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: LeaderEpochCache,
 }
 
 /// The result of decoding the file.
@@ -32,7 +32,7 @@ pub(crate) struct PartitionMeta {
 pub(crate) enum MetaRead {
     Good(PartitionMeta),
     Newer(u8),
-    Damaged,
+    Corrupt,
 }
 
 /// Decodes the log start offset from the content of `partition.meta`, for tools that read a log
@@ -58,18 +58,18 @@ impl PartitionMeta {
 
     pub(crate) fn decode(content: &[u8]) -> MetaRead {
         match coding::open(MAGIC, VERSION, content) {
-            Opened::Body(body) => Self::body(body).map_or(MetaRead::Damaged, MetaRead::Good),
+            Opened::Body(body) => Self::body(body).map_or(MetaRead::Corrupt, MetaRead::Good),
             Opened::OtherVersion(version) => MetaRead::Newer(version),
-            Opened::Damaged => MetaRead::Damaged,
+            Opened::Corrupt => MetaRead::Corrupt,
         }
     }
 
     fn body(body: &[u8]) -> Option<Self> {
-        let mut take = Take(body);
+        let mut take = Decoder(body);
         let topic_id = TopicId(take.id()?);
         let log_start = Offset(take.u64()?);
         let next_segment = SegmentNo(take.u64()?);
-        let epochs = Epochs::decode(&mut take)?;
+        let epochs = LeaderEpochCache::decode(&mut take)?;
         take.done()?;
         Some(Self {
             topic_id,

@@ -20,7 +20,7 @@ pub(crate) use snapshot::{Snapshot, decode, encode};
 pub(crate) const WINDOW: usize = 5;
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
 /// The maximum number of producers with a tracked rejection. A hostile client can invent ids.
-const REFUSED_MAX: usize = 10_000;
+const REJECTED_MAX: usize = 10_000;
 
 /// The metadata of one of a producer's recent batches. Kafka: `BatchMetadata`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -64,7 +64,7 @@ impl ProducerEntry {
         &self.batches[..usize::from(self.batch_count)]
     }
 
-    fn remember(&mut self, batch: BatchEntry) {
+    fn push_batch(&mut self, batch: BatchEntry) {
         if usize::from(self.batch_count) == WINDOW {
             self.batches.rotate_left(1);
             self.batch_count -= 1;
@@ -76,7 +76,7 @@ impl ProducerEntry {
 
 /// A batch is inconsistent with its producer's earlier batches. Nothing was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProducerRefusal {
+pub enum ProducerRejection {
     /// A sequence gap, or a duplicate older than the last five batches. The client must stop or
     /// reset.
     #[error("producer {} sent sequence {got}, expected {expected}", .producer.0)]
@@ -120,14 +120,14 @@ pub(crate) struct Incoming {
 }
 
 /// Value of `forgotten` when no producer's state can be missing.
-const NOBODY: ProducerId = ProducerId(-1);
+const NONE_FORGOTTEN: ProducerId = ProducerId(-1);
 
 /// Value of `forgotten` when any producer's state may be missing.
-pub(crate) const ANYBODY: ProducerId = ProducerId(i64::MAX);
+pub(crate) const ALL_FORGOTTEN: ProducerId = ProducerId(i64::MAX);
 
 /// The producer state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Producers {
+pub(crate) struct ProducerState {
     entries: BTreeMap<ProducerId, ProducerEntry>,
     /// The largest id of a producer that may have appended but has no entry, because it expired or
     /// its records are gone. Ids increase and are never reused, so a producer with a larger id and
@@ -135,76 +135,76 @@ pub(crate) struct Producers {
     pub(crate) forgotten: ProducerId,
     /// The first rejected batch of each producer that has no entry. Later in-flight batches must
     /// not overtake it. Not persisted, because no batch stays in flight across a restart.
-    refused: BTreeMap<ProducerId, Refused>,
+    rejected: BTreeMap<ProducerId, RejectedBatch>,
 }
 
 /// A producer's first rejected batch, which the producer must retry. Later in-flight batches must
 /// not overtake it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedBatch {
     epoch: ProducerEpoch,
     first: i32,
     /// The number of later batches rejected because of this one since it was last received.
-    behind: u8,
+    blocked_count: u8,
 }
 
-impl Refused {
+impl RejectedBatch {
     /// Records the rejection of the batch with the given producer epoch and base sequence.
     #[must_use]
     pub fn new(place: &Producer) -> Self {
         Self {
             epoch: place.epoch,
             first: place.base_sequence,
-            behind: 0,
+            blocked_count: 0,
         }
     }
 
     /// Whether a batch with this epoch and sequence number would overtake the rejected batch.
-    fn holds(&self, epoch: ProducerEpoch, sequence: i32) -> bool {
-        self.epoch == epoch && is_behind(sequence, self.first)
+    fn blocks_sequence(&self, epoch: ProducerEpoch, sequence: i32) -> bool {
+        self.epoch == epoch && is_after(sequence, self.first)
     }
 
     /// Whether the given batch would overtake the rejected batch.
     #[must_use]
-    pub fn holds_up(&self, place: &Producer) -> bool {
-        self.holds(place.epoch, place.base_sequence)
+    pub fn blocks(&self, place: &Producer) -> bool {
+        self.blocks_sequence(place.epoch, place.base_sequence)
     }
 
     /// Whether the rejected batch comes after the given batch.
     #[must_use]
     pub fn comes_after(&self, place: &Producer) -> bool {
-        self.epoch == place.epoch && is_behind(self.first, place.base_sequence)
+        self.epoch == place.epoch && is_after(self.first, place.base_sequence)
     }
 
     /// Records that the given batch was also rejected. Returns false if the first rejected batch is
     /// no longer expected: more batches arrived without it than a client can have in flight (kafka
     /// rule 73), so it was appended elsewhere or abandoned.
     #[must_use]
-    pub fn stands(&mut self, place: &Producer) -> bool {
-        if !self.holds_up(place) {
+    pub fn record_rejection(&mut self, place: &Producer) -> bool {
+        if !self.blocks(place) {
             *self = Self::new(place);
             return true;
         }
-        self.behind += 1;
-        usize::from(self.behind) < WINDOW
+        self.blocked_count += 1;
+        usize::from(self.blocked_count) < WINDOW
     }
 }
 
-impl Default for Producers {
+impl Default for ProducerState {
     fn default() -> Self {
         Self {
             entries: BTreeMap::new(),
-            forgotten: NOBODY,
-            refused: BTreeMap::new(),
+            forgotten: NONE_FORGOTTEN,
+            rejected: BTreeMap::new(),
         }
     }
 }
 
-impl Producers {
+impl ProducerState {
     /// An empty state for a log to which any producer may have appended.
     pub(crate) fn unknown() -> Self {
         Self {
-            forgotten: ANYBODY,
+            forgotten: ALL_FORGOTTEN,
             ..Self::default()
         }
     }
@@ -216,7 +216,7 @@ impl Producers {
     }
 
     /// Records that no producer with an id of `next` or higher has appended yet.
-    pub(crate) fn know_below(&mut self, next: ProducerId) {
+    pub(crate) fn set_next_producer_id(&mut self, next: ProducerId) {
         self.forgotten = self.forgotten.min(ProducerId(next.0 - 1));
     }
 
@@ -226,7 +226,7 @@ impl Producers {
 
     /// Whether it is certain that no producer has appended.
     pub(crate) fn never_wrote(&self) -> bool {
-        self.is_empty() && self.forgotten == NOBODY
+        self.is_empty() && self.forgotten == NONE_FORGOTTEN
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -243,10 +243,10 @@ impl Producers {
     }
 
     /// Validates the epoch and sequence of `batch`, and detects duplicates.
-    pub(crate) fn check(&self, batch: &Incoming) -> Result<Verdict, ProducerRefusal> {
+    pub(crate) fn check(&self, batch: &Incoming) -> Result<Verdict, ProducerRejection> {
         let refuse = |expected| {
             let (producer, got) = (batch.id, batch.first_sequence);
-            Err(ProducerRefusal::OutOfOrder {
+            Err(ProducerRejection::OutOfOrder {
                 producer,
                 expected,
                 got,
@@ -260,9 +260,9 @@ impl Producers {
             // As in Kafka, a producer without state may continue at any sequence number (kafka rule
             // 77), but it must not overtake its rejected batch.
             None => {
-                let refused = self.refused.get(&batch.id);
+                let refused = self.rejected.get(&batch.id);
                 return match refused {
-                    Some(refused) if refused.holds(batch.epoch, batch.first_sequence) => {
+                    Some(refused) if refused.blocks_sequence(batch.epoch, batch.first_sequence) => {
                         refuse(refused.first)
                     }
                     _ => Ok(Verdict::New),
@@ -271,7 +271,7 @@ impl Producers {
         };
         if batch.epoch < entry.epoch {
             let (producer, current, got) = (batch.id, entry.epoch, batch.epoch);
-            return Err(ProducerRefusal::OldEpoch {
+            return Err(ProducerRejection::OldEpoch {
                 producer,
                 current,
                 got,
@@ -302,23 +302,28 @@ impl Producers {
     }
 
     /// Records that the given batch was rejected, and that its producer will retry it.
-    pub(crate) fn refuse(&mut self, place: &Producer) {
+    pub(crate) fn record_rejection(&mut self, place: &Producer) {
         if self.entries.contains_key(&place.id) || place.base_sequence < 0 {
             return;
         }
-        let new = Refused::new(place);
-        if !self.refused.entry(place.id).or_insert(new).stands(place) {
-            self.refused.remove(&place.id);
+        let new = RejectedBatch::new(place);
+        if !self
+            .rejected
+            .entry(place.id)
+            .or_insert(new)
+            .record_rejection(place)
+        {
+            self.rejected.remove(&place.id);
         }
-        if self.refused.len() > REFUSED_MAX {
-            self.refused.pop_first();
+        if self.rejected.len() > REJECTED_MAX {
+            self.rejected.pop_first();
         }
     }
 
     /// Carries over rejections and `forgotten` from `before`, the state before this process
     /// reopened the log. In-flight batches can still arrive.
-    pub(crate) fn replaces(&mut self, before: &Self) {
-        self.refused.clone_from(&before.refused);
+    pub(crate) fn inherit_from(&mut self, before: &Self) {
+        self.rejected.clone_from(&before.rejected);
         self.forget_up_to(before.forgotten);
     }
 
@@ -327,7 +332,7 @@ impl Producers {
         let Some(batch) = incoming(&head.facts) else {
             return;
         };
-        self.refused.remove(&batch.id);
+        self.rejected.remove(&batch.id);
         let entry = self
             .entries
             .entry(batch.id)
@@ -337,7 +342,7 @@ impl Producers {
             *entry = ProducerEntry::new(batch.epoch, entry.last_seen_ms);
         }
         if batch.first_sequence >= 0 {
-            entry.remember(BatchEntry {
+            entry.push_batch(BatchEntry {
                 first_sequence: batch.first_sequence,
                 last_sequence: batch.last_sequence,
                 base_offset: head.base_offset(),
@@ -349,9 +354,9 @@ impl Producers {
 
     /// Merges from `before` the batches that this state, rebuilt from a log that ends at `end`,
     /// lacks because their records were deleted.
-    pub(crate) fn recall(&mut self, before: Self, end: Offset) {
+    pub(crate) fn merge_previous(&mut self, before: Self, end: Offset) {
         self.forget_up_to(before.forgotten);
-        self.refused = before.refused;
+        self.rejected = before.rejected;
         for (id, old) in before.entries {
             let mut kept: Vec<BatchEntry> = old.batches().to_vec();
             kept.retain(|batch| batch.last_offset < end);
@@ -372,7 +377,7 @@ impl Producers {
             kept.extend(entry.batches());
             entry.batch_count = 0;
             for batch in kept {
-                entry.remember(batch);
+                entry.push_batch(batch);
             }
         }
     }
@@ -412,7 +417,7 @@ fn next(last: i32) -> i32 {
 }
 
 /// Whether `sequence` comes after `first`, modulo 2^31.
-fn is_behind(sequence: i32, first: i32) -> bool {
+fn is_after(sequence: i32, first: i32) -> bool {
     let distance = sequence.wrapping_sub(first) & i32::MAX;
     sequence >= 0 && distance > 0 && distance < 1 << 30
 }

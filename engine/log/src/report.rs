@@ -13,11 +13,11 @@ pub struct RecoveryReport {
     /// The number of bytes whose checksums were verified.
     pub scanned_bytes: u64,
     /// The number of torn or incomplete bytes truncated from the end.
-    pub cut_bytes: u64,
+    pub truncated_bytes: u64,
     /// The number of segment files dropped after the truncation point.
-    pub cut_segments: u64,
+    pub truncated_segments: u64,
     /// The file and corruption at which the log was truncated, unless it was only a torn tail.
-    pub cut_at: Option<(String, Corrupt)>,
+    pub truncated_at: Option<(String, Corrupt)>,
     /// The number of bytes rewritten because an earlier fsync of them may have failed.
     pub rewritten_bytes: u64,
     /// The disk was too full to rewrite them, or to create a new segment after a torn tail. Appends
@@ -26,7 +26,7 @@ pub struct RecoveryReport {
     /// Sealed segments that are not served because their header is corrupt.
     pub broken_segments: Vec<String>,
     /// The number of segments with a corrupt header whose records are all still served.
-    pub headers_damaged: u64,
+    pub corrupt_headers: u64,
     /// The offset range `[from, to)` of synced records that were lost.
     pub missing: Option<(Offset, Offset)>,
     /// A second lost range, if both the head and the tail of the log were lost.
@@ -45,10 +45,10 @@ impl RecoveryReport {
     /// Whether the report contains something that an operator should see.
     #[must_use]
     pub fn is_notable(&self) -> bool {
-        self.cut_bytes > 0
-            || self.cut_segments > 0
+        self.truncated_bytes > 0
+            || self.truncated_segments > 0
             || !self.broken_segments.is_empty()
-            || self.headers_damaged > 0
+            || self.corrupt_headers > 0
             || self.missing.is_some()
             || self.meta_rebuilt
             || self.epochs_rebuilt
@@ -63,13 +63,13 @@ impl fmt::Display for RecoveryReport {
         } else {
             write!(f, "scanned {} bytes", self.scanned_bytes)?;
         }
-        if self.cut_bytes > 0 || self.cut_segments > 0 {
-            write!(f, ", truncated {} bytes", self.cut_bytes)?;
+        if self.truncated_bytes > 0 || self.truncated_segments > 0 {
+            write!(f, ", truncated {} bytes", self.truncated_bytes)?;
         }
-        if self.cut_segments > 0 {
-            write!(f, " and {} later segments", self.cut_segments)?;
+        if self.truncated_segments > 0 {
+            write!(f, " and {} later segments", self.truncated_segments)?;
         }
-        if let Some((file, corrupt)) = &self.cut_at {
+        if let Some((file, corrupt)) = &self.truncated_at {
             write!(f, " ({file}: {corrupt})")?;
         }
         if self.rewritten_bytes > 0 {
@@ -81,7 +81,7 @@ impl fmt::Display for RecoveryReport {
         for file in &self.broken_segments {
             write!(f, ", {file} has a corrupt header and is not served")?;
         }
-        if self.headers_damaged > 0 {
+        if self.corrupt_headers > 0 {
             f.write_str(", ignored a corrupt segment header")?;
         }
         for (from, to) in self.missing.into_iter().chain(self.missing_end) {

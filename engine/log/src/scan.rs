@@ -28,7 +28,7 @@ impl From<Corrupt> for ScanError {
 }
 
 /// Iterates over the headers of the batches in `[at, end)` of a file.
-pub(crate) struct Hops<F> {
+pub(crate) struct BatchScanner<F> {
     file: F,
     at: u64,
     end: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Hops<F> {
     ended: bool,
 }
 
-impl<F: File> Hops<F> {
+impl<F: File> BatchScanner<F> {
     pub(crate) fn new(file: &F, at: u64, end: u64) -> Self {
         Self {
             file: file.clone(),
@@ -71,9 +71,9 @@ impl<F: File> Hops<F> {
         self
     }
 
-    /// Whether the scan has reached the offset set by [`Hops::until`]. A scan that ends earlier has
+    /// Whether the scan has reached the offset set by [`BatchScanner::until`]. A scan that ends earlier has
     /// hit corruption: torn or misplaced bytes.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn reached_end(&self) -> bool {
         self.ended
     }
 
@@ -97,18 +97,18 @@ impl<F: File> Hops<F> {
         let mut want = (BatchHead::PROBE_BYTES as u64).min(rest);
         while want > 0 {
             let at = self.at;
-            match front(self.bytes(want)?, at, rest)? {
-                Front::Batch(head) if !(self.from..self.until).contains(&head.base_offset()) => {
+            match probe(self.bytes(want)?, at, rest)? {
+                Probe::Batch(head) if !(self.from..self.until).contains(&head.base_offset()) => {
                     return Ok(None);
                 }
-                Front::Batch(head) => {
+                Probe::Batch(head) => {
                     self.from = head.end_offset();
                     self.ended = head.end_offset() >= self.until;
                     self.at += head.len() as u64;
                     return Ok(Some((at, head)));
                 }
-                Front::End => return Ok(None),
-                Front::More => want = (want * 8).min(rest),
+                Probe::End => return Ok(None),
+                Probe::More => want = (want * 8).min(rest),
             }
         }
         Ok(None)
@@ -128,7 +128,7 @@ impl<F: File> Hops<F> {
 }
 
 /// The result of probing a buffer for a batch header.
-pub(crate) enum Front {
+pub(crate) enum Probe {
     /// A batch that ends within the file.
     Batch(BatchHead),
     /// No batch: the end of the file, or a torn or zero tail.
@@ -138,7 +138,7 @@ pub(crate) enum Front {
 }
 
 /// Probes `bytes`, read at position `at`, for a batch header. `rest` bytes remain in the file.
-pub(crate) fn front(bytes: &[u8], at: u64, rest: u64) -> Result<Front, Corrupt> {
+pub(crate) fn probe(bytes: &[u8], at: u64, rest: u64) -> Result<Probe, Corrupt> {
     if let Some(head) = BatchHead::parse(bytes, Position(at))? {
         if head.len() < FIXED_BYTES {
             return Err(Corrupt {
@@ -147,12 +147,12 @@ pub(crate) fn front(bytes: &[u8], at: u64, rest: u64) -> Result<Front, Corrupt> 
             });
         }
         return Ok(match head.len() as u64 > rest {
-            true => Front::End,
-            false => Front::Batch(head),
+            true => Probe::End,
+            false => Probe::Batch(head),
         });
     }
     let is_end = bytes.len() as u64 >= rest || is_zero_tail(bytes);
-    Ok(if is_end { Front::End } else { Front::More })
+    Ok(if is_end { Probe::End } else { Probe::More })
 }
 
 /// Whether `bytes` starts with an all-zero frame, which is unwritten preallocated space.
@@ -161,8 +161,8 @@ pub(crate) fn is_zero_tail(bytes: &[u8]) -> bool {
 }
 
 /// Whether a complete batch starts at `at` in a file of `len` bytes.
-pub(crate) fn stands_batch<F: File>(file: &F, at: u64, len: u64) -> bool {
-    matches!(Hops::new(file, at, len).next(), Ok(Some(_)))
+pub(crate) fn has_batch_at<F: File>(file: &F, at: u64, len: u64) -> bool {
+    matches!(BatchScanner::new(file, at, len).next(), Ok(Some(_)))
 }
 
 /// Reads the batch `head` at position `at` and verifies all its frames.

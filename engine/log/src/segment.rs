@@ -4,14 +4,14 @@ use std::sync::{Mutex, MutexGuard};
 
 use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, File};
-use highwater_types::{Offset, SegmentNo, SegmentPlace};
+use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
 use crate::index::PositionIndex;
 use crate::scan::ScanError;
-use crate::verified::Verified;
+use crate::verified::VerifiedRanges;
 
 /// The position of the first batch in every segment, just after the header.
-pub(crate) const FIRST_AT: u64 = SegmentHeader::LEN as u64;
+pub(crate) const FIRST_BATCH_AT: u64 = SegmentHeader::LEN as u64;
 
 /// The maximum segment size, because positions are stored in 32 bits.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = u32::MAX as u64;
@@ -43,7 +43,7 @@ pub(crate) struct Cache<F> {
     /// The largest timestamp of a sealed segment; -1 for none.
     pub(crate) max_timestamp: Option<i64>,
     /// The byte ranges that need no further checksum verification.
-    pub(crate) verified: Verified,
+    pub(crate) verified: VerifiedRanges,
     /// Whether the segment was used since the last `release_idle` call.
     pub(crate) used: bool,
 }
@@ -56,7 +56,7 @@ impl<F: File> Segment<F> {
             index: None,
             is_partial: false,
             max_timestamp: None,
-            verified: Verified::default(),
+            verified: VerifiedRanges::default(),
             used: true,
         };
         Self {
@@ -70,13 +70,13 @@ impl<F: File> Segment<F> {
         }
     }
 
-    pub(crate) fn path(&self, folder: &str) -> String {
-        path(folder, self.no)
+    pub(crate) fn path(&self, dir: &str) -> String {
+        path(dir, self.no)
     }
 
     /// The segment's number, start offset and creation time.
-    pub(crate) fn place(&self) -> SegmentPlace {
-        SegmentPlace {
+    pub(crate) fn descriptor(&self) -> SegmentBoundary {
+        SegmentBoundary {
             no: self.no,
             start: self.start,
             created_ms: self.created_ms,
@@ -90,33 +90,33 @@ impl<F: File> Segment<F> {
 
     /// Whether the segment has no batches.
     pub(crate) fn is_empty(&self) -> bool {
-        self.len <= FIRST_AT
+        self.len <= FIRST_BATCH_AT
     }
 
     pub(crate) fn cache(&self) -> MutexGuard<'_, Cache<F>> {
-        let mut cache = self.cache.lock().expect("no panic holds this lock");
+        let mut cache = self.cache.lock().expect("the lock is not poisoned");
         cache.used = true;
         cache
     }
 
     pub(crate) fn cache_mut(&mut self) -> &mut Cache<F> {
-        self.cache.get_mut().expect("no panic holds this lock")
+        self.cache.get_mut().expect("the lock is not poisoned")
     }
 
     /// Returns the segment's file, opening it if necessary.
-    pub(crate) fn file<D: Disk<File = F>>(&self, disk: &D, folder: &str) -> Result<F, DiskError> {
+    pub(crate) fn file<D: Disk<File = F>>(&self, disk: &D, dir: &str) -> Result<F, DiskError> {
         let mut cache = self.cache();
         if let Some(file) = &cache.file {
             return Ok(file.clone());
         }
-        let file = disk.open(&self.path(folder))?;
+        let file = disk.open(&self.path(dir))?;
         cache.file = Some(file.clone());
         Ok(file)
     }
 
     /// Marks the current content as unverified, so that the next read verifies it again.
-    pub(crate) fn forget_checks(&self) {
-        self.cache().verified = Verified::from(self.len);
+    pub(crate) fn reset_verified(&self) {
+        self.cache().verified = VerifiedRanges::from(self.len);
     }
 
     /// Closes the file and drops the index of a sealed segment that was unused since the last call.
@@ -131,7 +131,7 @@ impl<F: File> Segment<F> {
 
     /// The memory used by the index, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let cache = self.cache.lock().expect("no panic holds this lock");
+        let cache = self.cache.lock().expect("the lock is not poisoned");
         cache.index.as_ref().map_or(0, PositionIndex::memory_bytes)
     }
 }
@@ -152,8 +152,8 @@ pub(crate) fn name(no: SegmentNo) -> String {
     format!("{no}.msg")
 }
 
-pub(crate) fn path(folder: &str, no: SegmentNo) -> String {
-    format!("{folder}/{}", name(no))
+pub(crate) fn path(dir: &str, no: SegmentNo) -> String {
+    format!("{dir}/{}", name(no))
 }
 
 /// The number in a name such as `12.msg`; `None` for other names, also for `012.msg`.

@@ -9,9 +9,9 @@ const RANGES_MAX: usize = 16;
 /// without the log's lock. Ranges apply only to the active segment, and only until the scheduler's
 /// next pass: tail readers skip verification, and no byte is trusted for long.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Verified(Arc<Mutex<Vec<(u64, u64)>>>);
+pub(crate) struct VerifiedRanges(Arc<Mutex<Vec<(u64, u64)>>>);
 
-impl Verified {
+impl VerifiedRanges {
     /// Covers all bytes from `position` on, which this process has verified or will write.
     pub(crate) fn from(position: u64) -> Self {
         Self(Arc::new(Mutex::new(vec![(position, u64::MAX)])))
@@ -44,7 +44,7 @@ impl Verified {
     }
 
     fn ranges(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
-        self.0.lock().expect("no panic holds this lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn adjacent_ranges_are_merged() {
-        let verified = Verified::default();
+        let verified = VerifiedRanges::default();
         assert!(!verified.covers(0, 1));
         verified.add(10, 20);
         verified.add(40, 50);
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_shortest_range_is_evicted_at_the_limit() {
-        let verified = Verified::from(10_000);
+        let verified = VerifiedRanges::from(10_000);
         for at in 0..RANGES_MAX as u64 {
             verified.add(at * 100, at * 100 + 20 + at);
         }

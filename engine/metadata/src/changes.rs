@@ -20,7 +20,7 @@ pub struct Commit {
     /// The committed records.
     pub records: Applied,
     /// Whether the state was replaced by a snapshot, so that anything may have changed.
-    pub everything: bool,
+    pub is_snapshot: bool,
 }
 
 /// The commits not yet applied, with an async lock for the caller that applies them.
@@ -53,7 +53,7 @@ impl ChangeQueue {
     }
 
     /// Acquires the lock.
-    pub(crate) async fn turn(&self) -> Changes<'_> {
+    pub(crate) async fn acquire(&self) -> Changes<'_> {
         while let Some(free) = self.try_take() {
             // A dropped sender also wakes this task; the loop tries the lock again.
             let _ = free.await;
@@ -121,11 +121,11 @@ mod tests {
         let queue: Rc<ChangeQueue> = Rc::default();
         let seen: Rc<RefCell<Vec<&str>>> = Rc::default();
         world.block_on(async {
-            let first = queue.turn().await;
+            let first = queue.acquire().await;
             for name in ["second", "third"] {
                 let (queue, seen) = (queue.clone(), seen.clone());
                 world.spawn("waiter", async move {
-                    let mut turn = queue.turn().await;
+                    let mut turn = queue.acquire().await;
                     if turn.next_commit().is_some() {
                         seen.borrow_mut().push(name);
                     }
@@ -134,7 +134,7 @@ mod tests {
             queue.push(Commit {
                 index: 1,
                 records: Arc::from([]),
-                everything: false,
+                is_snapshot: false,
             });
             world.sleep(std::time::Duration::from_millis(1)).await;
             assert!(seen.borrow().is_empty(), "the lock is held");

@@ -20,4 +20,4 @@ pub use metadata::{
 pub use old::RecoverError;
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};
-pub use state_machine::{Ledger, read_state};
+pub use state_machine::{MetadataStateMachine, read_state};

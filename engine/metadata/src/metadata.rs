@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_quorum::Quorum;
-use highwater_runtime::task::{Either, first, within};
+use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 use highwater_types::BrokerId;
 use thiserror::Error;
@@ -14,7 +14,9 @@ use thiserror::Error;
 use crate::changes::{ChangeQueue, Changes};
 use crate::settings::{BrokerSettings, StaticSettings, TopicSettings};
 use crate::state::{Limits, MetadataRecord, MetadataState, Topic};
-use crate::state_machine::{Draft, Fate, Ledger, Ran, Turn};
+use crate::state_machine::{
+    Availability, CommandOutput, Draft, MetadataStateMachine, ProposalOutcome,
+};
 
 mod cluster;
 mod open;
@@ -54,7 +56,7 @@ const COMMIT_BYTES: usize = 4 << 10;
 pub enum CommitError<E> {
     /// The command was rejected; nothing changed.
     #[error("{0}")]
-    Refused(E),
+    Rejected(E),
     /// Another broker is the controller, or none is known. Send the command there, or retry.
     #[error("{}", match .0 {
         Some(_) => "this broker is not the controller",
@@ -97,8 +99,8 @@ impl<R: Runtime> fmt::Debug for Metadata<R> {
 
 struct Shared<R: Runtime> {
     runtime: R,
-    quorum: Quorum<R, Ledger>,
-    ledger: Arc<Ledger>,
+    quorum: Quorum<R, MetadataStateMachine>,
+    state_machine: Arc<MetadataStateMachine>,
     statics: StaticSettings,
     limits: Limits,
     broker: BrokerId,
@@ -112,12 +114,12 @@ impl<R: Runtime> Metadata<R> {
     /// concurrent commit would have to copy the state.
     #[must_use]
     pub fn state(&self) -> Arc<MetadataState> {
-        self.shared.ledger.state()
+        self.shared.state_machine.state()
     }
 
     /// The Raft quorum that replicates the metadata.
     #[must_use]
-    pub fn quorum(&self) -> &Quorum<R, Ledger> {
+    pub fn quorum(&self) -> &Quorum<R, MetadataStateMachine> {
         &self.shared.quorum
     }
 
@@ -128,13 +130,13 @@ impl<R: Runtime> Metadata<R> {
     /// that cannot be cancelled halfway. State recovered at startup is not delivered as changes;
     /// read it from [`Metadata::state`].
     pub async fn changes(&self) -> Changes<'_> {
-        self.shared.changes.turn().await
+        self.shared.changes.acquire().await
     }
 
     /// The number of callers waiting for a metadata event plus the number of pending proposals.
     #[must_use]
     pub fn waiter_count(&self) -> usize {
-        self.shared.ledger.lock().waiter_count()
+        self.shared.state_machine.lock().waiter_count()
     }
 
     /// Whether committed changes wait to be applied to this broker.
@@ -189,15 +191,17 @@ impl<R: Runtime> Metadata<R> {
         validate_only: bool,
     ) -> Result<(T, Applied), CommitError<E>> {
         let Shared {
-            runtime, ledger, ..
+            runtime,
+            state_machine: ledger,
+            ..
         } = &*self.shared;
         let deadline = runtime.mono() + COMMIT_LIMIT;
         let ran = loop {
-            let news = {
+            let update = {
                 let mut inner = ledger.lock();
-                match inner.turn() {
-                    Turn::Ours(term) => {
-                        let room = |bytes| self.room(bytes);
+                match inner.availability() {
+                    Availability::Leader(term) => {
+                        let room = |bytes| self.check_space(bytes);
                         let ran = inner.run(term, !validate_only, room, command);
                         let ran = ran.map_err(CommitError::Full)?;
                         if let Some((ticket, payload)) = &ran.proposal {
@@ -208,56 +212,58 @@ impl<R: Runtime> Metadata<R> {
                         }
                         break ran;
                     }
-                    Turn::Theirs(Some(leader)) => {
+                    Availability::NotLeader(Some(leader)) => {
                         return Err(CommitError::NotController(Some(leader)));
                     }
-                    Turn::Theirs(None) => inner.wait(),
-                    Turn::Refused(error) => return Err(CommitError::Offline(error)),
+                    Availability::NotLeader(None) => inner.wait(),
+                    Availability::DiskFailed(error) => return Err(CommitError::Offline(error)),
                 }
             };
             let left = deadline.saturating_sub(runtime.mono());
-            if within(runtime, left, news).await.is_none() {
+            if timeout(runtime, left, update).await.is_none() {
                 return Err(CommitError::NotController(None));
             }
         };
-        let Ran {
-            answer,
+        let CommandOutput {
+            result: answer,
             records,
-            fate,
+            outcome: fate,
             ..
         } = ran;
         if let Some(fate) = fate {
             let left = deadline.saturating_sub(runtime.mono());
-            match self.unless_refused(within(runtime, left, fate)).await? {
-                Some(Ok(Fate::Committed)) => {}
-                Some(Ok(Fate::Lost)) => return Err(CommitError::NotController(None)),
-                Some(Ok(Fate::Unknown) | Err(_)) | None => return Err(CommitError::Undecided),
+            match self.unless_disk_fails(timeout(runtime, left, fate)).await? {
+                Some(Ok(ProposalOutcome::Committed)) => {}
+                Some(Ok(ProposalOutcome::Lost)) => return Err(CommitError::NotController(None)),
+                Some(Ok(ProposalOutcome::Unknown) | Err(_)) | None => {
+                    return Err(CommitError::Undecided);
+                }
             }
         } else {
-            self.confirmed(deadline).await?;
+            self.confirm_lease(deadline).await?;
         }
         match answer {
             Ok(answer) => Ok((answer, records)),
-            Err(refused) => Err(CommitError::Refused(refused)),
+            Err(refused) => Err(CommitError::Rejected(refused)),
         }
     }
 
     /// Whether a majority of voters still recognises this node as the controller. Waits up to one
     /// lease period for their responses.
-    pub async fn controls_still(&self) -> bool {
+    pub async fn is_still_controller(&self) -> bool {
         let deadline = self.shared.runtime.mono() + LEASE;
-        self.confirmed::<Infallible>(deadline).await.is_ok()
+        self.confirm_lease::<Infallible>(deadline).await.is_ok()
     }
 
     /// Waits until a majority of voters has responded within the lease, which proves that this node
     /// is still the leader. Needed for any result that commits nothing: if this node was paused or
     /// is isolated, a new leader may have newer state.
-    async fn confirmed<E>(&self, deadline: Duration) -> Result<(), CommitError<E>> {
+    async fn confirm_lease<E>(&self, deadline: Duration) -> Result<(), CommitError<E>> {
         let runtime = &self.shared.runtime;
         loop {
             let now = runtime.mono();
             let status = self.shared.quorum.status();
-            let heard = status.majority_heard(self.broker(), now);
+            let heard = status.majority_contact(self.broker(), now);
             if heard.is_some_and(|heard| now <= heard + LEASE) {
                 return Ok(());
             }
@@ -265,22 +271,22 @@ impl<R: Runtime> Metadata<R> {
                 return Err(CommitError::NotController(None));
             }
             runtime.mark("metadata.unconfirmed");
-            within(runtime, LEASE / 8, self.news()).await;
+            timeout(runtime, LEASE / 8, self.next_event()).await;
         }
     }
 
     /// Awaits `fate`, but returns an error if the disk fails first.
-    async fn unless_refused<F: Future, E>(&self, fate: F) -> Result<F::Output, CommitError<E>> {
+    async fn unless_disk_fails<F: Future, E>(&self, fate: F) -> Result<F::Output, CommitError<E>> {
         let mut fate = std::pin::pin!(fate);
         loop {
-            let news = {
-                let mut inner = self.shared.ledger.lock();
-                if let Turn::Refused(error) = inner.turn() {
+            let update = {
+                let mut inner = self.shared.state_machine.lock();
+                if let Availability::DiskFailed(error) = inner.availability() {
                     return Err(CommitError::Offline(error));
                 }
                 inner.wait()
             };
-            match first(fate.as_mut(), news).await {
+            match select_biased(fate.as_mut(), update).await {
                 Either::First(fate) => return Ok(fate),
                 Either::Second(_) => {}
             }
@@ -289,12 +295,12 @@ impl<R: Runtime> Metadata<R> {
 
     /// Whether the disk has space for an ordinary commit.
     #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.room(COMMIT_BYTES).is_ok()
+    pub fn has_space(&self) -> bool {
+        self.check_space(COMMIT_BYTES).is_ok()
     }
 
     /// Checks that the disk has space for a commit of `bytes` bytes.
-    fn room(&self, bytes: usize) -> Result<(), DiskError> {
+    fn check_space(&self, bytes: usize) -> Result<(), DiskError> {
         match self.shared.runtime.disk().free_bytes() {
             Ok(free) if free < bytes as u64 + FRAME_BYTES => Err(DiskError {
                 op: "append",

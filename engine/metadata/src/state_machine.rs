@@ -21,11 +21,13 @@ use highwater_types::BrokerId;
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
 use crate::metadata::Applied;
-use crate::state::{Heard, MetadataRecord, MetadataState, NO_START, lacks_start};
+use crate::state::{
+    MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers, lacks_incarnation,
+};
 
 /// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ProposalOutcome {
     /// The proposal is committed and visible.
     Committed,
     /// The proposal will never be committed.
@@ -35,17 +37,17 @@ pub(crate) enum Fate {
 }
 
 /// Whether a command can run on this node.
-pub(crate) enum Turn {
+pub(crate) enum Availability {
     /// This node is the leader in the given term.
-    Ours(u64),
+    Leader(u64),
     /// This node is not the leader. Carries the leader, if known.
-    Theirs(Option<BrokerId>),
+    NotLeader(Option<BrokerId>),
     /// The disk has failed.
-    Refused(DiskError),
+    DiskFailed(DiskError),
 }
 
 /// The metadata state machine, shared by the quorum task, readers and commands.
-pub struct Ledger {
+pub struct MetadataStateMachine {
     me: BrokerId,
     changes: Arc<ChangeQueue>,
     inner: Mutex<Inner>,
@@ -64,10 +66,10 @@ pub(crate) struct Inner {
     applied: u64,
     failure: Option<DiskError>,
     /// The brokers that are known to be alive, while this node leads.
-    heard: Heard,
+    responsive: ResponsiveBrokers,
     /// The incarnations recorded in the data directory, plus the current one. Empty if the
     /// directory records none.
-    pub starts: Vec<u64>,
+    pub incarnations: Vec<u64>,
     waiters: Vec<oneshot::Sender<()>>,
 }
 
@@ -75,13 +77,13 @@ struct Proposal {
     term: u64,
     ticket: u64,
     records: Applied,
-    waiting: Vec<oneshot::Sender<Fate>>,
+    waiting: Vec<oneshot::Sender<ProposalOutcome>>,
 }
 
 /// A command's working copy of the state, and the records that the command has produced so far.
 pub struct Draft<'a> {
     state: &'a mut MetadataState,
-    heard: &'a Heard,
+    responsive: &'a ResponsiveBrokers,
     records: Vec<MetadataRecord>,
 }
 
@@ -94,8 +96,8 @@ impl Draft<'_> {
 
     /// The brokers that are known to be alive.
     #[must_use]
-    pub fn heard(&self) -> &Heard {
-        self.heard
+    pub fn responsive(&self) -> &ResponsiveBrokers {
+        self.responsive
     }
 
     /// Applies and adds a record that was derived from [`Draft::state`].
@@ -111,16 +113,16 @@ impl Draft<'_> {
 }
 
 /// The output of a command: its result, its records and the proposal to submit.
-pub(crate) struct Ran<T, E> {
-    pub answer: Result<T, E>,
+pub(crate) struct CommandOutput<T, E> {
+    pub result: Result<T, E>,
     pub records: Applied,
     /// The proposal's ticket and payload; `None` if there is nothing to propose.
     pub proposal: Option<(u64, Bytes)>,
     /// The outcome of the latest proposal that the result depends on; `None` if all are committed.
-    pub fate: Option<oneshot::Receiver<Fate>>,
+    pub outcome: Option<oneshot::Receiver<ProposalOutcome>>,
 }
 
-impl Ledger {
+impl MetadataStateMachine {
     pub(crate) fn new(me: BrokerId, changes: Arc<ChangeQueue>) -> Self {
         let inner = Inner {
             visible: Arc::default(),
@@ -130,8 +132,8 @@ impl Ledger {
             last_ticket: 0,
             applied: 0,
             failure: None,
-            heard: BTreeSet::new(),
-            starts: Vec::new(),
+            responsive: BTreeSet::new(),
+            incarnations: Vec::new(),
             waiters: Vec::new(),
         };
         Self {
@@ -153,7 +155,7 @@ impl Ledger {
 
     /// The index of the latest commit published to this broker's partitions, settings and groups;
     /// `None` while newer commits are still being published.
-    pub(crate) fn acted(&self) -> Option<u64> {
+    pub(crate) fn published(&self) -> Option<u64> {
         // Commits are queued under this lock, so none can come between these two reads.
         let inner = self.lock();
         self.changes.is_done().then_some(inner.applied)
@@ -167,7 +169,7 @@ impl Ledger {
 /// # Errors
 /// [`ReadStateError`], which names the file.
 pub fn read_state<D: Disk>(disk: &D) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
-    let ledger = Ledger::new(BrokerId(1), Arc::default());
+    let ledger = MetadataStateMachine::new(BrokerId(1), Arc::default());
     let found = read_log(disk, &ledger)?;
     Ok(found.then(|| ledger.state()))
 }
@@ -177,29 +179,29 @@ impl Inner {
         self.applied
     }
 
-    pub(crate) fn turn(&self) -> Turn {
+    pub(crate) fn availability(&self) -> Availability {
         if let Some(failure) = &self.failure {
-            return Turn::Refused(failure.clone());
+            return Availability::DiskFailed(failure.clone());
         }
         match (self.role, &self.pending) {
-            (Some(Role::Leads { term }), Some(_)) => Turn::Ours(term),
-            (Some(Role::Follows { leader, .. }), _) => Turn::Theirs(leader),
-            _ => Turn::Theirs(None),
+            (Some(Role::Leader { term }), Some(_)) => Availability::Leader(term),
+            (Some(Role::Follower { leader, .. }), _) => Availability::NotLeader(leader),
+            _ => Availability::NotLeader(None),
         }
     }
 
     /// The node that leads the quorum, as far as this node knows.
     pub(crate) fn leader(&self, me: BrokerId) -> Option<BrokerId> {
         match self.role {
-            Some(Role::Leads { .. }) => Some(me),
-            Some(Role::Follows { leader, .. }) => leader,
+            Some(Role::Leader { .. }) => Some(me),
+            Some(Role::Follower { leader, .. }) => leader,
             None => None,
         }
     }
 
     /// The brokers that are known to be alive, while this node leads.
-    pub(crate) fn heard(&mut self) -> &mut Heard {
-        &mut self.heard
+    pub(crate) fn responsive(&mut self) -> &mut ResponsiveBrokers {
+        &mut self.responsive
     }
 
     /// The number of callers waiting for an event plus the number of pending proposals.
@@ -216,7 +218,7 @@ impl Inner {
         receiver
     }
 
-    /// Runs `command` on the latest state. [`Inner::turn`] must have shown that this node leads in
+    /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node leads in
     /// `term`. The state is left unchanged unless `keep` is set. `room` checks that the given
     /// number of bytes can be written.
     ///
@@ -228,7 +230,7 @@ impl Inner {
         keep: bool,
         room: impl FnOnce(usize) -> Result<(), DiskError>,
         command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
-    ) -> Result<Ran<T, E>, DiskError> {
+    ) -> Result<CommandOutput<T, E>, DiskError> {
         let mut rehearsal;
         let pending = self.pending.as_mut().expect("this node is the leader");
         let state = if keep {
@@ -239,7 +241,7 @@ impl Inner {
         };
         let mut draft = Draft {
             state,
-            heard: &self.heard,
+            responsive: &self.responsive,
             records: Vec::new(),
         };
         let answer = command(&mut draft);
@@ -251,11 +253,11 @@ impl Inner {
             // The result may depend on earlier proposals, which may still be lost, so the caller
             // must wait for them.
             let fate = self.queue.back_mut().map(Proposal::wait);
-            return Ok(Ran {
-                answer,
+            return Ok(CommandOutput {
+                result: answer,
                 records: Arc::from([]),
                 proposal: None,
-                fate,
+                outcome: fate,
             });
         }
         let payload = Bytes::from(codec::encode_all(&records));
@@ -272,11 +274,11 @@ impl Inner {
         };
         let fate = Some(proposal.wait());
         self.queue.push_back(proposal);
-        Ok(Ran {
-            answer,
+        Ok(CommandOutput {
+            result: answer,
             records,
             proposal: Some((self.last_ticket, payload)),
-            fate,
+            outcome: fate,
         })
     }
 
@@ -296,11 +298,11 @@ impl Inner {
     }
 
     /// Completes every proposal that matches `ended` with the outcome `fate`.
-    fn end(&mut self, fate: Fate, ended: impl Fn(&Proposal) -> bool) {
+    fn complete_matching(&mut self, fate: ProposalOutcome, ended: impl Fn(&Proposal) -> bool) {
         self.queue.retain_mut(|proposal| {
             let ends = ended(proposal);
             if ends {
-                proposal.tell(fate);
+                proposal.complete(fate);
             }
             !ends
         });
@@ -316,13 +318,13 @@ impl Inner {
 }
 
 impl Proposal {
-    fn wait(&mut self) -> oneshot::Receiver<Fate> {
+    fn wait(&mut self) -> oneshot::Receiver<ProposalOutcome> {
         let (sender, receiver) = oneshot::channel();
         self.waiting.push(sender);
         receiver
     }
 
-    fn tell(&mut self, fate: Fate) {
+    fn complete(&mut self, fate: ProposalOutcome) {
         for waiting in self.waiting.drain(..) {
             // The caller may have timed out.
             let _ = waiting.send(fate);
@@ -330,11 +332,11 @@ impl Proposal {
     }
 }
 
-impl Machine for Ledger {
+impl Machine for MetadataStateMachine {
     fn apply(&self, entry: &Committed) -> Result<(), String> {
         let mut inner = self.lock();
         // Terms only rise along the log, so undecided proposals of older terms are lost.
-        inner.end(Fate::Lost, |proposal| proposal.term < entry.term);
+        inner.complete_matching(ProposalOutcome::Lost, |proposal| proposal.term < entry.term);
         let own = inner.queue.pop_front_if(|proposal| {
             (proposal.term, proposal.ticket) == (entry.term, entry.ticket)
         });
@@ -352,15 +354,15 @@ impl Machine for Ledger {
                 .expect("committed records are consistent: every node applies the same log");
         }
         inner.applied = entry.index;
-        if records.iter().any(MetadataRecord::acts) {
+        if records.iter().any(MetadataRecord::needs_publishing) {
             self.changes.push(Commit {
                 index: entry.index,
                 records,
-                everything: false,
+                is_snapshot: false,
             });
         }
         if let Some(mut own) = own {
-            own.tell(Fate::Committed);
+            own.complete(ProposalOutcome::Committed);
         }
         inner.wake();
         Ok(())
@@ -380,11 +382,11 @@ impl Machine for Ledger {
         let mut inner = self.lock();
         inner.visible = Arc::new(state);
         inner.applied = index;
-        inner.end(Fate::Unknown, |_| true);
+        inner.complete_matching(ProposalOutcome::Unknown, |_| true);
         self.changes.push(Commit {
             index,
             records: Arc::from([]),
-            everything: true,
+            is_snapshot: true,
         });
         inner.wake();
         Ok(())
@@ -394,22 +396,22 @@ impl Machine for Ledger {
         let state = self.state();
         state
             .broker(node)
-            .map_or(NO_START, |known| known.incarnation)
+            .map_or(NO_INCARNATION, |known| known.incarnation)
     }
 
-    fn has_forgotten(&self, incarnation: u64) -> bool {
-        lacks_start(&self.lock().starts, incarnation)
+    fn predates_incarnation(&self, incarnation: u64) -> bool {
+        lacks_incarnation(&self.lock().incarnations, incarnation)
     }
 
     fn role(&self, role: Role) {
         let mut inner = self.lock();
         inner.role = Some(role);
         inner.pending = None;
-        inner.heard.clear();
-        if let Role::Leads { term } = role {
-            inner.end(Fate::Lost, |proposal| proposal.term < term);
+        inner.responsive.clear();
+        if let Role::Leader { term } = role {
+            inner.complete_matching(ProposalOutcome::Lost, |proposal| proposal.term < term);
             inner.last_ticket = 0;
-            inner.heard.insert(self.me);
+            inner.responsive.insert(self.me);
             inner.rebuild();
         }
         inner.wake();
@@ -417,7 +419,7 @@ impl Machine for Ledger {
 
     fn dropped(&self, term: u64, ticket: u64) {
         let mut inner = self.lock();
-        inner.end(Fate::Lost, |proposal| {
+        inner.complete_matching(ProposalOutcome::Lost, |proposal| {
             proposal.term == term && proposal.ticket >= ticket
         });
         if inner.pending.is_some() {
@@ -439,7 +441,7 @@ mod tests {
 
     #[test]
     fn cancelled_waiters_are_removed() {
-        let ledger = Ledger::new(BrokerId(1), Arc::default());
+        let ledger = MetadataStateMachine::new(BrokerId(1), Arc::default());
         let waits = ledger.lock().wait();
         for _ in 0..10_000 {
             drop(ledger.lock().wait());

@@ -99,7 +99,7 @@ impl<R: Runtime> Partition<R> {
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed (kafka rule 51).
-        let own = state.reached().counted(state.config.fsync);
+        let own = state.local_offsets().counted(state.config.fsync);
         let alone = self.runtime.buggify("bug.ack-before-replicas");
         let ack = match acks {
             Acks::None => Ack::Done,
@@ -120,15 +120,15 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Returns the error for waiting acks=all batches if the partition is under min ISR.
-    pub fn shortage(&self) -> Option<AckError> {
-        let (in_sync, min) = self.lock().shortage()?;
+    pub fn min_isr_error(&self) -> Option<AckError> {
+        let (in_sync, min) = self.lock().isr_shortfall()?;
         Some(AckError::NotEnoughReplicas { in_sync, min })
     }
 
     /// Records that the batch with producer sequence `place` was rejected, for any reason, and will
     /// be retried. Later batches from that producer are rejected until then.
-    pub fn refuse(&self, place: &Producer) {
-        self.lock().log.refuse(place);
+    pub fn record_rejection(&self, place: &Producer) {
+        self.lock().log.record_rejection(place);
     }
 
     /// Appends `batches` atomically: all or none. Returns the base offset of the first, and an
@@ -149,7 +149,7 @@ impl<R: Runtime> Partition<R> {
         for batch in batches {
             bytes += batch.len() as u64;
             if let Err(error) = state.log.append(batch, epoch, now_ms) {
-                self.take_back(&mut state, before, now_ms);
+                self.roll_back(&mut state, before, now_ms);
                 return Err(error.into());
             }
         }
@@ -169,7 +169,7 @@ impl<R: Runtime> Partition<R> {
     /// Rolls back a partial [`Partition::append_all`] by truncating to `before`. No reader has seen
     /// the batches, because the lock was held. If truncation fails, the partition goes offline and
     /// recovers from disk.
-    fn take_back(self: &Arc<Self>, state: &mut State<R>, before: Offset, now_ms: i64) {
+    fn roll_back(self: &Arc<Self>, state: &mut State<R>, before: Offset, now_ms: i64) {
         if state.log.failure().is_none() && state.log.end() > before {
             match state.log.truncate_to(before, now_ms) {
                 Ok(_) => {
@@ -198,13 +198,13 @@ impl<R: Runtime> Partition<R> {
         let end = state.log.end();
         state.offsets.appended(end);
         state.appended_bytes += bytes;
-        state.marks.push(end, state.appended_bytes);
+        state.append_sizes.push(end, state.appended_bytes);
         if state.config.fsync {
             self.start_sync(state);
         } else {
-            self.advance(state);
+            self.advance_high_watermark(state);
         }
-        state.bells.ring(self.key());
+        state.subscribers.notify(self.key());
     }
 
     /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
@@ -214,7 +214,7 @@ impl<R: Runtime> Partition<R> {
         }
         if state.unsynced_recovery_end.is_some_and(|end| to >= end) {
             state.unsynced_recovery_end = None;
-            state.waiters.wake();
+            state.delayed_fetches.wake();
         }
         while state.acks.front().is_some_and(|(end, _)| *end <= to) {
             let (_, ack) = state.acks.pop_front().expect("the front was just seen");
@@ -222,15 +222,15 @@ impl<R: Runtime> Partition<R> {
             let _ = ack.send(Ok(()));
         }
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
-        let is_recovered = state.marks.is_empty();
-        if let Some(bytes) = state.marks.pass(to) {
+        let is_recovered = state.append_sizes.is_empty();
+        if let Some(bytes) = state.append_sizes.pop_through(to) {
             let gained = bytes.saturating_sub(state.committed_bytes);
             state.committed_bytes = bytes;
-            state.waiters.gained(gained);
+            state.delayed_fetches.add_bytes(gained);
         } else if is_recovered {
-            state.waiters.wake();
+            state.delayed_fetches.wake();
         }
-        state.bells.ring(self.key());
+        state.subscribers.notify(self.key());
     }
 }
 
@@ -245,30 +245,30 @@ impl<R: Runtime> State<R> {
         if !matches!(self.role, Role::Leading(_)) || self.is_closed {
             return Err(ProduceError::NotLeader);
         }
-        match self.shortage() {
+        match self.isr_shortfall() {
             // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS; kafka rule
             // 49).
             Some((in_sync, min)) if acks == Acks::All => {
                 Err(ProduceError::NotEnoughReplicas { in_sync, min })
             }
             // The produce would probably time out: another broker may already be the leader.
-            _ if acks == Acks::All && self.waits_in_vain() => Err(ProduceError::NotLeader),
+            _ if acks == Acks::All && self.has_abandoned_produces() => Err(ProduceError::NotLeader),
             _ => Ok(()),
         }
     }
 
-    fn waits_in_vain(&self) -> bool {
+    fn has_abandoned_produces(&self) -> bool {
         self.offsets.high_watermark < self.abandoned_below.min(self.log.end())
     }
 
     /// Returns the ISR size and the required size if the partition is under min ISR.
-    fn shortage(&self) -> Option<(usize, usize)> {
+    fn isr_shortfall(&self) -> Option<(usize, usize)> {
         let Role::Leading(leadership) = &self.role else {
             return None;
         };
         let min = self.config.min_in_sync;
-        let in_sync = || leadership.shape().in_sync.len();
-        leadership.is_short(min).then(|| (in_sync(), min))
+        let in_sync = || leadership.isr_state().in_sync.len();
+        leadership.is_under_min_isr(min).then(|| (in_sync(), min))
     }
 }
 

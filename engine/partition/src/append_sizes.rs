@@ -6,22 +6,22 @@ use std::collections::VecDeque;
 use highwater_types::Offset;
 
 /// Beyond this many entries the newest ones are merged, so a delayed fetch may wake slightly late.
-const MARKS_MAX: usize = 1_024;
+const ENTRIES_MAX: usize = 1_024;
 
 /// The end offset of each uncommitted append, with the total bytes appended up to it.
 #[derive(Debug, Default)]
-pub(crate) struct Marks(VecDeque<(Offset, u64)>);
+pub(crate) struct AppendSizes(VecDeque<(Offset, u64)>);
 
-impl Marks {
+impl AppendSizes {
     pub(crate) fn push(&mut self, end: Offset, bytes: u64) {
-        if self.0.len() >= MARKS_MAX {
+        if self.0.len() >= ENTRIES_MAX {
             self.0.pop_back();
         }
         self.0.push_back((end, bytes));
     }
 
     /// Removes every entry up to offset `to` and returns the byte count of the last one removed.
-    pub(crate) fn pass(&mut self, to: Offset) -> Option<u64> {
+    pub(crate) fn pop_through(&mut self, to: Offset) -> Option<u64> {
         let mut bytes = None;
         while let Some((_, passed)) = self.0.pop_front_if(|(end, _)| *end <= to) {
             bytes = Some(passed);
@@ -35,7 +35,7 @@ impl Marks {
     }
 
     /// Drops the entries above `end` after the log was truncated.
-    pub(crate) fn cut(&mut self, end: Offset) {
+    pub(crate) fn truncate(&mut self, end: Offset) {
         while self.0.pop_back_if(|(mark, _)| *mark > end).is_some() {}
     }
 }

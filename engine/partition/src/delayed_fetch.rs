@@ -10,14 +10,14 @@ use std::task::{Context, Poll, Waker};
 /// Counts the bytes that become readable for a parked Fetch request. Wakes the request when there
 /// are enough, or when another event requires a response. Kafka: `DelayedFetch`.
 #[derive(Debug)]
-pub struct Waiter {
+pub struct DelayedFetch {
     bytes_needed: u64,
     bytes_gained: AtomicU64,
     woken: AtomicBool,
     waker: Mutex<Option<Waker>>,
 }
 
-impl Waiter {
+impl DelayedFetch {
     /// Creates a delayed fetch that wakes once `bytes_needed` more bytes are readable.
     #[must_use]
     pub fn new(bytes_needed: u64) -> Arc<Self> {
@@ -30,7 +30,7 @@ impl Waiter {
     }
 
     /// Records that `bytes` more bytes are readable.
-    pub fn gained(&self, bytes: u64) {
+    pub fn add_bytes(&self, bytes: u64) {
         let before = self.bytes_gained.fetch_add(bytes, Ordering::AcqRel);
         if before.saturating_add(bytes) >= self.bytes_needed {
             self.wake();
@@ -41,7 +41,7 @@ impl Waiter {
     /// deletion.
     pub fn wake(&self) {
         self.woken.store(true, Ordering::Release);
-        let waker = self.waker.lock().expect("no panic holds this lock").take();
+        let waker = self.waker.lock().expect("the lock is not poisoned").take();
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -56,10 +56,10 @@ impl Waiter {
     }
 }
 
-/// The future returned by [`Waiter::woken`].
+/// The future returned by [`DelayedFetch::woken`].
 #[derive(Debug)]
 pub struct Woken {
-    waiter: Arc<Waiter>,
+    waiter: Arc<DelayedFetch>,
 }
 
 impl Future for Woken {
@@ -67,7 +67,7 @@ impl Future for Woken {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let waiter = &self.waiter;
-        let mut slot = waiter.waker.lock().expect("no panic holds this lock");
+        let mut slot = waiter.waker.lock().expect("the lock is not poisoned");
         // Checked under the lock, so a concurrent wake either finds this waker or has already set
         // the flag.
         if waiter.woken.load(Ordering::Acquire) {
@@ -80,20 +80,20 @@ impl Future for Woken {
 
 /// The delayed fetches parked on one partition, unordered.
 #[derive(Debug, Default)]
-pub(crate) struct Waiters {
+pub(crate) struct DelayedFetches {
     next_id: u64,
-    parked: Vec<(u64, Arc<Waiter>)>,
+    parked: Vec<(u64, Arc<DelayedFetch>)>,
 }
 
-impl Waiters {
-    pub(crate) fn park(&mut self, waiter: &Arc<Waiter>) -> u64 {
+impl DelayedFetches {
+    pub(crate) fn park(&mut self, waiter: &Arc<DelayedFetch>) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
         self.parked.push((id, Arc::clone(waiter)));
         id
     }
 
-    pub(crate) fn leave(&mut self, id: u64) {
+    pub(crate) fn remove(&mut self, id: u64) {
         if let Some(at) = self.parked.iter().position(|(parked, _)| *parked == id) {
             self.parked.swap_remove(at);
         }
@@ -106,10 +106,10 @@ impl Waiters {
         self.parked.len()
     }
 
-    pub(crate) fn gained(&self, bytes: u64) {
+    pub(crate) fn add_bytes(&self, bytes: u64) {
         self.parked
             .iter()
-            .for_each(|(_, waiter)| waiter.gained(bytes));
+            .for_each(|(_, waiter)| waiter.add_bytes(bytes));
     }
 
     pub(crate) fn wake(&self) {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::Runtime;
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, Offset};
 
 use crate::partition::State;
 use crate::role::Role;
-use crate::{Bell, OffsetError, Partition, Status};
+use crate::{OffsetError, Partition, ReadySet, Status};
 
 /// The error text for a deletion that is already visible to consumers but not durable.
 const NO_SPACE: &str = "no space on the disk to make the new log start durable";
@@ -24,10 +24,10 @@ impl<R: Runtime> Partition<R> {
     /// - [`OffsetError::OutOfRange`] if `to` is above the high watermark.
     /// - [`OffsetError::Offline`] if the disk is too full to make the new start durable. Consumers
     ///   no longer see the records, but a power loss may bring them back; retry.
-    /// - [`OffsetError::Unfollowed`] if a follower did not apply the deletion in time. It would
+    /// - [`OffsetError::DeleteNotReplicated`] if a follower did not apply the deletion in time. It would
     ///   bring the records back if it became leader.
     /// - Any error from the log.
-    pub async fn trim(
+    pub async fn delete_records(
         self: &Arc<Self>,
         to: Option<Offset>,
         limit: Duration,
@@ -47,7 +47,7 @@ impl<R: Runtime> Partition<R> {
             let is_unproven = state.unsynced_recovery_end.is_some() || state.may_lack_commits();
             if to > offsets.high_watermark && to <= offsets.end && is_unproven {
                 // The records may have been acknowledged before a restart, or by an earlier leader.
-                return Err(OffsetError::Unproven(offsets));
+                return Err(OffsetError::HighWatermarkUnknown(offsets));
             }
             if to > offsets.high_watermark {
                 let (start, end) = (offsets.start, offsets.high_watermark);
@@ -59,11 +59,11 @@ impl<R: Runtime> Partition<R> {
             }
             if to > offsets.start {
                 let start = state.log.delete_before(to)?;
-                state.offsets.trimmed(start);
-                state.trimmed_at = self.runtime.mono();
+                state.offsets.advance_start(start);
+                state.start_advanced_at = self.runtime.mono();
                 state.tail.trim(start);
                 self.runtime.mark("records.deleted");
-                state.bells.ring(self.key());
+                state.subscribers.notify(self.key());
             }
             if state.log.durable_start() < to {
                 state.log.publish_start();
@@ -81,35 +81,48 @@ impl<R: Runtime> Partition<R> {
         if self.with_log(|log| log.durable_start()) < to {
             return Err(OffsetError::Offline(NO_SPACE.to_owned()));
         }
-        self.followed_to(to, limit).await
+        self.await_low_watermark(to, limit).await
     }
 
     /// Returns the smallest log start offset of the other ISR members, if this broker is the leader
     /// and all of them have deleted the corrupt records at `from`. This happens when a previous
     /// leader deleted records and this broker took over before applying the deletion.
-    pub fn outlived(&self, from: Offset) -> Option<Offset> {
+    pub fn followers_start_after(&self, from: Offset) -> Option<Offset> {
         let state = self.lock();
         let Role::Leading(leadership) = &state.role else {
             return None;
         };
-        let in_sync = leadership.shape().in_sync.iter();
+        let in_sync = leadership.isr_state().in_sync.iter();
         let others = in_sync.filter(|broker| **broker != self.me.0);
-        let starts = others.map(|broker| state.starts.get(broker).copied().unwrap_or(Offset::ZERO));
+        let starts = others.map(|broker| {
+            state
+                .follower_starts
+                .get(broker)
+                .copied()
+                .unwrap_or(Offset::ZERO)
+        });
         let start = starts.min()?;
         (start > from && start > state.offsets.start).then_some(start)
     }
 
     /// Waits until no ISR member has records before `to`, and returns their smallest log start
     /// offset.
-    async fn followed_to(&self, to: Offset, limit: Duration) -> Result<Offset, OffsetError> {
-        let bell = Bell::new();
-        self.subscribe(&bell);
+    async fn await_low_watermark(
+        &self,
+        to: Offset,
+        limit: Duration,
+    ) -> Result<Offset, OffsetError> {
+        let ready_set = ReadySet::new();
+        self.subscribe(&ready_set);
         let deadline = self.runtime.mono() + limit;
         loop {
             let (lowest, is_short) = {
                 let state = self.lock();
-                let lowest = state.lowest_start(self.me.0);
-                (lowest.ok_or(OffsetError::NotLeader)?, state.is_short())
+                let lowest = state.low_watermark(self.me.0);
+                (
+                    lowest.ok_or(OffsetError::NotLeader)?,
+                    state.is_under_min_isr(),
+                )
             };
             // Below min ISR, a replica outside the ISR that has not applied the deletion may become
             // the next leader.
@@ -118,23 +131,23 @@ impl<R: Runtime> Partition<R> {
             }
             let left = deadline.saturating_sub(self.runtime.mono());
             if left.is_zero() {
-                return Err(OffsetError::Unfollowed);
+                return Err(OffsetError::DeleteNotReplicated);
             }
-            within(&self.runtime, left, bell.rung()).await;
-            drop(bell.take());
+            timeout(&self.runtime, left, ready_set.notified()).await;
+            drop(ready_set.take());
         }
     }
 }
 
 impl<R: Runtime> State<R> {
     /// Whether the ISR is smaller than acks=all requires.
-    fn is_short(&self) -> bool {
+    fn is_under_min_isr(&self) -> bool {
         let min = self.config.min_in_sync;
-        matches!(&self.role, Role::Leading(leadership) if leadership.is_short(min))
+        matches!(&self.role, Role::Leading(leadership) if leadership.is_under_min_isr(min))
     }
 
     /// The smallest log start offset in the maximal ISR; `None` if this broker is not the leader.
-    fn lowest_start(&self, me: BrokerId) -> Option<Offset> {
+    fn low_watermark(&self, me: BrokerId) -> Option<Offset> {
         // A log start offset that is not durable may move back after a crash.
         let own = self.offsets.start.min(self.log.durable_start());
         Some(self.starts_of_others(me)?.fold(own, Offset::min))
@@ -142,7 +155,7 @@ impl<R: Runtime> State<R> {
 
     /// Whether this broker is the leader and another member of the maximal ISR still has offset
     /// `from`.
-    pub(crate) fn may_keep(&self, from: Offset, me: BrokerId) -> bool {
+    pub(crate) fn follower_may_have(&self, from: Offset, me: BrokerId) -> bool {
         let others = self.starts_of_others(me);
         others.is_some_and(|mut starts| starts.any(|start| start <= from))
     }
@@ -153,8 +166,13 @@ impl<R: Runtime> State<R> {
         let Role::Leading(leadership) = &self.role else {
             return None;
         };
-        let others = leadership.maximal().filter(move |broker| *broker != me);
+        let others = leadership.maximal_isr().filter(move |broker| *broker != me);
         // A replica that has not reported its log start may still have all records.
-        Some(others.map(|broker| self.starts.get(&broker).copied().unwrap_or(Offset::ZERO)))
+        Some(others.map(|broker| {
+            self.follower_starts
+                .get(&broker)
+                .copied()
+                .unwrap_or(Offset::ZERO)
+        }))
     }
 }

@@ -40,7 +40,7 @@ pub enum AckError {
     /// This broker is isolated and another may be the leader by now. Refresh metadata from another
     /// broker and retry.
     #[error("this broker is isolated from the cluster and no follower is fetching from it")]
-    CutOff,
+    Isolated,
     /// The ISR became too small after the append. The batch is in the log; an idempotent producer's
     /// retry is deduplicated. Kafka: NOT_ENOUGH_REPLICAS_AFTER_APPEND.
     #[error(
@@ -88,28 +88,28 @@ pub enum OffsetError {
     },
     /// DeleteRecords timed out waiting for an ISR member to advance its log start offset. Retry.
     #[error("an in-sync replica still has the deleted records")]
-    Unfollowed,
+    DeleteNotReplicated,
     /// This broker is not the leader. Refresh metadata.
     #[error("this broker does not lead the partition")]
     NotLeader,
     /// The records are deleted on the leader, but a replica that may become leader still has them.
     /// Retry later.
     #[error("an in-sync replica still has records that the leader has deleted")]
-    DeletedHere(Offsets),
+    DeletedOnLeaderOnly(Offsets),
     /// The log cannot be read: corrupt bytes or a failed disk.
     #[error(transparent)]
     Log(#[from] ReadError),
     /// The records are corrupt on this broker, and their segment is being repaired from another
     /// replica. Retry.
     #[error("{0}; the segment is being repaired from another replica")]
-    Damaged(ReadError),
+    Corrupt(ReadError),
     /// The partition is offline after a disk failure: retry.
     #[error("the partition is offline: {0}")]
     Offline(String),
     /// The high watermark is not known yet, because recovered records are still being synced or a
     /// new leader is waiting for its followers. Retry shortly.
     #[error("the high watermark is not known yet (the log ends at offset {})", .0.end)]
-    Unproven(Offsets),
+    HighWatermarkUnknown(Offsets),
     /// The partition was deleted: refresh metadata.
     #[error("the partition was deleted")]
     Deleted,

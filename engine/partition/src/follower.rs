@@ -6,56 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_log::{LogError, ReplicaError};
-use highwater_replication::{EpochEnd, cut_after};
+use highwater_replication::truncation_offset;
 use highwater_runtime::Runtime;
-use highwater_types::{LeaderEpoch, Offset, ReplicaPosition, SegmentPlace};
+use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary};
 
 use crate::partition::State;
-use crate::ready_set::{Bell, PartitionKey};
+use crate::ready_set::{PartitionKey, ReadySet};
 use crate::role::Role;
 use crate::{Offsets, Partition, Status};
 
 /// The backoff before a follower refetches records that it could not append.
-const AGAIN_PAUSE: Duration = Duration::from_millis(250);
+const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The backoff while the disk is full. It is longer because the leader resends the records each
 /// time.
-const NO_ROOM_PAUSE: Duration = Duration::from_secs(2);
-
-/// The leader's response to a follower fetch for one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReplicaNews {
-    /// Records from the follower's log end offset on. Without records, it carries new watermarks or
-    /// a segment roll.
-    Records {
-        /// The follower's fetch offset.
-        from: Offset,
-        /// The leader's segment that holds `bytes`; its active segment when `bytes` is empty.
-        segment: SegmentPlace,
-        /// The leader's high watermark.
-        high_watermark: Offset,
-        /// The leader's log start offset.
-        log_start: Offset,
-        /// Whole batches, exactly as in the leader's segment file. May be empty.
-        bytes: Bytes,
-    },
-    /// The follower's log has diverged. Carries the leader's largest epoch at or below the
-    /// follower's latest one, and its end offset on the leader (KIP-595 `DivergingEpoch`; kafka
-    /// rule 34).
-    Diverged(EpochEnd),
-    /// The fetch offset is outside the leader's log (kafka rule 39), or the leader does not know
-    /// the follower's latest epoch.
-    OutOfRange {
-        /// The leader's log start offset.
-        start: Offset,
-        /// The leader's log end offset.
-        end: Offset,
-    },
-    /// The partition was deleted, or the follower's leader epoch is stale.
-    NotLeader,
-    /// The leader cannot read the records now.
-    Unavailable,
-}
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
 impl<R: Runtime> Partition<R> {
     /// The topic id and partition index.
@@ -63,10 +28,10 @@ impl<R: Runtime> Partition<R> {
         (self.topic_id(), self.name().partition)
     }
 
-    /// Subscribes `bell` to changes of this partition until the caller drops it. Returns `false` if
+    /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns `false` if
     /// it was already subscribed.
-    pub fn subscribe(&self, bell: &Arc<Bell>) -> bool {
-        self.lock().bells.subscribe(bell)
+    pub fn subscribe(&self, ready_set: &Arc<ReadySet>) -> bool {
+        self.lock().subscribers.subscribe(ready_set)
     }
 
     /// The fetch position to send to the leader; `None` unless this is an online follower with a
@@ -76,12 +41,12 @@ impl<R: Runtime> Partition<R> {
         if !matches!(state.role, Role::Following(Some(_))) || state.status != Status::Online {
             return None;
         }
-        let mut reached = state.reached();
+        let mut reached = state.local_offsets();
         if self.runtime.buggify("bug.unsynced-reported-as-synced") {
             reached.synced = reached.end;
         }
         // If the disk lost the head of this log, the position requests the leader's log start
-        // offset; see [`ReplicaPosition::asks_start`].
+        // offset; see [`ReplicaPosition::requests_log_start`].
         let asks_start = state.lost_from.is_some_and(|hole| hole < reached.start);
         Some(ReplicaPosition {
             topic: self.topic_id(),
@@ -90,7 +55,7 @@ impl<R: Runtime> Partition<R> {
             end: reached.end,
             synced: reached.synced,
             last_epoch: state.log.epoch_newest(),
-            segment_start: state.log.segment_place().start,
+            segment_start: state.log.active_segment().start,
             next_segment: state.log.next_segment(),
             high_watermark: match asks_start {
                 true => Offset::ZERO,
@@ -106,7 +71,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Applies a fetch response from the leader of `epoch`. Ignores responses from another epoch,
     /// and records that do not start at the local log end offset (kafka rule 37).
-    pub fn take_news(self: &Arc<Self>, epoch: LeaderEpoch, news: ReplicaNews) {
+    pub fn apply_fetch_result(self: &Arc<Self>, epoch: LeaderEpoch, update: FetchResult) {
         let mut state = self.lock();
         // Planted bug: a response from an earlier leader epoch is applied (KAFKA-18991).
         let is_current = state.epoch == epoch || self.runtime.buggify("bug.stale-fetch-accepted");
@@ -117,61 +82,63 @@ impl<R: Runtime> Partition<R> {
             }
             return;
         }
-        match news {
-            ReplicaNews::Records {
+        match update {
+            FetchResult::Records {
                 from,
                 segment,
                 high_watermark,
                 log_start,
                 bytes,
             } => {
-                if from != state.log.end() || self.begins_anew(&mut state, log_start) {
+                if from != state.log.end() || self.refetch_lost_head(&mut state, log_start) {
                     return;
                 }
-                self.copy(&mut state, segment, &bytes);
+                self.append_as_follower(&mut state, segment, &bytes);
                 if bytes.is_empty() || state.end_before_loss <= Some(state.log.end()) {
                     // The log has caught up with its leader, or with its own end before the loss.
                     state.end_before_loss = None;
                 }
-                let follows = self.follow(&mut state, high_watermark, log_start);
+                let follows = self.adopt_leader_offsets(&mut state, high_watermark, log_start);
                 if state.log.end() > from || follows && bytes.is_empty() {
                     // The leader drops a follower's position when it responds, and may have more
                     // records. Have the fetcher send the position again.
-                    state.bells.ring(self.key());
+                    state.subscribers.notify(self.key());
                 }
             }
-            ReplicaNews::Diverged(leader) => {
-                let own = state.log.end_offset_for(leader.epoch).map(|own| EpochEnd {
-                    epoch: own.epoch,
-                    end: own.end_offset,
-                });
-                let to = cut_after(leader, own, state.log.end());
-                self.cut(&mut state, to);
+            FetchResult::Diverged(leader) => {
+                let own = state.log.end_offset_for(leader.epoch);
+                let to = truncation_offset(leader, own, state.log.end());
+                self.truncate(&mut state, to);
             }
-            ReplicaNews::OutOfRange { start, end } => {
+            FetchResult::OutOfRange { start, end } => {
                 let own = state.log.end();
                 if end < own {
-                    self.cut(&mut state, end);
+                    self.truncate(&mut state, end);
                 } else if start > own {
-                    self.begin_at(&mut state, start);
+                    self.truncate_fully_and_start_at(&mut state, start);
                 } else {
                     // The leader does not know this log's latest epoch, or did not when it
                     // responded.
-                    self.ring_later(AGAIN_PAUSE);
+                    self.notify_after(REFETCH_BACKOFF);
                 }
             }
             // Wait for a metadata update, or for the leader's disk to recover.
-            ReplicaNews::NotLeader | ReplicaNews::Unavailable => {}
+            FetchResult::NotLeader | FetchResult::Unavailable => {}
         }
     }
 
     /// Appends the leader's batches unchanged.
-    fn copy(self: &Arc<Self>, state: &mut State<R>, segment: SegmentPlace, bytes: &Bytes) {
-        if !bytes.is_empty() && state.config.no_room.load(Ordering::Relaxed) {
+    fn append_as_follower(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        segment: SegmentBoundary,
+        bytes: &Bytes,
+    ) {
+        if !bytes.is_empty() && state.config.disk_full.load(Ordering::Relaxed) {
             // The remaining space is reserved for metadata, since only metadata changes can free
             // more.
             self.runtime.mark("replica.low-space");
-            return self.ring_later(NO_ROOM_PAUSE);
+            return self.notify_after(DISK_FULL_BACKOFF);
         }
         let now_ms = self.runtime.wall_ms();
         let epoch = state.epoch;
@@ -180,7 +147,7 @@ impl<R: Runtime> Partition<R> {
                 state.appended_bytes += bytes.len() as u64;
                 let appended_bytes = state.appended_bytes;
                 state.offsets.appended(appended.end);
-                state.marks.push(appended.end, appended_bytes);
+                state.append_sizes.push(appended.end, appended_bytes);
                 if appended.rolled {
                     self.runtime.mark("replica.rolled");
                 }
@@ -190,7 +157,7 @@ impl<R: Runtime> Partition<R> {
             }
             Err(ReplicaError::Full(_)) => {
                 self.runtime.mark("replica.full");
-                self.ring_later(AGAIN_PAUSE);
+                self.notify_after(REFETCH_BACKOFF);
             }
             // The log accepts records again after a sync, whose completion notifies the fetcher.
             Err(ReplicaError::Unsynced) => self.start_sync(state),
@@ -203,7 +170,7 @@ impl<R: Runtime> Partition<R> {
                         "{}: fetched batch rejected: {error}",
                         self.name()
                     ));
-                    self.ring_later(AGAIN_PAUSE);
+                    self.notify_after(REFETCH_BACKOFF);
                 }
             },
         }
@@ -211,19 +178,19 @@ impl<R: Runtime> Partition<R> {
 
     /// Notifies subscribers after `pause`, so that the fetcher refetches the records that the log
     /// could not append.
-    fn ring_later(self: &Arc<Self>, pause: Duration) {
+    fn notify_after(self: &Arc<Self>, pause: Duration) {
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-again", async move {
             partition.runtime.sleep(pause).await;
             let key = partition.key();
-            partition.lock().bells.ring(key);
+            partition.lock().subscribers.notify(key);
         });
     }
 
     /// Adopts the leader's high watermark and log start offset, bounded by the local log end (kafka
     /// rule 11). Returns whether the log start offset was adopted and is durable. If not,
     /// subscribers are notified once it is, or when a retry is due.
-    fn follow(
+    fn adopt_leader_offsets(
         self: &Arc<Self>,
         state: &mut State<R>,
         high_watermark: Offset,
@@ -233,7 +200,7 @@ impl<R: Runtime> Partition<R> {
         if log_start > state.log.start() && log_start <= end {
             match state.log.follow_start(log_start) {
                 Ok(start) => {
-                    state.offsets.trimmed(start.max(state.offsets.start));
+                    state.offsets.advance_start(start.max(state.offsets.start));
                     self.start_sync(state);
                 }
                 Err(error) => {
@@ -242,7 +209,7 @@ impl<R: Runtime> Partition<R> {
                         "{}: cannot advance log start: {error}",
                         self.name()
                     ));
-                    self.ring_later(AGAIN_PAUSE);
+                    self.notify_after(REFETCH_BACKOFF);
                 }
             }
         }
@@ -250,7 +217,7 @@ impl<R: Runtime> Partition<R> {
             follows = false;
             if state.log.lacks_space_for_start() {
                 state.log.publish_start();
-                self.ring_later(AGAIN_PAUSE);
+                self.notify_after(REFETCH_BACKOFF);
             } else {
                 self.start_sync(state);
             }
@@ -264,7 +231,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Truncates the log to `to`, where it diverges from the leader's.
-    pub(crate) fn cut(self: &Arc<Self>, state: &mut State<R>, to: Offset) {
+    pub(crate) fn truncate(self: &Arc<Self>, state: &mut State<R>, to: Offset) {
         let (end, committed) = (state.log.end(), state.offsets.high_watermark);
         let now_ms = self.runtime.wall_ms();
         // After a restart the high watermark is unknown, but the metadata still records the unclean
@@ -294,22 +261,22 @@ impl<R: Runtime> Partition<R> {
                         self.name()
                     ));
                 }
-                state.offsets.cut(state.log.start(), new_end);
-                state.marks.cut(new_end);
+                state.offsets.truncate(state.log.start(), new_end);
+                state.append_sizes.truncate(new_end);
                 state.lost_from = state.lost_from.filter(|hole| *hole < new_end);
                 state.lost_end_from = state.lost_end_from.filter(|hole| *hole < new_end);
                 self.start_sync(state);
-                state.bells.ring(self.key());
+                state.subscribers.notify(self.key());
             }
-            Err(error) => self.not_cut(state, &error),
+            Err(error) => self.truncation_failed(state, &error),
         }
     }
 
     /// Discards the log and restarts it at `start`, because the leader's log starts after the local
     /// log end. Kafka: `truncateFullyAndStartAt`.
-    fn begin_at(self: &Arc<Self>, state: &mut State<R>, start: Offset) {
+    fn truncate_fully_and_start_at(self: &Arc<Self>, state: &mut State<R>, start: Offset) {
         let now_ms = self.runtime.wall_ms();
-        match state.log.restart(start, now_ms) {
+        match state.log.reset_to(start, now_ms) {
             Ok(()) => {
                 self.runtime.mark("replica.restarted");
                 let committed = state.offsets.high_watermark;
@@ -318,15 +285,15 @@ impl<R: Runtime> Partition<R> {
                     state.offsets.high_watermark = committed;
                 }
                 state.offsets.check();
-                state.marks.cut(start);
+                state.append_sizes.truncate(start);
                 self.start_sync(state);
-                state.bells.ring(self.key());
+                state.subscribers.notify(self.key());
             }
-            Err(error) => self.not_cut(state, &error),
+            Err(error) => self.truncation_failed(state, &error),
         }
     }
 
-    pub(crate) fn not_cut(self: &Arc<Self>, state: &mut State<R>, error: &LogError) {
+    pub(crate) fn truncation_failed(self: &Arc<Self>, state: &mut State<R>, error: &LogError) {
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(state, failure),
             // Retried after a sync, or once there is space.
@@ -336,7 +303,7 @@ impl<R: Runtime> Partition<R> {
                     self.name()
                 ));
                 self.start_sync(state);
-                self.ring_later(AGAIN_PAUSE);
+                self.notify_after(REFETCH_BACKOFF);
             }
         }
     }

@@ -3,25 +3,30 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_replication::{EpochEnd, Reached};
+use highwater_replication::ReplicaOffsets;
 use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, Offset, ReplicaPosition};
+use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition};
 
 use crate::partition::State;
 use crate::role::Role;
-use crate::{Partition, ReplicaNews, Status};
+use crate::{Partition, Status};
 
 impl<R: Runtime> Partition<R> {
     /// Records the fetch position of follower `broker`. Returns whether the follower may now be
     /// ready to join the ISR.
     ///
     /// A position from another leader epoch is ignored (KIP-320; kafka rule 33).
-    pub fn told(&self, broker: BrokerId, incarnation: u64, position: &ReplicaPosition) -> bool {
+    pub fn update_follower(
+        &self,
+        broker: BrokerId,
+        incarnation: u64,
+        position: &ReplicaPosition,
+    ) -> bool {
         let mut state = self.lock();
         let (now, end) = (self.runtime.mono(), state.log.end());
         let agrees =
             state.agrees_with(position) || self.runtime.buggify("bug.diverged-replica-counted");
-        if state.epoch != position.leader_epoch || !agrees || position.asks_start() {
+        if state.epoch != position.leader_epoch || !agrees || position.requests_log_start() {
             // A diverged log does not count, however long it is (kafka rule 34). Neither does a log
             // that lost its head, until the follower has learned whether the leader still has those
             // records.
@@ -30,39 +35,39 @@ impl<R: Runtime> Partition<R> {
         let Role::Leading(leadership) = &mut state.role else {
             return false;
         };
-        let reached = Reached {
+        let reached = ReplicaOffsets {
             start: position.log_start,
             end: position.end,
             synced: position.synced,
         };
-        leadership.told(broker, incarnation, reached, end, now);
-        let joins = !leadership.shape().in_sync.contains(&broker);
+        leadership.update_follower(broker, incarnation, reached, end, now);
+        let joins = !leadership.isr_state().in_sync.contains(&broker);
         state.log.skip_segments(position.next_segment);
-        if state.starts.insert(broker, position.log_start) != Some(position.log_start) {
-            // `Partition::trim` may be waiting for this follower's log start offset to advance.
-            state.bells.ring(self.key());
+        if state.follower_starts.insert(broker, position.log_start) != Some(position.log_start) {
+            // `Partition::delete_records` may be waiting for this follower's log start offset to advance.
+            state.subscribers.notify(self.key());
         }
-        self.advance(&mut state);
+        self.advance_high_watermark(&mut state);
         joins && position.end >= state.offsets.high_watermark
     }
 
     /// Serves a fetch from follower `asker` at `position`, with up to about `bytes_max` bytes of
     /// records. Returns `None` if the follower is up to date or cannot be served yet; subscribers
     /// are notified when that changes.
-    pub fn news_for(
+    pub fn read_for_follower(
         self: &Arc<Self>,
         asker: BrokerId,
         position: &ReplicaPosition,
         bytes_max: usize,
-    ) -> Option<ReplicaNews> {
+    ) -> Option<FetchResult> {
         let mut state = self.lock();
         if state.status == Status::Deleted || position.leader_epoch < state.epoch {
-            return Some(ReplicaNews::NotLeader);
+            return Some(FetchResult::NotLeader);
         }
         // A leader that does not yet know `asker` as a replica may consider itself the only one. It
         // could then lose unsynced records and write different ones at the same offsets and epoch.
         let supplies =
-            matches!(&state.role, Role::Leading(led) if led.shape().replicas.contains(&asker));
+            matches!(&state.role, Role::Leading(led) if led.isr_state().replicas.contains(&asker));
         if !supplies || position.leader_epoch != state.epoch || state.status != Status::Online {
             // This broker does not know the follower or its epoch yet, or is recovering from a disk
             // failure. Subscribers are notified when that changes.
@@ -70,7 +75,7 @@ impl<R: Runtime> Partition<R> {
         }
         let (start, end) = (state.log.start(), state.log.end());
         if position.end < start {
-            return Some(ReplicaNews::OutOfRange { start, end });
+            return Some(FetchResult::OutOfRange { start, end });
         }
         if let Some(last) = position.last_epoch
             && !self.runtime.buggify("bug.divergence-ignored")
@@ -82,22 +87,19 @@ impl<R: Runtime> Partition<R> {
                 Some(ours)
                     if ours.epoch != last && self.runtime.buggify("bug.unknown-epoch-passes") => {}
                 Some(ours) => {
-                    return Some(ReplicaNews::Diverged(EpochEnd {
-                        epoch: ours.epoch,
-                        end: ours.end_offset,
-                    }));
+                    return Some(FetchResult::Diverged(ours));
                 }
-                None => return Some(ReplicaNews::OutOfRange { start, end }),
+                None => return Some(FetchResult::OutOfRange { start, end }),
             }
         }
         if position.end > end {
-            return Some(ReplicaNews::OutOfRange { start, end });
+            return Some(FetchResult::OutOfRange { start, end });
         }
         let high_watermark = state.offsets.high_watermark;
-        let place = state.log.segment_place();
+        let place = state.log.active_segment();
         let rolled = place.start == end && position.segment_start != end;
-        let told =
-            high_watermark.min(position.end) <= position.high_watermark && !position.asks_start();
+        let told = high_watermark.min(position.end) <= position.high_watermark
+            && !position.requests_log_start();
         if position.end == end && !rolled && told && start <= position.log_start {
             return None;
         }
@@ -110,18 +112,18 @@ impl<R: Runtime> Partition<R> {
             match state.log.replica_read(position.end, bytes_max) {
                 Ok(slice) => (slice.segment, slice.bytes),
                 Err(error) => {
-                    if state.said_unreadable.replace(position.end) != Some(position.end) {
+                    if state.unreadable_at.replace(position.end) != Some(position.end) {
                         let name = self.name();
                         self.runtime
                             .log(format_args!("{name}: read for a follower failed: {error}"));
                     }
                     drop(state);
-                    self.unreadable(error);
-                    return Some(ReplicaNews::Unavailable);
+                    self.on_read_error(error);
+                    return Some(FetchResult::Unavailable);
                 }
             }
         };
-        Some(ReplicaNews::Records {
+        Some(FetchResult::Records {
             from: position.end,
             segment,
             high_watermark,
@@ -139,13 +141,13 @@ impl<R: Runtime> Partition<R> {
         from: Offset,
         bytes_max: usize,
     ) -> bool {
-        if let Some((fetched, asked_at)) = state.fetched.get(&asker).copied()
+        if let Some((fetched, asked_at)) = state.prefetches.get(&asker).copied()
             && fetched == from
         {
             let is_there = asked_at.is_none();
             if is_there {
                 // Valid for one read only: the pages may be evicted again.
-                state.fetched.remove(&asker);
+                state.prefetches.remove(&asker);
             }
             return is_there;
         }
@@ -154,14 +156,14 @@ impl<R: Runtime> Partition<R> {
         };
         self.runtime.mark("replica.cold-read");
         let now = self.runtime.mono();
-        state.fetched.insert(asker, (from, Some(now)));
+        state.prefetches.insert(asker, (from, Some(now)));
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-fetch", async move {
             // The read that follows reports any error.
             let _ = fetching.await;
             let mut state = partition.lock();
-            state.fetched.insert(asker, (from, None));
-            state.bells.ring(partition.key());
+            state.prefetches.insert(asker, (from, None));
+            state.subscribers.notify(partition.key());
         });
         false
     }

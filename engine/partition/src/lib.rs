@@ -29,13 +29,12 @@ mod tail;
 mod tests;
 
 pub use append::{Ack, Acks, Appended};
-pub use delayed_fetch::{Waiter, Woken};
+pub use delayed_fetch::{DelayedFetch, Woken};
 pub use error::{AckError, OffsetError, ProduceError};
-pub use follower::ReplicaNews;
 pub use offsets::Offsets;
 pub use partition::{Partition, PartitionConfig, Status};
 pub use read::{EpochFence, Fetching, FoundTime, Isolation, Lookup, Parked, ReadBudget, Readable};
-pub use ready_set::{Bell, PartitionKey, Rung};
-pub use role::{InSyncWish, WishAnswer};
-pub use scrub::Unrecorded;
+pub use ready_set::{Notified, PartitionKey, ReadySet};
+pub use role::AlterIsrOutcome;
+pub use scrub::UnreportedSegments;
 pub use tail::{TailBatch, TailBudget};

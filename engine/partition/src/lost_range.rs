@@ -21,53 +21,57 @@ use crate::{Partition, Status};
 impl<R: Runtime> Partition<R> {
     /// Records the synced records that log recovery found missing. They are restored from other
     /// replicas; until then this replica does not lead if another can.
-    pub fn lacks(&self, report: &RecoveryReport) {
-        self.lock().note_lost(report);
+    pub fn record_loss(&self, report: &RecoveryReport) {
+        self.lock().record_loss(report);
     }
 
     /// Whether synced records are missing from the head of the log.
-    pub fn lacks_front(&self) -> bool {
+    pub fn has_lost_head(&self) -> bool {
         let state = self.lock();
         state.lost_from.is_some_and(|hole| hole < state.log.start())
     }
 
     /// The log end offset; `None` if the log is offline or has lost records.
-    pub fn whole_end(&self) -> Option<Offset> {
+    pub fn intact_end(&self) -> Option<Offset> {
         let state = self.lock();
-        (state.status == Status::Online && !state.lacks_any()).then(|| state.log.end())
+        (state.status == Status::Online && !state.has_lost_records()).then(|| state.log.end())
     }
 
     /// Queues the segment with the lost records for repair from another replica. Later records are
     /// kept, because the cluster may rely on this replica for them.
     ///
     /// If no segment covers the lost records, the head of the log is gone: see
-    /// [`Partition::begins_anew`].
-    pub(crate) fn fill_hole(&self, state: &mut State<R>) {
+    /// [`Partition::refetch_lost_head`].
+    pub(crate) fn repair_lost_range(&self, state: &mut State<R>) {
         let Some(hole) = state.lost_from else {
             return;
         };
         if matches!(state.role, Role::Leading(_)) {
             // No better replica is available, so this log is authoritative from now on.
             (state.lost_from, state.lost_end_from, state.end_before_loss) = (None, None, None);
-            state.log.settle_front();
+            state.log.accept_head_loss();
         }
-        self.suspect_place(state, hole);
+        self.suspect_offset(state, hole);
     }
 
     /// Handles a lost head of the log, given the leader's `log_start`. If the leader still has the
     /// lost records, truncates the whole log so that it is refetched, and returns `true`. Otherwise
     /// the follower is missing nothing there that the leader has.
-    pub(crate) fn begins_anew(self: &Arc<Self>, state: &mut State<R>, log_start: Offset) -> bool {
+    pub(crate) fn refetch_lost_head(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        log_start: Offset,
+    ) -> bool {
         let Some(hole) = state.lost_from.filter(|hole| *hole < state.log.start()) else {
             return false;
         };
         state.lost_from = None;
         if log_start >= state.log.start() {
-            state.log.settle_front();
+            state.log.accept_head_loss();
             state.lost_from = state.lost_end_from.take();
-            self.fill_hole(state);
+            self.repair_lost_range(state);
             // The leader counts this follower again once it reports its position.
-            state.bells.ring(self.key());
+            state.subscribers.notify(self.key());
             return false;
         }
         let had = state.log.end();
@@ -83,21 +87,21 @@ impl<R: Runtime> Partition<R> {
                     "partition {}: the disk lost synced records; refetching from offset {end}",
                     self.name()
                 ));
-                state.offsets.cut(state.log.start(), end);
-                state.marks.cut(end);
+                state.offsets.truncate(state.log.start(), end);
+                state.append_sizes.truncate(end);
                 self.start_sync(state);
-                state.bells.ring(self.key());
+                state.subscribers.notify(self.key());
             }
             Err(error) => {
                 state.lost_from = Some(hole);
-                self.not_cut(state, &error);
+                self.truncation_failed(state, &error);
             }
         }
         true
     }
 
     /// Records that segment `no` is intact: it passed verification or was repaired.
-    pub fn is_whole(&self, no: SegmentNo) {
+    pub fn segment_verified(&self, no: SegmentNo) {
         let range = self.sealed_range(no);
         let mut state = self.lock();
         state.log.segment_verified(no);
@@ -109,14 +113,14 @@ impl<R: Runtime> Partition<R> {
 
 impl<R: Runtime> State<R> {
     /// Records the losses in `report`, keeping the known ones if it has none.
-    pub(crate) fn note_lost(&mut self, report: &RecoveryReport) {
+    pub(crate) fn record_loss(&mut self, report: &RecoveryReport) {
         let from = |range: Option<(Offset, Offset)>| range.map(|(from, _)| from);
         self.lost_from = from(report.missing).or(self.lost_from);
         self.lost_end_from = from(report.missing_end).or(self.lost_end_from);
     }
 
     /// Whether the disk lost records that have not been restored yet.
-    pub(crate) fn lacks_any(&self) -> bool {
+    pub(crate) fn has_lost_records(&self) -> bool {
         self.lost_from.is_some() || self.end_before_loss.is_some_and(|had| self.log.end() < had)
     }
 }

@@ -58,7 +58,7 @@ impl Offsets {
     }
 
     /// Sets the log range to `[start, end)` after a truncation, and clamps the watermarks to it.
-    pub fn cut(&mut self, start: Offset, end: Offset) {
+    pub fn truncate(&mut self, start: Offset, end: Offset) {
         self.start = start;
         self.end = end;
         self.high_watermark = self.high_watermark.clamp(start, end);
@@ -67,7 +67,7 @@ impl Offsets {
     }
 
     /// Advances the log start offset after a deletion, raising the watermarks to it if needed.
-    pub fn trimmed(&mut self, start: Offset) {
+    pub fn advance_start(&mut self, start: Offset) {
         assert!(
             start >= self.start,
             "the start moved from {} back to {start}",
@@ -125,7 +125,7 @@ mod tests {
     fn advancing_the_log_start_past_the_high_watermark_raises_it() {
         let mut offsets = Offsets::at(Offset(0), Offset(0));
         offsets.appended(Offset(10));
-        offsets.trimmed(Offset(6));
+        offsets.advance_start(Offset(6));
         assert_eq!(offsets.high_watermark, Offset(6));
         assert_eq!(offsets.last_stable, Offset(6));
     }

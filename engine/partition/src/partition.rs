@@ -11,10 +11,10 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::oneshot;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPartition};
 
-use crate::append_sizes::Marks;
-use crate::delayed_fetch::Waiters;
-use crate::read_replica::Referral;
-use crate::ready_set::{Bell, Bells};
+use crate::append_sizes::AppendSizes;
+use crate::delayed_fetch::DelayedFetches;
+use crate::read_replica::Redirect;
+use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
 use crate::tail::{TailBudget, TailCache};
 use crate::{AckError, Offsets};
@@ -34,10 +34,10 @@ pub struct PartitionConfig {
     /// The tail cache's memory budget, shared by all partitions of this broker.
     pub tails: Arc<TailBudget>,
     /// Notified when a sealed segment of this partition may be corrupt.
-    pub damage: Arc<Bell>,
+    pub corruption: Arc<ReadySet>,
     /// Set while the disk is too full to replicate records. The remaining space is reserved for
     /// metadata and deletions.
-    pub no_room: Arc<AtomicBool>,
+    pub disk_full: Arc<AtomicBool>,
     /// Whether the next startup may trust the page cache, which requires that no log sync has
     /// failed on this broker.
     pub page_cache: Arc<PageCacheTrust>,
@@ -84,25 +84,25 @@ pub(crate) struct State<R: Runtime> {
     pub(crate) offsets: Offsets,
     /// Delayed produces with acks=all, waiting for the high watermark. Sorted by end offset.
     pub(crate) acks: VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
-    /// The log end offset at the last call of [`Partition::let_go`].
-    pub(crate) end_at_let_go: Offset,
+    /// The log end offset at the last call of [`Partition::fail_delayed_produces`].
+    pub(crate) end_at_last_fail: Offset,
     /// The consumers most recently redirected to a preferred read replica.
-    pub(crate) referred: VecDeque<Referral>,
+    pub(crate) redirects: VecDeque<Redirect>,
     /// When this broker last became leader or advanced the log start offset.
-    pub(crate) trimmed_at: Duration,
-    /// [`Partition::let_go`] failed the delayed produces below this offset. New acks=all batches
+    pub(crate) start_advanced_at: Duration,
+    /// [`Partition::fail_delayed_produces`] failed the delayed produces below this offset. New acks=all batches
     /// are rejected until the high watermark reaches it.
     pub(crate) abandoned_below: Offset,
     /// Delayed produces with acks=1, waiting only for the local log.
     pub(crate) own_acks: VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
-    pub(crate) waiters: Waiters,
+    pub(crate) delayed_fetches: DelayedFetches,
     /// The ready sets to notify whenever this partition changes.
-    pub(crate) bells: Bells,
+    pub(crate) subscribers: Subscribers,
     /// Per follower, the offset being prefetched from disk and when the read began. The time is
     /// `None` once the records are in the page cache.
-    pub(crate) fetched: BTreeMap<BrokerId, (Offset, Option<Duration>)>,
+    pub(crate) prefetches: BTreeMap<BrokerId, (Offset, Option<Duration>)>,
     /// The log start offset that each follower last reported.
-    pub(crate) starts: BTreeMap<BrokerId, Offset>,
+    pub(crate) follower_starts: BTreeMap<BrokerId, Offset>,
     pub(crate) tail: TailCache,
     /// Whether the sync task is running. It exits when nothing is left to sync.
     pub(crate) syncing: bool,
@@ -111,9 +111,9 @@ pub(crate) struct State<R: Runtime> {
     /// When `disk_stall` first found the disk slow.
     pub(crate) hang_seen: Option<Duration>,
     /// When a disk failure was last logged.
-    pub(crate) failure_said: Option<Duration>,
+    pub(crate) failure_logged_at: Option<Duration>,
     /// Whether logging of the last failure was suppressed because it closely followed another.
-    pub(crate) is_failure_unsaid: bool,
+    pub(crate) is_failure_suppressed: bool,
     /// Callers waiting for the sync task to exit.
     pub(crate) sync_waiters: Vec<oneshot::Sender<()>>,
     /// Recovered records must be synced up to this offset before any read is served. A previous
@@ -130,11 +130,11 @@ pub(crate) struct State<R: Runtime> {
     pub(crate) appended_bytes: u64,
     /// How many of these bytes are committed.
     pub(crate) committed_bytes: u64,
-    pub(crate) marks: Marks,
+    pub(crate) append_sizes: AppendSizes,
     /// Whether a read found corruption in the active segment.
-    pub(crate) is_damaged_at_end: bool,
+    pub(crate) is_active_segment_corrupt: bool,
     /// The offset of the last failed read for a follower, so that each such offset is logged once.
-    pub(crate) said_unreadable: Option<Offset>,
+    pub(crate) unreadable_at: Option<Offset>,
     /// Sealed segments that may be corrupt, queued for the broker's repair task.
     pub(crate) suspects: BTreeSet<SegmentNo>,
     /// Segments whose header was unreadable when the log was opened. The next
@@ -150,7 +150,7 @@ impl<R: Runtime> fmt::Debug for Partition<R> {
 
 impl<R: Runtime> Partition<R> {
     /// Creates the replica of broker `me` on top of `log`. No request is served until
-    /// [`Partition::assume`] assigns a role. With `durability=fsync`, records that recovery could
+    /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that recovery could
     /// not prove durable are committed only after another sync: call [`Partition::sync_now`].
     pub fn new(
         me: BrokerId,
@@ -174,23 +174,23 @@ impl<R: Runtime> Partition<R> {
             is_in_sync: false,
             offsets,
             acks: VecDeque::new(),
-            end_at_let_go: Offset::ZERO,
-            referred: VecDeque::new(),
-            trimmed_at: Duration::ZERO,
+            end_at_last_fail: Offset::ZERO,
+            redirects: VecDeque::new(),
+            start_advanced_at: Duration::ZERO,
             abandoned_below: Offset::ZERO,
             own_acks: VecDeque::new(),
-            waiters: Waiters::default(),
-            bells: Bells::default(),
-            starts: BTreeMap::new(),
-            fetched: BTreeMap::new(),
+            delayed_fetches: DelayedFetches::default(),
+            subscribers: Subscribers::default(),
+            follower_starts: BTreeMap::new(),
+            prefetches: BTreeMap::new(),
             tail: TailCache::new(&config.tails),
             syncing: false,
             sync_began: None,
-            failure_said: None,
-            is_failure_unsaid: false,
+            failure_logged_at: None,
+            is_failure_suppressed: false,
             hang_seen: None,
-            is_damaged_at_end: false,
-            said_unreadable: None,
+            is_active_segment_corrupt: false,
+            unreadable_at: None,
             sync_waiters: Vec::new(),
             unsynced_recovery_end: None,
             lost_from: None,
@@ -198,7 +198,7 @@ impl<R: Runtime> Partition<R> {
             end_before_loss: None,
             appended_bytes: 0,
             committed_bytes: 0,
-            marks: Marks::default(),
+            append_sizes: AppendSizes::default(),
             suspects: BTreeSet::new(),
             broken,
             config,
@@ -243,7 +243,7 @@ impl<R: Runtime> Partition<R> {
     /// The number of delayed fetches and delayed produces on this partition.
     pub fn waiter_count(&self) -> usize {
         let state = self.lock();
-        state.waiters.len() + state.acks.len() + state.own_acks.len()
+        state.delayed_fetches.len() + state.acks.len() + state.own_acks.len()
     }
 
     /// Runs `look` on the log under the partition lock, for example to describe or checkpoint it.
@@ -261,17 +261,17 @@ impl<R: Runtime> Partition<R> {
             // Records acknowledged under `durability=replicated` must now be fsynced.
             self.start_sync(&mut state);
         }
-        self.advance(&mut state);
+        self.advance_high_watermark(&mut state);
     }
 
     /// Marks the partition deleted, wakes its delayed fetches and fails its delayed produces.
     pub fn delete(&self) {
         let mut state = self.lock();
         state.status = Status::Deleted;
-        state.waiters.wake();
+        state.delayed_fetches.wake();
         state.fail_acks(&AckError::Deleted);
         state.tail.clear();
-        state.bells.ring(self.key());
+        state.subscribers.notify(self.key());
     }
 
     /// Syncs and closes the log for a clean shutdown. Later appends and replication are rejected,
@@ -289,7 +289,7 @@ impl<R: Runtime> Partition<R> {
         self.sync_now().await;
         let state = self.lock();
         let mut checkpoint = state.log.checkpoint();
-        checkpoint.clean &= !state.lacks_any();
+        checkpoint.clean &= !state.has_lost_records();
         checkpoint
     }
 

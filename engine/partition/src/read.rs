@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use highwater_log::{EpochEnd, FoundSlice, ReadError};
-use highwater_replication::Leadership;
+use highwater_log::{ReadError, UnverifiedSlice};
+use highwater_replication::LeaderState;
 use highwater_runtime::{DiskError, Runtime};
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset};
 
 use crate::partition::State;
 use crate::role::Role;
 use crate::tail::TailBatch;
-use crate::{OffsetError, Offsets, Partition, Status, Waiter};
+use crate::{DelayedFetch, OffsetError, Offsets, Partition, Status};
 
 /// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,16 +147,16 @@ impl<R: Runtime> Partition<R> {
             self.runtime.mark("fetch.out-of-range-at-follower");
             return Err(OffsetError::NotLeader);
         }
-        let follows_until = state.trimmed_at + 2 * state.config.lag_max;
+        let follows_until = state.start_advanced_at + 2 * state.config.lag_max;
         if from < offsets.start
             && self.runtime.mono() < follows_until
-            && state.may_keep(from, self.me.0)
+            && state.follower_may_have(from, self.me.0)
         {
             // The next leader may still have these records. A client that gets OFFSET_OUT_OF_RANGE
             // resets its position, and would skip them or read others twice. After the time limit,
             // a replica that has not applied the deletion is assumed to be out of space or down.
             self.runtime.mark("fetch.deletion-unreplicated");
-            return Err(OffsetError::DeletedHere(offsets));
+            return Err(OffsetError::DeletedOnLeaderOnly(offsets));
         }
         if is_outside {
             let Offsets { start, end, .. } = offsets;
@@ -190,8 +190,8 @@ impl<R: Runtime> Partition<R> {
         let found = state.log.find(from, limit, max_bytes, at_least_one);
         // Bytes that this process has not verified yet are verified outside the lock.
         drop(state);
-        let checked = found.and_then(FoundSlice::checked);
-        let bytes = checked.map_err(|error| self.unreadable(error))?.bytes;
+        let checked = found.and_then(UnverifiedSlice::verify);
+        let bytes = checked.map_err(|error| self.on_read_error(error))?.bytes;
         Ok(Lookup::Done(Readable::Stored { bytes, offsets }))
     }
 
@@ -200,7 +200,7 @@ impl<R: Runtime> Partition<R> {
     ///
     /// # Errors
     /// [`OffsetError`].
-    pub async fn read_patiently(
+    pub async fn read_with_prefetch(
         &self,
         from: Offset,
         budget: ReadBudget,
@@ -225,7 +225,7 @@ impl<R: Runtime> Partition<R> {
         let state = self.lock();
         let offsets = state.readable(fence, false)?;
         if state.may_lack_commits() {
-            return Err(OffsetError::Unproven(offsets));
+            return Err(OffsetError::HighWatermarkUnknown(offsets));
         }
         Ok((offsets, state.epoch))
     }
@@ -252,7 +252,7 @@ impl<R: Runtime> Partition<R> {
         let limit = isolation.limit(&state.readable(fence, false)?);
         let found = state.log.offset_for_time(timestamp, limit);
         drop(state);
-        let found = found.map_err(|error| self.unreadable(error))?;
+        let found = found.map_err(|error| self.on_read_error(error))?;
         self.runtime.mark("offsets.by-time");
         Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
             offset,
@@ -274,7 +274,7 @@ impl<R: Runtime> Partition<R> {
         let limit = isolation.limit(&state.readable(fence, false)?);
         let found = state.log.max_timestamp(limit);
         drop(state);
-        let found = found.map_err(|error| self.unreadable(error))?;
+        let found = found.map_err(|error| self.on_read_error(error))?;
         Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
             offset,
             timestamp,
@@ -312,7 +312,7 @@ impl<R: Runtime> Partition<R> {
     /// returned guard unregisters it.
     pub fn park(
         self: &Arc<Self>,
-        waiter: &Arc<Waiter>,
+        waiter: &Arc<DelayedFetch>,
         isolation: Isolation,
         seen: Offset,
     ) -> Parked<R> {
@@ -321,7 +321,7 @@ impl<R: Runtime> Partition<R> {
         if state.status == Status::Deleted || isolation.limit(&state.offsets) != seen {
             waiter.wake();
         }
-        let id = state.waiters.park(waiter);
+        let id = state.delayed_fetches.park(waiter);
         Parked {
             partition: Arc::clone(self),
             id,
@@ -338,7 +338,7 @@ pub struct Parked<R: Runtime> {
 
 impl<R: Runtime> Drop for Parked<R> {
     fn drop(&mut self) {
-        self.partition.lock().waiters.leave(self.id);
+        self.partition.lock().delayed_fetches.remove(self.id);
     }
 }
 
@@ -347,7 +347,8 @@ impl<R: Runtime> State<R> {
     /// previous leader may have committed more (KIP-207; kafka rule 99).
     pub(crate) fn may_lack_commits(&self) -> bool {
         let committed = self.offsets.high_watermark;
-        let lacks = |led: &Leadership| !led.is_alone() && committed < led.started_at();
+        let lacks =
+            |led: &LeaderState| !led.is_sole_replica() && committed < led.epoch_start_offset();
         matches!(&self.role, Role::Leading(leadership) if lacks(leadership))
     }
 
@@ -375,7 +376,7 @@ impl<R: Runtime> State<R> {
         match &self.status {
             Status::Online | Status::Offline(_) => match self.unsynced_recovery_end {
                 None => Ok(self.offsets),
-                Some(_) => Err(OffsetError::Unproven(self.offsets)),
+                Some(_) => Err(OffsetError::HighWatermarkUnknown(self.offsets)),
             },
             Status::Deleted => Err(OffsetError::Deleted),
         }

@@ -11,14 +11,14 @@ use crate::{EpochFence, Partition};
 
 /// How long the leader remembers a redirect. A consumer that comes back without having made
 /// progress is served by the leader for this long.
-const REFERRED: Duration = Duration::from_secs(30);
+const REDIRECT_TTL: Duration = Duration::from_secs(30);
 
 /// The maximum number of redirects remembered.
-const REFERRED_MAX: usize = 64;
+const REDIRECTS_MAX: usize = 64;
 
 /// A consumer that was redirected to a preferred read replica.
 #[derive(Debug)]
-pub(crate) struct Referral {
+pub(crate) struct Redirect {
     /// The consumer's socket address.
     reader: SocketAddr,
     /// Its fetch offset.
@@ -32,7 +32,7 @@ impl<R: Runtime> Partition<R> {
     /// Returns an ISR member among `near` that can serve offset `from`. Returns `None` if there is
     /// none, if this broker is not the leader, or if `reader` was redirected before and came back
     /// with the same offset, in which case the leader must serve it. Source: KIP-392.
-    pub fn replica_near(
+    pub fn preferred_read_replica(
         &self,
         reader: SocketAddr,
         from: Offset,
@@ -50,18 +50,18 @@ impl<R: Runtime> Partition<R> {
         let Role::Leading(leadership) = &state.role else {
             return None;
         };
-        let in_sync = &leadership.shape().in_sync;
+        let in_sync = &leadership.isr_state().in_sync;
         let has = |broker: &&BrokerId| {
-            let start = state.starts.get(*broker);
-            let reached = leadership.reached(**broker);
+            let start = state.follower_starts.get(*broker);
+            let reached = leadership.follower_offsets(**broker);
             in_sync.contains(*broker)
                 && start.is_some_and(|start| *start <= from)
                 && reached.is_some_and(|reached| reached.end >= from)
         };
         let replica = near.iter().find(has).copied()?;
         let now = self.runtime.mono();
-        state.referred.retain(|one| now < one.at + REFERRED);
-        let mut known = state.referred.iter_mut();
+        state.redirects.retain(|one| now < one.at + REDIRECT_TTL);
+        let mut known = state.redirects.iter_mut();
         if let Some(known) = known.find(|one| one.reader == reader) {
             if known.came_back {
                 return None;
@@ -76,10 +76,10 @@ impl<R: Runtime> Partition<R> {
             known.from = from;
             return Some(replica);
         }
-        if state.referred.len() >= REFERRED_MAX {
-            state.referred.pop_front();
+        if state.redirects.len() >= REDIRECTS_MAX {
+            state.redirects.pop_front();
         }
-        state.referred.push_back(Referral {
+        state.redirects.push_back(Redirect {
             reader,
             from,
             at: now,

@@ -14,17 +14,17 @@ pub type PartitionKey = (TopicId, u32);
 
 /// A set of partitions that have changed, with a waker for the task that consumes them.
 #[derive(Debug, Default)]
-pub struct Bell {
+pub struct ReadySet {
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    rung: BTreeSet<PartitionKey>,
+    ready: BTreeSet<PartitionKey>,
     waker: Option<Waker>,
 }
 
-impl Bell {
+impl ReadySet {
     /// Creates an empty set.
     #[must_use]
     pub fn new() -> Arc<Self> {
@@ -32,9 +32,9 @@ impl Bell {
     }
 
     /// Marks `partition` as ready and wakes the waiting task.
-    pub fn ring(&self, partition: PartitionKey) {
-        let mut inner = self.inner.lock().expect("no panic holds this lock");
-        inner.rung.insert(partition);
+    pub fn notify(&self, partition: PartitionKey) {
+        let mut inner = self.inner.lock().expect("the lock is not poisoned");
+        inner.ready.insert(partition);
         let waker = inner.waker.take();
         drop(inner);
         if let Some(waker) = waker {
@@ -45,30 +45,34 @@ impl Bell {
     /// Removes and returns all ready partitions.
     #[must_use]
     pub fn take(&self) -> BTreeSet<PartitionKey> {
-        std::mem::take(&mut self.inner.lock().expect("no panic holds this lock").rung)
+        std::mem::take(&mut self.inner.lock().expect("the lock is not poisoned").ready)
     }
 
     /// Returns a future that completes when the set is not empty.
     #[must_use]
-    pub fn rung(self: &Arc<Self>) -> Rung {
-        Rung {
-            bell: Arc::clone(self),
+    pub fn notified(self: &Arc<Self>) -> Notified {
+        Notified {
+            ready_set: Arc::clone(self),
         }
     }
 }
 
-/// The future returned by [`Bell::rung`].
+/// The future returned by [`ReadySet::notified`].
 #[derive(Debug)]
-pub struct Rung {
-    bell: Arc<Bell>,
+pub struct Notified {
+    ready_set: Arc<ReadySet>,
 }
 
-impl Future for Rung {
+impl Future for Notified {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut inner = self.bell.inner.lock().expect("no panic holds this lock");
-        if !inner.rung.is_empty() {
+        let mut inner = self
+            .ready_set
+            .inner
+            .lock()
+            .expect("the lock is not poisoned");
+        if !inner.ready.is_empty() {
             return Poll::Ready(());
         }
         inner.waker = Some(cx.waker().clone());
@@ -79,22 +83,22 @@ impl Future for Rung {
 /// The ready sets subscribed to one partition. They are held weakly, so dropping one unsubscribes
 /// it.
 #[derive(Debug, Default)]
-pub(crate) struct Bells(Vec<Weak<Bell>>);
+pub(crate) struct Subscribers(Vec<Weak<ReadySet>>);
 
-impl Bells {
-    pub(crate) fn subscribe(&mut self, bell: &Arc<Bell>) -> bool {
-        let same = |hung: &Weak<Bell>| std::ptr::eq(hung.as_ptr(), Arc::as_ptr(bell));
+impl Subscribers {
+    pub(crate) fn subscribe(&mut self, ready_set: &Arc<ReadySet>) -> bool {
+        let same = |hung: &Weak<ReadySet>| std::ptr::eq(hung.as_ptr(), Arc::as_ptr(ready_set));
         let is_new = !self.0.iter().any(same);
         if is_new {
-            self.0.push(Arc::downgrade(bell));
+            self.0.push(Arc::downgrade(ready_set));
         }
         is_new
     }
 
-    pub(crate) fn ring(&mut self, partition: PartitionKey) {
-        self.0.retain(|bell| match bell.upgrade() {
-            Some(bell) => {
-                bell.ring(partition);
+    pub(crate) fn notify(&mut self, partition: PartitionKey) {
+        self.0.retain(|ready_set| match ready_set.upgrade() {
+            Some(ready_set) => {
+                ready_set.notify(partition);
                 true
             }
             None => false,

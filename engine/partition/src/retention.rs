@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_log::Retained;
+use highwater_log::RetentionOutcome;
 use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
@@ -15,7 +15,7 @@ impl<R: Runtime> Partition<R> {
     pub fn release_tail(&self) {
         let mut state = self.lock();
         state.tail.release_idle();
-        state.log.forget_checks();
+        state.log.reset_verified();
     }
 
     /// Rolls the leader's active segment if it is due, or if it is corrupt, since only sealed
@@ -30,13 +30,14 @@ impl<R: Runtime> Partition<R> {
             // Followers roll at the same offsets as the leader.
             return;
         }
-        let damaged = std::mem::take(&mut state.is_damaged_at_end) && state.has_others();
+        let damaged =
+            std::mem::take(&mut state.is_active_segment_corrupt) && state.has_other_replicas();
         if damaged {
-            let no = state.log.segment_place().no;
+            let no = state.log.active_segment().no;
             if state.log.roll(now_ms).is_ok_and(|rolled| rolled) {
                 self.suspect(&mut state, no);
                 self.start_sync(&mut state);
-                state.bells.ring(self.key());
+                state.subscribers.notify(self.key());
             }
         }
         if state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
@@ -48,7 +49,7 @@ impl<R: Runtime> Partition<R> {
             Some(failure) => self.disk_failed(&mut state, failure),
             None if rolled.is_ok_and(|rolled| rolled) => {
                 self.start_sync(&mut state);
-                state.bells.ring(self.key());
+                state.subscribers.notify(self.key());
             }
             None => {}
         }
@@ -56,7 +57,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Rolls by time, applies retention and expires idle producers. Called by the broker's
     /// scheduler.
-    pub fn sweep(self: &Arc<Self>, now_ms: i64) {
+    pub fn apply_retention(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.lock();
         if state.status != Status::Online {
             return;
@@ -69,7 +70,7 @@ impl<R: Runtime> Partition<R> {
             let due = state.log.due_below_start(now_ms);
             if due.is_some_and(|due_ms| due_ms <= now_ms) {
                 let limit = state.offsets.high_watermark;
-                state.log.retain_below_start(limit, now_ms);
+                state.log.delete_segments_below_start(limit, now_ms);
                 state.log.release_idle();
             }
             match state.log.failure().cloned() {
@@ -88,18 +89,18 @@ impl<R: Runtime> Partition<R> {
         };
         // On a full disk the segment stays active. The retention below may free space.
         let _ = state.log.roll_if_idle(now_ms);
-        let retained = state.log.retain(limit, now_ms);
+        let retained = state.log.apply_retention(limit, now_ms);
         state.log.release_idle();
         let start = state.log.start();
-        if let Some(what) = told(&retained, start) {
+        if let Some(what) = retention_message(&retained, start) {
             self.runtime.log(format_args!("{}: {what}", self.name()));
         }
         if start > state.offsets.start {
             self.runtime.mark("retention.deleted");
-            state.offsets.trimmed(start);
-            state.trimmed_at = self.runtime.mono();
+            state.offsets.advance_start(start);
+            state.start_advanced_at = self.runtime.mono();
             state.tail.trim(start);
-            state.bells.ring(self.key());
+            state.subscribers.notify(self.key());
         }
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(&mut state, failure),
@@ -110,8 +111,8 @@ impl<R: Runtime> Partition<R> {
 
 /// The log message for segments deleted by a retention setting. Segments removed as a result of
 /// DeleteRecords are not mentioned.
-fn told(retained: &Retained, start: Offset) -> Option<String> {
-    let Retained {
+fn retention_message(retained: &RetentionOutcome, start: Offset) -> Option<String> {
+    let RetentionOutcome {
         by_time, by_size, ..
     } = *retained;
     let why = match (by_time, by_size) {
@@ -134,13 +135,13 @@ mod tests {
     #[test]
     fn only_segments_deleted_by_retention_are_logged() {
         let text = |segments, by_time, by_size| {
-            let retained = Retained {
+            let retained = RetentionOutcome {
                 segments,
                 by_time,
                 by_size,
-                ..Retained::default()
+                ..RetentionOutcome::default()
             };
-            told(&retained, Offset(7))
+            retention_message(&retained, Offset(7))
         };
         assert_eq!(text(2, 0, 0), None);
         assert_eq!(

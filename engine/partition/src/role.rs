@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::PartitionState;
-use highwater_replication::{Leadership, Reached, Shape};
+use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
 use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, TopicId};
 
 use crate::partition::State;
 use crate::{AckError, Partition, Status};
@@ -26,7 +26,7 @@ pub(crate) enum Role {
     /// No partition state has been applied yet.
     Idle,
     /// This broker is the leader: it accepts appends and advances the high watermark.
-    Leading(Leadership),
+    Leading(LeaderState),
     /// The metadata names this broker as leader, but it has resigned for this epoch, for example
     /// because its disk failed or lost records that other replicas may have. Only a newer leader
     /// epoch ends this state.
@@ -41,31 +41,16 @@ pub(crate) enum Role {
     Following(Option<BrokerId>),
 }
 
-/// An AlterIsr request for one partition: the leader proposes a new ISR, or resigns.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InSyncWish {
-    /// The topic id.
-    pub topic: TopicId,
-    /// The partition index.
-    pub partition: u32,
-    /// The sender's leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that the change is based on.
-    pub partition_epoch: u32,
-    /// The proposed ISR, each member with the incarnation in which it caught up. Empty to resign.
-    pub in_sync: Vec<(BrokerId, u64)>,
-}
-
-/// The outcome of sending an [`InSyncWish`] to the controller.
+/// The outcome of sending an [`IsrChange`] to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WishAnswer {
+pub enum AlterIsrOutcome {
     /// The change was committed, or rejected because the metadata had changed. Either way, a
     /// metadata update will follow with the current ISR.
-    Heard,
+    AwaitMetadata,
     /// The controller rejected the change because a proposed member may not join the ISR now.
-    Refused,
+    Rejected,
     /// No response arrived. The controller may have committed the change.
-    Unanswered,
+    NoResponse,
 }
 
 /// How long a resigned leader waits for a metadata update before it resends its resignation.
@@ -81,7 +66,7 @@ const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
 impl<R: Runtime> Partition<R> {
     /// Applies the partition state `wanted` from the metadata, becoming leader or follower as
     /// needed. A state with an older leader epoch is ignored.
-    pub fn assume(self: &Arc<Self>, wanted: &PartitionState) {
+    pub fn apply_partition_state(self: &Arc<Self>, wanted: &PartitionState) {
         let mut state = self.lock();
         if state.status == Status::Deleted {
             return;
@@ -101,10 +86,10 @@ impl<R: Runtime> Partition<R> {
         }
         match &mut state.role {
             Role::Leading(leadership) if same_epoch => {
-                let before = leadership.shape().in_sync.clone();
-                leadership.reshaped(self.shape(wanted));
-                self.mark_members(&before, &leadership.shape().in_sync);
-                self.advance(&mut state);
+                let before = leadership.isr_state().in_sync.clone();
+                leadership.update_isr_state(self.isr_state(wanted));
+                self.mark_isr_change(&before, &leadership.isr_state().in_sync);
+                self.advance_high_watermark(&mut state);
             }
             Role::Resigned {
                 partition_epoch, ..
@@ -113,11 +98,11 @@ impl<R: Runtime> Partition<R> {
             _ if leads => self.become_leader(&mut state, wanted),
             _ => self.become_follower(&mut state, wanted),
         }
-        state.bells.ring(self.key());
+        state.subscribers.notify(self.key());
     }
 
     /// Records a coverage mark when the ISR shrinks or expands while this broker is the leader.
-    fn mark_members(&self, before: &[BrokerId], now: &[BrokerId]) {
+    fn mark_isr_change(&self, before: &[BrokerId], now: &[BrokerId]) {
         let lacks = |one: &[BrokerId], other: &[BrokerId]| other.iter().any(|id| !one.contains(id));
         if lacks(now, before) {
             self.runtime.mark("isr.shrunk");
@@ -159,16 +144,16 @@ impl<R: Runtime> Partition<R> {
         state.epoch = epoch;
         state.abandoned_below = Offset::ZERO;
         // Log start offsets reported in an earlier epoch may be stale.
-        state.starts.clear();
-        state.trimmed_at = self.runtime.mono();
+        state.follower_starts.clear();
+        state.start_advanced_at = self.runtime.mono();
         let had_resigned = matches!(state.role, Role::Resigned { .. });
         let now = self.runtime.mono();
         let began_at = match self.runtime.buggify("bug.isr-expands-too-early") {
             true => Offset::ZERO,
             false => end,
         };
-        let leadership = Leadership::new(self.me, self.shape(wanted), began_at, now);
-        if leadership.is_alone() {
+        let leadership = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
+        if leadership.is_sole_replica() {
             let committed = match state.config.fsync {
                 true => state.log.synced().max(state.log.start()),
                 false => end,
@@ -202,7 +187,7 @@ impl<R: Runtime> Partition<R> {
                 false => now,
             };
             self.resign(state, ask_at);
-        } else if state.lacks_any()
+        } else if state.has_lost_records()
             && wanted.in_sync.len() + wanted.eligible.len() > 1
             && (!had_resigned || !state.config.fsync)
         {
@@ -213,21 +198,21 @@ impl<R: Runtime> Partition<R> {
             // controller does not re-elect such a broker while another ISR or ELR member may
             // return.
             self.resign(state, now);
-        } else if state.lacks_any() && !state.config.fsync {
-            self.tell_memory_lost(state, end);
+        } else if state.has_lost_records() && !state.config.fsync {
+            self.report_unsynced_loss(state, end);
         }
-        self.fill_hole(state);
+        self.repair_lost_range(state);
         state.tail.clear();
-        state.waiters.wake();
+        state.delayed_fetches.wake();
         if state.status == Status::Online {
             self.start_sync(state);
         }
-        self.advance(state);
+        self.advance_high_watermark(state);
     }
 
     /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
     /// their producers continue with their next sequence number (kafka rule 77).
-    pub(crate) fn tell_memory_lost(&self, state: &mut State<R>, end: Offset) {
+    pub(crate) fn report_unsynced_loss(&self, state: &mut State<R>, end: Offset) {
         state.log.expect_old_producers(ProducerId(i64::MAX));
         self.runtime.log(format_args!(
             "partition {}: lost records from offset {end} on that were acknowledged from memory",
@@ -244,29 +229,29 @@ impl<R: Runtime> Partition<R> {
         state.unsynced_recovery_end = None;
         state.tail.clear();
         state.fail_acks(&AckError::NotLeader);
-        state.waiters.wake();
-        self.fill_hole(state);
+        state.delayed_fetches.wake();
+        self.repair_lost_range(state);
         if self.runtime.buggify("bug.truncates-to-high-watermark") {
             let to = state.offsets.high_watermark;
-            self.cut(state, to);
+            self.truncate(state, to);
         }
     }
 
     /// Resigns leadership, unless this is the only replica. Other replicas may have records that
     /// this disk lost, and the leader must not write different records at those offsets. From
-    /// `ask_at` on, [`Partition::wish`] asks the controller to elect another leader.
+    /// `ask_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
     pub(crate) fn resign(&self, state: &mut State<R>, ask_at: Duration) {
         if let Role::Leading(leadership) = &state.role
-            && !leadership.is_alone()
+            && !leadership.is_sole_replica()
         {
             self.runtime.mark("partition.resigned");
             state.role = Role::Resigned {
-                partition_epoch: leadership.shape().epoch,
+                partition_epoch: leadership.isr_state().epoch,
                 ask_at,
             };
             // The batches will be committed if the next leader has them. Producers retry there.
             state.fail_acks(&AckError::NotLeader);
-            state.bells.ring(self.key());
+            state.subscribers.notify(self.key());
         }
     }
 
@@ -276,14 +261,14 @@ impl<R: Runtime> Partition<R> {
         let mut state = self.lock();
         if state.epoch == epoch {
             self.resign(&mut state, Duration::MAX);
-            state.waiters.wake();
+            state.delayed_fetches.wake();
         }
     }
 
     /// Returns the ISR change or resignation to send to the controller now; `None` if there is none
     /// or a request is in flight. `may_join` returns whether the controller would let a replica
     /// join the ISR.
-    pub fn wish(&self, may_join: impl Fn(BrokerId) -> bool) -> Option<InSyncWish> {
+    pub fn next_isr_change(&self, may_join: impl Fn(BrokerId) -> bool) -> Option<IsrChange> {
         let mut state = self.lock();
         let (now, by_sync) = (self.runtime.mono(), state.config.fsync);
         match state.disk_stall(now) {
@@ -296,22 +281,22 @@ impl<R: Runtime> Partition<R> {
             Some(false) if by_sync => return None,
             _ => {}
         }
-        let own = state.reached();
+        let own = state.local_offsets();
         if own.end > state.offsets.high_watermark {
             // A follower that is about to join the ISR holds back the high watermark. If it has
             // stopped fetching, only this periodic call notices.
-            self.advance(&mut state);
+            self.advance_high_watermark(&mut state);
         }
         let (high_watermark, lag_max) = (state.offsets.high_watermark, state.config.lag_max);
         let leader_epoch = state.epoch;
         let (partition_epoch, in_sync) = match &mut state.role {
             Role::Leading(leadership) => {
                 let lag = (lag_max, now);
-                let wanted = leadership.wanted(own, high_watermark, by_sync, lag, may_join)?;
+                let wanted = leadership.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
                 if self.runtime.buggify("bug.pending-isr-ignored") {
-                    leadership.refused(now);
+                    leadership.on_rejected(now);
                 }
-                (leadership.shape().epoch, wanted)
+                (leadership.isr_state().epoch, wanted)
             }
             Role::Resigned {
                 partition_epoch,
@@ -325,7 +310,7 @@ impl<R: Runtime> Partition<R> {
             }
             Role::Idle | Role::Following(_) => return None,
         };
-        Some(InSyncWish {
+        Some(IsrChange {
             topic: self.topic_id(),
             partition: self.name().partition,
             leader_epoch,
@@ -335,7 +320,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Handles the outcome of the last AlterIsr request sent in leader epoch `epoch`.
-    pub fn answered(&self, epoch: LeaderEpoch, answer: WishAnswer) {
+    pub fn on_alter_isr_outcome(&self, epoch: LeaderEpoch, answer: AlterIsrOutcome) {
         let mut state = self.lock();
         let now = self.runtime.mono();
         if state.epoch != epoch {
@@ -343,28 +328,30 @@ impl<R: Runtime> Partition<R> {
         }
         if let Role::Leading(leadership) = &mut state.role {
             match answer {
-                WishAnswer::Heard => {}
-                WishAnswer::Refused => leadership.refused(now),
+                AlterIsrOutcome::AwaitMetadata => {}
+                AlterIsrOutcome::Rejected => leadership.on_rejected(now),
                 // Planted bug: a missing response is treated as a rejection, although the
                 // controller may have committed the change.
-                WishAnswer::Unanswered if self.runtime.buggify("bug.timeout-means-rejected") => {
-                    leadership.refused(now);
+                AlterIsrOutcome::NoResponse
+                    if self.runtime.buggify("bug.timeout-means-rejected") =>
+                {
+                    leadership.on_rejected(now);
                 }
-                WishAnswer::Unanswered => leadership.unanswered(now),
+                AlterIsrOutcome::NoResponse => leadership.on_no_response(now),
             }
         }
         // A rejected member no longer holds back the high watermark.
-        self.advance(&mut state);
+        self.advance_high_watermark(&mut state);
     }
 
     /// Discards the follower state of `broker`, which was fenced or has restarted.
     pub fn forget_replica(&self, broker: BrokerId) {
         let mut state = self.lock();
         if let Role::Leading(leadership) = &mut state.role
-            && !leadership.is_alone()
+            && !leadership.is_sole_replica()
         {
-            leadership.forget(broker);
-            self.advance(&mut state);
+            leadership.remove_follower(broker);
+            self.advance_high_watermark(&mut state);
         }
     }
 
@@ -374,27 +361,27 @@ impl<R: Runtime> Partition<R> {
     ///
     /// The batches stay in the log and are committed if the followers resume fetching. Until then,
     /// new acks=all batches are rejected immediately.
-    pub fn let_go(&self) {
+    pub fn fail_delayed_produces(&self) {
         let mut state = self.lock();
         let end = state.log.end();
-        let end_at_let_go = std::mem::replace(&mut state.end_at_let_go, end);
+        let end_at_let_go = std::mem::replace(&mut state.end_at_last_fail, end);
         while let Some((end, ack)) = state.acks.pop_front_if(|(end, _)| *end <= end_at_let_go) {
             self.runtime.mark("produce.delayed-failed");
             state.abandoned_below = state.abandoned_below.max(end);
             // The receiver is gone if the producer disconnected.
-            let _ = ack.send(Err(AckError::CutOff));
+            let _ = ack.send(Err(AckError::Isolated));
         }
     }
 
     /// Whether the partition has replicas on other brokers.
-    pub fn has_others(&self) -> bool {
-        self.lock().has_others()
+    pub fn has_other_replicas(&self) -> bool {
+        self.lock().has_other_replicas()
     }
 
     /// Whether another ISR member could lead instead of this broker. Always true on a follower.
-    pub fn has_heirs(&self) -> bool {
+    pub fn has_other_isr_members(&self) -> bool {
         match &self.lock().role {
-            Role::Leading(leadership) => leadership.shape().in_sync.len() > 1,
+            Role::Leading(leadership) => leadership.isr_state().in_sync.len() > 1,
             Role::Following(_) => true,
             Role::Idle | Role::Resigned { .. } => false,
         }
@@ -402,7 +389,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Runs `look` on the leader state under the partition lock; `None` if this broker is not the
     /// leader.
-    pub fn with_leadership<T>(&self, look: impl FnOnce(&Leadership) -> T) -> Option<T> {
+    pub fn with_leader_state<T>(&self, look: impl FnOnce(&LeaderState) -> T) -> Option<T> {
         match &self.lock().role {
             Role::Leading(leadership) => Some(look(leadership)),
             Role::Idle | Role::Resigned { .. } | Role::Following(_) => None,
@@ -416,7 +403,7 @@ impl<R: Runtime> Partition<R> {
 
     /// The leader that this broker fetches from, and its epoch; `None` if this broker is not a
     /// follower or there is no leader.
-    pub fn follows(&self) -> Option<(BrokerId, LeaderEpoch)> {
+    pub fn followed_leader(&self) -> Option<(BrokerId, LeaderEpoch)> {
         let state = self.lock();
         match state.role {
             Role::Following(Some(leader)) => Some((leader, state.epoch)),
@@ -424,16 +411,16 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    fn shape(&self, state: &PartitionState) -> Shape {
+    fn isr_state(&self, state: &PartitionState) -> IsrState {
         // Planted bug: hides the ELR, which keeps the leader from committing while non-empty.
         let eligible = match self.runtime.buggify("bug.min-isr-ignored") {
             true => Vec::new(),
             false => state.eligible.clone(),
         };
-        Shape {
+        IsrState {
             epoch: state.partition_epoch,
             replicas: state.replicas.clone(),
-            replica_count_before_move: state.replica_count_before_move(),
+            original_replica_count: state.original_replica_count(),
             in_sync: state.in_sync.clone(),
             eligible,
         }
@@ -441,17 +428,17 @@ impl<R: Runtime> Partition<R> {
 
     /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
     /// Kafka: `maybeIncrementLeaderHW`.
-    pub(crate) fn advance(&self, state: &mut State<R>) {
+    pub(crate) fn advance_high_watermark(&self, state: &mut State<R>) {
         let Role::Leading(leadership) = &state.role else {
             return;
         };
         let (by_sync, min) = (state.config.fsync, state.config.min_in_sync);
-        let now = match leadership.is_alone() {
+        let now = match leadership.is_sole_replica() {
             // The clock matters only where replicas may lag.
             true => Duration::ZERO,
             false => self.runtime.mono(),
         };
-        let mut own = state.reached();
+        let mut own = state.local_offsets();
         if self.runtime.buggify("bug.unsynced-counted") {
             own.synced = own.end;
         }
@@ -463,7 +450,7 @@ impl<R: Runtime> Partition<R> {
         if self.runtime.buggify("bug.leader-commits-alone") {
             committed = Some(own.counted(by_sync));
         }
-        state.answer_own(own.counted(by_sync));
+        state.complete_own_acks(own.counted(by_sync));
         if let Some(committed) = committed {
             self.commit_to(state, committed);
         }
@@ -484,10 +471,13 @@ impl<R: Runtime> State<R> {
     /// is declared hung only if a second check, at least [`HANG_PAUSE`] after the first, agrees.
     fn disk_stall(&mut self, now: Duration) -> Option<bool> {
         let lag_max = self.config.lag_max;
-        let reads = self.fetched.values().filter_map(|(_, asked_at)| *asked_at);
+        let reads = self
+            .prefetches
+            .values()
+            .filter_map(|(_, asked_at)| *asked_at);
         let began = self.sync_began.into_iter().chain(reads).min();
-        let has_heir = |leadership: &Leadership| leadership.shape().in_sync.len() > 1;
-        let could_go = matches!(&self.role, Role::Leading(leadership) if has_heir(leadership));
+        let has_successor = |leadership: &LeaderState| leadership.isr_state().in_sync.len() > 1;
+        let could_go = matches!(&self.role, Role::Leading(leadership) if has_successor(leadership));
         let Some(began) = began.filter(|began| could_go && now >= *began + lag_max / 2) else {
             self.hang_seen = None;
             return None;
@@ -497,17 +487,17 @@ impl<R: Runtime> State<R> {
     }
 
     /// Whether the partition has replicas on other brokers.
-    pub(crate) fn has_others(&self) -> bool {
+    pub(crate) fn has_other_replicas(&self) -> bool {
         match &self.role {
-            Role::Leading(leadership) => !leadership.is_alone(),
+            Role::Leading(leadership) => !leadership.is_sole_replica(),
             Role::Following(_) | Role::Resigned { .. } => true,
             Role::Idle => false,
         }
     }
 
     /// The local log's start, end and synced offsets.
-    pub(crate) fn reached(&self) -> Reached {
-        Reached {
+    pub(crate) fn local_offsets(&self) -> ReplicaOffsets {
+        ReplicaOffsets {
             start: self.log.start(),
             end: self.log.end(),
             synced: self.log.synced(),
@@ -523,7 +513,7 @@ impl<R: Runtime> State<R> {
     }
 
     /// Completes the acks=1 delayed produces that end at or below `reached`.
-    fn answer_own(&mut self, reached: Offset) {
+    fn complete_own_acks(&mut self, reached: Offset) {
         while let Some((_, ack)) = self.own_acks.pop_front_if(|(end, _)| *end <= reached) {
             // The receiver is gone if the producer disconnected.
             let _ = ack.send(Ok(()));

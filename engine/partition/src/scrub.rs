@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_log::{ReadError, ReplaceError, Replaced, Replacement};
+use highwater_log::{ReadError, ReplaceError, Replacement, SyncedReplacement};
 use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
@@ -17,7 +17,7 @@ use crate::{OffsetError, Partition, Status};
 
 /// The changes to a leader's sealed segments that are not yet recorded in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unrecorded {
+pub struct UnreportedSegments {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The log start offset.
@@ -31,9 +31,10 @@ impl<R: Runtime> Partition<R> {
     /// returns what the leader must report. Returns `None` if nothing changed, this broker is not
     /// the leader, or there is no other replica. Uncommitted segments are omitted, because another
     /// leader may have different records there.
-    pub fn unrecorded(&self, known: &[SealedSegment]) -> Option<Unrecorded> {
+    pub fn unreported_segments(&self, known: &[SealedSegment]) -> Option<UnreportedSegments> {
         let state = self.lock();
-        let leads = matches!(&state.role, Role::Leading(leadership) if !leadership.is_alone());
+        let leads =
+            matches!(&state.role, Role::Leading(leadership) if !leadership.is_sole_replica());
         if !leads || state.status != Status::Online {
             return None;
         }
@@ -49,7 +50,7 @@ impl<R: Runtime> Partition<R> {
             .map(|(no, ..)| no)
             .collect();
         let was_deleted = known.first().is_some_and(|first| first.end <= start);
-        (was_deleted || !segments.is_empty()).then_some(Unrecorded {
+        (was_deleted || !segments.is_empty()).then_some(UnreportedSegments {
             epoch: state.epoch,
             start,
             segments,
@@ -71,10 +72,10 @@ impl<R: Runtime> Partition<R> {
     /// Queues the segment that contains offset `from` for verification, unless it is the active
     /// one.
     pub fn suspect_at(&self, from: Offset) {
-        self.suspect_place(&mut self.lock(), from);
+        self.suspect_offset(&mut self.lock(), from);
     }
 
-    pub(crate) fn suspect_place(&self, state: &mut State<R>, at: Offset) {
+    pub(crate) fn suspect_offset(&self, state: &mut State<R>, at: Offset) {
         let mut sealed = state.log.sealed_segments();
         let found = sealed.find(|(_, start, end)| *start <= at && at < *end);
         drop(sealed);
@@ -91,13 +92,13 @@ impl<R: Runtime> Partition<R> {
     pub(crate) fn suspect(&self, state: &mut State<R>, no: SegmentNo) {
         self.runtime.mark("segment.suspected");
         state.suspects.insert(no);
-        state.config.damage.ring(self.key());
+        state.config.corruption.notify(self.key());
     }
 
     /// Maps a failed read to the error for the client. If the read hit corruption or an unreadable
     /// sector, queues the segment for verification. An active segment is sealed first; see
     /// [`Partition::roll_by_time`].
-    pub(crate) fn unreadable(&self, error: ReadError) -> OffsetError {
+    pub(crate) fn on_read_error(&self, error: ReadError) -> OffsetError {
         let mut state = self.lock();
         let is_disk = matches!(error, ReadError::Disk(_));
         // While the log is offline, a disk error does not implicate a segment: the log will be
@@ -110,10 +111,10 @@ impl<R: Runtime> Partition<R> {
         if is_sealed {
             self.suspect(&mut state, segment);
         } else {
-            state.is_damaged_at_end = true;
+            state.is_active_segment_corrupt = true;
         }
-        match state.has_others() && !is_disk {
-            true => OffsetError::Damaged(error),
+        match state.has_other_replicas() && !is_disk {
+            true => OffsetError::Corrupt(error),
             false => error.into(),
         }
     }
@@ -124,7 +125,7 @@ impl<R: Runtime> Partition<R> {
     pub fn stuck_at(&self) -> Option<Offset> {
         let state = self.lock();
         let leads = matches!(state.role, Role::Leading(_)) && state.status == Status::Online;
-        let refused = state.said_unreadable.filter(|_| leads)?;
+        let refused = state.unreadable_at.filter(|_| leads)?;
         let is_uncommitted = refused >= state.offsets.high_watermark && refused < state.log.end();
         // The device may have failed only once, and the segment may have been repaired since.
         (is_uncommitted && state.log.replica_read(refused, 1).is_err()).then_some(refused)
@@ -138,7 +139,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Marks segment `no` as corrupt, so that every later read from it is verified.
     pub fn distrust(&self, no: SegmentNo) {
-        self.lock().log.distrust(no);
+        self.lock().log.invalidate_segment_cache(no);
     }
 
     /// Starts a replacement file for the corrupt segment `wanted`. At most one per partition may be
@@ -161,7 +162,7 @@ impl<R: Runtime> Partition<R> {
     pub fn replace(
         self: &Arc<Self>,
         no: SegmentNo,
-        new: Replaced<R::Disk>,
+        new: SyncedReplacement<R::Disk>,
     ) -> Result<(), ReplaceError> {
         let mut state = self.lock();
         if state.status != Status::Online {

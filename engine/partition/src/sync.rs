@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, SyncDone, SyncJob};
-use highwater_runtime::task::{Either, first, oneshot};
+use highwater_runtime::task::{Either, oneshot, select_biased};
 use highwater_runtime::{DiskError, Runtime};
 
 use crate::partition::{State, broken_segments};
@@ -85,7 +85,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Waits until all writes to this deleted partition have finished. Only then may its directory
     /// be removed and its name reused.
-    pub async fn ended(&self) {
+    pub async fn await_deleted(&self) {
         assert_eq!(
             self.status(),
             Status::Deleted,
@@ -145,9 +145,9 @@ impl<R: Runtime> Partition<R> {
             let finished = result.map(|done| state.log.finish_sync(done));
             match finished {
                 Ok(()) if state.status == Status::Online => {
-                    self.advance(&mut state);
+                    self.advance_high_watermark(&mut state);
                     // A follower reports its new synced offset to its leader.
-                    state.bells.ring(self.key());
+                    state.subscribers.notify(self.key());
                 }
                 Ok(()) => {}
                 Err(failure) => {
@@ -162,17 +162,19 @@ impl<R: Runtime> Partition<R> {
 
     async fn run_job(&self, job: SyncJob<R>) -> Result<SyncDone, DiskError> {
         let mut run = pin!(job.run());
-        if let Either::First(result) = first(run.as_mut(), self.runtime.sleep(SLOW_SYNC)).await {
+        if let Either::First(result) =
+            select_biased(run.as_mut(), self.runtime.sleep(SLOW_SYNC)).await
+        {
             return result;
         }
         let (trust, disk) = (
             Arc::clone(&self.lock().config.page_cache),
             self.runtime.disk(),
         );
-        trust.sync_is_slow(disk);
+        trust.slow_sync_started(disk);
         let result = run.await;
         if result.is_ok() {
-            trust.sync_ended(disk);
+            trust.slow_sync_finished(disk);
         }
         result
     }
@@ -193,7 +195,7 @@ impl<R: Runtime> Partition<R> {
         state.status = Status::Offline(why.clone());
         state.fail_acks(&AckError::Storage(why.clone()));
         self.resign(state, Duration::ZERO);
-        state.waiters.wake();
+        state.delayed_fetches.wake();
         let partition = Arc::clone(self);
         self.runtime.spawn(
             "partition-recovery",
@@ -206,11 +208,11 @@ impl<R: Runtime> Partition<R> {
     fn log_failure(&self, state: &mut State<R>, why: &str) {
         let now = self.runtime.mono();
         let said = state
-            .failure_said
+            .failure_logged_at
             .filter(|said| now < *said + FAILURE_PAUSE);
-        state.is_failure_unsaid = said.is_some();
+        state.is_failure_suppressed = said.is_some();
         if said.is_none() {
-            state.failure_said = Some(now);
+            state.failure_logged_at = Some(now);
             self.runtime.log(format_args!(
                 "partition {} is offline until it recovers: {why}; further failures within a \
                  minute are not logged",
@@ -259,12 +261,12 @@ impl<R: Runtime> Partition<R> {
                     }
                     // A sync that completed while the partition was offline did not advance the
                     // high watermark, and there may be no further sync.
-                    self.advance(&mut state);
+                    self.advance_high_watermark(&mut state);
                     state.tail.clear();
-                    state.waiters.wake();
-                    state.bells.ring(self.key());
+                    state.delayed_fetches.wake();
+                    state.subscribers.notify(self.key());
                     self.start_sync(&mut state);
-                    self.fill_hole(&mut state);
+                    self.repair_lost_range(&mut state);
                     return;
                 }
                 Err(error) => state.status = Status::Offline(error.to_string()),
@@ -289,7 +291,7 @@ impl<R: Runtime> Partition<R> {
             options,
             now_ms,
         )?;
-        if !state.is_failure_unsaid {
+        if !state.is_failure_suppressed {
             let name = self.name();
             self.runtime
                 .log(format_args!("partition {name} recovered: {report}"));
@@ -299,7 +301,7 @@ impl<R: Runtime> Partition<R> {
         }
         let (start, end, had) = (log.start(), log.end(), state.log.end());
         let synced = state.log.synced();
-        log.replaces(&state.log);
+        log.inherit_from(&state.log);
         state.log = log;
         state.broken = broken_segments(&state.log);
         if matches!(state.role, Role::Leading(_))
@@ -311,20 +313,20 @@ impl<R: Runtime> Partition<R> {
                 self.name()
             ));
         }
-        state.note_lost(&report);
+        state.record_loss(&report);
         let committed = state.offsets.high_watermark;
-        if !matches!(&state.role, Role::Leading(leadership) if leadership.is_alone()) {
+        if !matches!(&state.role, Role::Leading(leadership) if leadership.is_sole_replica()) {
             // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
             // the rest.
             state.end_before_loss = state.end_before_loss.max(Some(had));
-            state.offsets.cut(start, end);
-            state.marks.cut(end);
+            state.offsets.truncate(start, end);
+            state.append_sizes.truncate(end);
             return Ok(());
         }
         // The log start offset that clients have seen may not have been durable, so restore it.
         let start = state.log.delete_before(state.offsets.start.min(end));
         let start = start.expect("the offset is at most the log end");
-        state.marks.cut(end);
+        state.append_sizes.truncate(end);
         if end < committed {
             // The topic may have had `durability=replicated` until a moment ago. Then committed
             // records may be lost, but never synced ones.
@@ -332,7 +334,7 @@ impl<R: Runtime> Partition<R> {
                 !state.config.fsync || end >= synced,
                 "recovery truncated synced records: end {end} is below {synced}"
             );
-            self.tell_memory_lost(state, end);
+            self.report_unsynced_loss(state, end);
             state.offsets = Offsets::at(start, end);
             state.unsynced_recovery_end = None;
         } else {

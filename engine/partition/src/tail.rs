@@ -44,7 +44,7 @@ impl TailBudget {
 
     /// Whether the tail cache is enabled.
     #[must_use]
-    pub fn keeps_any(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.bytes_max > 0
     }
 
@@ -55,16 +55,16 @@ impl TailBudget {
     }
 
     /// Reserves `bytes`; returns `false` if the budget is exhausted.
-    fn take(&self, bytes: usize) -> bool {
+    fn try_reserve(&self, bytes: usize) -> bool {
         let used = self.bytes_used.fetch_add(bytes, Ordering::Relaxed);
         let fits = used.saturating_add(bytes) <= self.bytes_max;
         if !fits {
-            self.give(bytes);
+            self.release(bytes);
         }
         fits
     }
 
-    fn give(&self, bytes: usize) {
+    fn release(&self, bytes: usize) {
         self.bytes_used.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
@@ -99,7 +99,7 @@ impl TailCache {
         {
             self.clear();
         }
-        while !self.budget.take(wire.len()) {
+        while !self.budget.try_reserve(wire.len()) {
             if self.batches.is_empty() {
                 return;
             }
@@ -166,12 +166,12 @@ impl TailCache {
     pub(crate) fn clear(&mut self) {
         let batches = std::mem::take(&mut self.batches);
         self.budget
-            .give(batches.iter().map(|batch| batch.wire.len()).sum());
+            .release(batches.iter().map(|batch| batch.wire.len()).sum());
     }
 
     fn drop_oldest(&mut self) {
         let oldest = self.batches.pop_front().expect("the cache is not empty");
-        self.budget.give(oldest.wire.len());
+        self.budget.release(oldest.wire.len());
     }
 }
 

@@ -13,12 +13,12 @@ use highwater_record::{BatchBuilder, Flags, NewRecord, Producer, StagedBatch};
 use highwater_runtime::{Disk, File, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::{
-    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
+    BrokerId, FetchResult, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
 
 use crate::{
-    Ack, AckError, Acks, Bell, Isolation, OffsetError, Partition, PartitionConfig, ProduceError,
-    ReadBudget, ReplicaNews, Status, TailBudget,
+    Ack, AckError, Acks, Isolation, OffsetError, Partition, PartitionConfig, ProduceError,
+    ReadBudget, ReadySet, Status, TailBudget,
 };
 
 type TestPartition = Arc<Partition<TestRuntime>>;
@@ -45,8 +45,8 @@ fn config() -> PartitionConfig {
         min_in_sync: 1,
         lag_max: Duration::from_secs(10),
         tails: TailBudget::new(0),
-        damage: Bell::new(),
-        no_room: Arc::new(AtomicBool::new(false)),
+        corruption: ReadySet::new(),
+        disk_full: Arc::new(AtomicBool::new(false)),
         page_cache: Arc::default(),
     }
 }
@@ -97,11 +97,11 @@ fn append(partition: &TestPartition, sequence: i32, value: &str) -> Result<Ack, 
 /// Runs one follower fetch. Returns whether the leader had a response.
 fn exchange(leader: &TestPartition, follower: &TestPartition) -> bool {
     let position = follower.position().expect("it follows");
-    leader.told(TWO, 1, &position);
-    let Some(news) = leader.news_for(TWO, &position, 1 << 20) else {
+    leader.update_follower(TWO, 1, &position);
+    let Some(update) = leader.read_for_follower(TWO, &position, 1 << 20) else {
         return false;
     };
-    follower.take_news(position.leader_epoch, news);
+    follower.apply_fetch_result(position.leader_epoch, update);
     true
 }
 
@@ -109,7 +109,7 @@ fn exchange(leader: &TestPartition, follower: &TestPartition) -> bool {
 fn a_batch_synced_while_offline_is_committed_after_recovery() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, ONE);
-    partition.assume(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
     rt.advance(SYNC * 9);
     let ack = append(&partition, 0, "a").expect("space");
     rt.advance(SYNC / 2);
@@ -130,18 +130,18 @@ fn batches_in_flight_after_a_rejected_batch_are_rejected_too() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, TWO);
     // A log that starts at offset 100 does not know what producers wrote below it.
-    partition.assume(&led_by(ONE, 1, &[ONE, TWO]));
-    let news = ReplicaNews::OutOfRange {
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    let update = FetchResult::OutOfRange {
         start: Offset(100),
         end: Offset(100),
     };
-    partition.take_news(LeaderEpoch(1), news);
+    partition.apply_fetch_result(LeaderEpoch(1), update);
     assert_eq!(partition.offsets().start, Offset(100));
     rt.advance(SYNC * 9);
     append(&partition, 40, "a").expect_err("it does not lead");
     let place = batch(40, "a").facts().producer;
-    partition.refuse(&place.expect("it has one"));
-    partition.assume(&led_by(TWO, 2, &[TWO]));
+    partition.record_rejection(&place.expect("it has one"));
+    partition.apply_partition_state(&led_by(TWO, 2, &[TWO]));
     append(&partition, 41, "b").expect_err("the batch before it was rejected");
     append(&partition, 40, "a").expect("it leads");
     append(&partition, 41, "b").expect("it is next");
@@ -151,23 +151,23 @@ fn batches_in_flight_after_a_rejected_batch_are_rejected_too() {
 fn delayed_produces_complete_when_the_awaited_replica_is_removed() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let leader = create(&rt, ONE);
-    leader.assume(&led_by(ONE, 1, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
     let Ok(Ack::Wait(mut ack)) = append(&leader, 0, "a") else {
         panic!("the follower does not have it");
     };
     rt.advance(SYNC * 9);
     assert_eq!(ack.try_recv(), Ok(None));
-    leader.assume(&led_by(ONE, 2, &[ONE]));
+    leader.apply_partition_state(&led_by(ONE, 2, &[ONE]));
     assert_eq!(ack.try_recv(), Ok(Some(Ok(()))));
 }
 
 #[test]
 fn a_replica_that_lost_records_does_not_lead_while_an_elr_member_has_them() {
-    let (_, other, _, follower) = copied();
-    let follower = damaged(&other, follower, |file| {
+    let (_, other, _, follower) = replicated();
+    let follower = corrupted(&other, follower, |file| {
         other.disk().remove(file).expect("it is there");
     });
-    follower.assume(&PartitionState {
+    follower.apply_partition_state(&PartitionState {
         in_sync: vec![TWO],
         eligible: vec![ONE],
         ..led_by(TWO, 2, &[ONE, TWO])
@@ -182,29 +182,32 @@ fn address(port: u16) -> SocketAddr {
 
 #[test]
 fn a_consumer_that_returns_from_its_read_replica_is_served_by_the_leader() {
-    let (rt, _, leader, follower) = copied();
+    let (rt, _, leader, follower) = replicated();
     let position = follower.position().expect("it follows");
-    leader.told(TWO, 1, &position);
+    leader.update_follower(TWO, 1, &position);
     let (reader, other) = (address(1), address(2));
-    let near = || leader.replica_near(reader, Offset(0), &[TWO], None);
-    let fenced = leader.replica_near(reader, Offset(0), &[TWO], Some(LeaderEpoch(0)));
+    let near = || leader.preferred_read_replica(reader, Offset(0), &[TWO], None);
+    let fenced = leader.preferred_read_replica(reader, Offset(0), &[TWO], Some(LeaderEpoch(0)));
     assert_eq!(fenced, None, "the consumer has a stale leader epoch");
     assert_eq!(near(), Some(TWO));
     assert_eq!(near(), None, "the consumer made no progress");
-    assert_eq!(leader.replica_near(reader, Offset(1), &[TWO], None), None);
+    assert_eq!(
+        leader.preferred_read_replica(reader, Offset(1), &[TWO], None),
+        None
+    );
     for from in [0, 1] {
-        let another = leader.replica_near(other, Offset(from), &[TWO], None);
+        let another = leader.preferred_read_replica(other, Offset(from), &[TWO], None);
         assert_eq!(another, Some(TWO), "another consumer is still redirected");
     }
     rt.advance(Duration::from_secs(60));
     assert_eq!(near(), Some(TWO));
-    leader.assume(&PartitionState {
+    leader.apply_partition_state(&PartitionState {
         in_sync: vec![ONE],
         partition_epoch: 2,
         ..led_by(ONE, 1, &[ONE, TWO])
     });
     assert_eq!(
-        leader.replica_near(reader, Offset(1), &[TWO], None),
+        leader.preferred_read_replica(reader, Offset(1), &[TWO], None),
         None,
         "it lags"
     );
@@ -213,16 +216,16 @@ fn a_consumer_that_returns_from_its_read_replica_is_served_by_the_leader() {
 #[test]
 fn acks_all_is_rejected_after_an_isolated_leader_failed_its_delayed_produces() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
-    let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
+    let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     let Ok(Ack::Wait(ack)) = append(&leader, 0, "a") else {
         panic!("the follower does not have it");
     };
-    leader.let_go();
-    leader.let_go();
-    assert_eq!(rt.block_on(ack), Ok(Err(AckError::CutOff)));
+    leader.fail_delayed_produces();
+    leader.fail_delayed_produces();
+    assert_eq!(rt.block_on(ack), Ok(Err(AckError::Isolated)));
     let refused = append(&leader, 1, "b").expect_err("the leader is isolated");
     assert!(matches!(refused, ProduceError::NotLeader), "{refused}");
     assert!(exchange(&leader, &follower));
@@ -236,10 +239,10 @@ fn acks_all_is_rejected_after_an_isolated_leader_failed_its_delayed_produces() {
 fn producers_continue_after_an_unclean_election_lost_their_records() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, TWO);
-    partition.assume(&led_by(TWO, 1, &[TWO]));
+    partition.apply_partition_state(&led_by(TWO, 1, &[TWO]));
     append(&partition, 3, "a").expect_err("a new producer begins at 0");
-    partition.assume(&led_by(ONE, 2, &[ONE, TWO]));
-    partition.assume(&PartitionState {
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]));
+    partition.apply_partition_state(&PartitionState {
         unclean: LeaderEpoch(3),
         ..led_by(TWO, 3, &[TWO])
     });
@@ -249,28 +252,31 @@ fn producers_continue_after_an_unclean_election_lost_their_records() {
 #[test]
 fn a_new_leader_reports_no_offsets_until_its_high_watermark_has_caught_up() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
-    let (old, new) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
+    let (old, new) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    old.assume(&state);
-    new.assume(&state);
+    old.apply_partition_state(&state);
+    new.apply_partition_state(&state);
     append(&old, 0, "a").expect("space");
     assert!(exchange(&old, &new));
     rt.advance(SYNC * 10);
     // The new leader has the record, but its high watermark is still below it.
-    new.assume(&led_by(TWO, 2, &[ONE, TWO]));
+    new.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]));
     let unknown = new
         .watermarks(None)
         .expect_err("the record may be committed");
-    assert!(matches!(unknown, OffsetError::Unproven(_)), "{unknown}");
+    assert!(
+        matches!(unknown, OffsetError::HighWatermarkUnknown(_)),
+        "{unknown}"
+    );
 }
 
 #[test]
 fn nothing_is_appended_after_close() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
-    let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
+    let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     append(&leader, 0, "a").expect("space");
     assert!(exchange(&leader, &follower));
     rt.block_on(follower.close());
@@ -288,7 +294,7 @@ fn nothing_is_appended_after_close() {
 #[test]
 fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
-    let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
+    let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let from_memory = PartitionConfig {
         fsync: false,
         ..config()
@@ -296,8 +302,8 @@ fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     leader.reconfigure(from_memory.clone());
     follower.reconfigure(from_memory);
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     append(&leader, 0, "a").expect("space");
     assert!(exchange(&leader, &follower));
     let disk = rt.disk();
@@ -306,20 +312,20 @@ fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     leader.flush();
     rt.advance(Duration::from_secs(2));
     assert_eq!(leader.with_log(|log| log.end()), Offset(0), "it is lost");
-    leader.assume(&led_by(ONE, 2, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]));
     assert!(!leader.is_leader(), "the follower would truncate its log");
-    leader.assume(&led_by(ONE, 3, &[ONE]));
+    leader.apply_partition_state(&led_by(ONE, 3, &[ONE]));
     assert!(leader.is_leader(), "it is the only replica");
 }
 
 #[test]
 fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
-    let other = rt.beside(2, SYNC);
+    let other = rt.isolated_machine(2, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&other, TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     let revert = |reverts| {
         let disk = other.disk();
         disk.set_faults(|faults| (faults.write_back_permille, faults.cache_reverts) = (0, reverts));
@@ -333,8 +339,8 @@ fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
     assert_eq!(follower.with_log(|log| log.end()), Offset(0));
     assert!(!rt.block_on(follower.close()).clean);
 
-    let back = create(&rt.beside(3, SYNC), TWO);
-    back.assume(&state);
+    let back = create(&rt.isolated_machine(3, SYNC), TWO);
+    back.apply_partition_state(&state);
     assert!(exchange(&leader, &back));
     assert!(rt.block_on(back.close()).clean, "it lacks nothing");
 }
@@ -342,11 +348,11 @@ fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
 #[test]
 fn delete_records_completes_once_it_is_durable_on_the_follower() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
-    let slow = rt.beside(2, SYNC * 100);
+    let slow = rt.isolated_machine(2, SYNC * 100);
     let (leader, follower) = (create(&rt, ONE), create(&slow, TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     append(&leader, 0, "a").expect("space");
     while exchange(&leader, &follower) {
         rt.advance(SYNC * 1000);
@@ -363,21 +369,21 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
         };
         leader.read(Offset(0), budget, Isolation::ReadUncommitted, None)
     };
-    let trimmed = rt.block_on(leader.trim(Some(Offset(1)), Duration::ZERO));
+    let trimmed = rt.block_on(leader.delete_records(Some(Offset(1)), Duration::ZERO));
     trimmed.expect_err("the follower has not fetched the new log start");
     assert!(
-        matches!(read(), Err(OffsetError::DeletedHere(_))),
+        matches!(read(), Err(OffsetError::DeletedOnLeaderOnly(_))),
         "it may lead next"
     );
     assert!(exchange(&leader, &follower));
     assert_eq!(follower.offsets().start, Offset(1));
     rt.advance(SYNC);
     assert!(exchange(&leader, &follower), "it is not durable there");
-    let trimmed = rt.block_on(leader.trim(Some(Offset(1)), Duration::ZERO));
+    let trimmed = rt.block_on(leader.delete_records(Some(Offset(1)), Duration::ZERO));
     trimmed.expect_err("a power loss would undo it");
     rt.advance(SYNC * 1000);
     assert!(!exchange(&leader, &follower), "it has followed");
-    let trimmed = rt.block_on(leader.trim(Some(Offset(1)), Duration::ZERO));
+    let trimmed = rt.block_on(leader.delete_records(Some(Offset(1)), Duration::ZERO));
     assert_eq!(trimmed.ok(), Some(Offset(1)));
     assert!(matches!(read(), Err(OffsetError::OutOfRange { .. })));
 
@@ -391,10 +397,10 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
 fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
-    partition.assume(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
     append(&partition, 0, "a").expect("space");
     rt.advance(SYNC);
-    partition.assume(&led_by(ONE, 2, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE]));
     rt.disk().set_free(500);
     let long = "b".repeat(400);
     let mut batches = [batch(1, "b"), batch(2, &long)];
@@ -409,36 +415,38 @@ fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
 fn a_leader_that_lost_synced_records_resigns() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
-    partition.lacks(&RecoveryReport {
+    partition.record_loss(&RecoveryReport {
         missing: Some((Offset(0), Offset(1))),
         ..RecoveryReport::default()
     });
-    partition.assume(&led_by(ONE, 1, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
     assert!(!partition.is_leader());
     assert_eq!(
-        partition.wish(|_| true).map(|wish| wish.in_sync),
+        partition
+            .next_isr_change(|_| true)
+            .map(|change| change.in_sync),
         Some(Vec::new())
     );
-    partition.assume(&led_by(ONE, 2, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]));
     assert!(partition.is_leader(), "no other replica is available");
 }
 
 /// Fetches until the follower has caught up.
-fn copy(rt: &TestRuntime, leader: &TestPartition, follower: &TestPartition) {
+fn replicate(rt: &TestRuntime, leader: &TestPartition, follower: &TestPartition) {
     while exchange(leader, follower) {
         rt.advance(SYNC * 10);
     }
 }
 
 /// Two machines with a leader and its follower, and one record on both.
-fn copied() -> (TestRuntime, TestRuntime, TestPartition, TestPartition) {
+fn replicated() -> (TestRuntime, TestRuntime, TestPartition, TestPartition) {
     let rt = TestRuntime::new(1);
-    let other = rt.beside(2, SYNC);
+    let other = rt.isolated_machine(2, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&other, TWO));
-    leader.assume(&led_by(ONE, 1, &[ONE, TWO]));
-    follower.assume(&led_by(ONE, 1, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    follower.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
     append(&leader, 0, "a").expect("space");
-    copy(&rt, &leader, &follower);
+    replicate(&rt, &leader, &follower);
     (rt, other, leader, follower)
 }
 
@@ -460,13 +468,13 @@ fn reopened(
 }
 
 /// Applies `damage` to the only segment of broker 2's replica and reopens the replica.
-fn damaged(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) -> TestPartition {
+fn corrupted(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) -> TestPartition {
     let checkpoint = replica.with_log(Log::checkpoint);
     drop(replica);
     damage("orders-0/0.msg");
     let (replica, report) = reopened(rt, TWO, checkpoint);
     assert!(report.missing.is_some(), "synced records are gone");
-    replica.lacks(&report);
+    replica.record_loss(&report);
     replica
 }
 
@@ -474,17 +482,17 @@ fn damaged(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) 
 fn a_log_newer_than_the_metadata_resigns_until_the_leader_epoch_catches_up() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
-    partition.assume(&led_by(ONE, 5, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 5, &[ONE]));
     append(&partition, 0, "a").expect("space");
     rt.advance(SYNC);
     let checkpoint = partition.with_log(Log::checkpoint);
     drop(partition);
     let (partition, _) = reopened(&rt, ONE, checkpoint);
     let mut epoch = 2;
-    partition.assume(&led_by(ONE, epoch, &[ONE]));
-    while partition.wish(|_| true).is_some() {
+    partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]));
+    while partition.next_isr_change(|_| true).is_some() {
         epoch += 1;
-        partition.assume(&led_by(ONE, epoch, &[ONE]));
+        partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]));
     }
     assert!(partition.is_leader());
     assert_eq!(epoch, 5);
@@ -496,17 +504,17 @@ fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
     let partition = create(&rt, ONE);
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
     state.in_sync = vec![ONE];
-    partition.assume(&state);
+    partition.apply_partition_state(&state);
     rt.disk().set_faults(|faults| faults.read_only = true);
     append(&partition, 0, "a").expect_err("the disk is read-only");
     let mut pass = |seconds: u64| {
         for _ in 0..4 * seconds {
             rt.advance(Duration::from_millis(250));
-            if partition.wish(|_| true).is_some() {
+            if partition.next_isr_change(|_| true).is_some() {
                 // The controller finds no other replica that can lead.
                 state.leader_epoch.0 += 1;
                 state.partition_epoch += 1;
-                partition.assume(&state);
+                partition.apply_partition_state(&state);
             }
         }
         state.leader_epoch
@@ -523,20 +531,23 @@ fn a_follower_with_a_full_disk_appends_nothing_and_refetches() {
     let rt = TestRuntime::new(1);
     let (leader, follower) = (create(&rt, ONE), create(&rt.machine(2), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     let full = config();
-    full.no_room.store(true, Ordering::Relaxed);
+    full.disk_full.store(true, Ordering::Relaxed);
     follower.reconfigure(full);
     append(&leader, 0, "a").expect("space");
-    let bell = Bell::new();
-    follower.subscribe(&bell);
+    let ready_set = ReadySet::new();
+    follower.subscribe(&ready_set);
     assert!(exchange(&leader, &follower));
     assert_eq!(follower.offsets().end, Offset(0));
     rt.advance(Duration::from_secs(1));
-    assert!(bell.take().is_empty(), "the leader sends everything again");
+    assert!(
+        ready_set.take().is_empty(),
+        "the leader sends everything again"
+    );
     rt.advance(Duration::from_secs(2));
-    assert!(!bell.take().is_empty());
+    assert!(!ready_set.take().is_empty());
     follower.reconfigure(config());
     assert!(exchange(&leader, &follower));
     assert_eq!(follower.offsets().end, Offset(1));
@@ -547,11 +558,11 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
     let rt = TestRuntime::new(1);
     let mut small = config();
     small.log.segment_bytes = 300;
-    let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
+    let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     leader.reconfigure(small);
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     for sequence in 0..6 {
         append(&leader, sequence, "a").expect("space");
         rt.advance(SYNC * 9);
@@ -559,31 +570,43 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
     let (_, start, end) = leader
         .with_log(|log| log.sealed_segments().next())
         .expect("it has rolled");
-    assert_eq!(leader.outlived(start), None, "no follower has fetched");
+    assert_eq!(
+        leader.followers_start_after(start),
+        None,
+        "no follower has fetched"
+    );
     while exchange(&leader, &follower) {
         rt.advance(SYNC * 9);
     }
     let mut position = follower.position().expect("it follows");
-    assert_eq!(leader.outlived(start), None, "it has them still");
+    assert_eq!(
+        leader.followers_start_after(start),
+        None,
+        "it has them still"
+    );
     position.log_start = end;
-    leader.told(TWO, 1, &position);
-    assert_eq!(leader.outlived(start), Some(end));
-    leader.assume(&led_by(TWO, 2, &[ONE, TWO]));
-    assert_eq!(leader.outlived(start), None, "its leader decides");
+    leader.update_follower(TWO, 1, &position);
+    assert_eq!(leader.followers_start_after(start), Some(end));
+    leader.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]));
+    assert_eq!(
+        leader.followers_start_after(start),
+        None,
+        "its leader decides"
+    );
 }
 
 #[test]
 fn a_leader_does_not_serve_an_unknown_replica() {
     let rt = TestRuntime::new(1);
-    let (leader, newcomer) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
-    leader.assume(&led_by(ONE, 1, &[ONE]));
+    let (leader, newcomer) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
+    leader.apply_partition_state(&led_by(ONE, 1, &[ONE]));
     let mut grown = led_by(ONE, 1, &[ONE, TWO]);
     (grown.in_sync, grown.partition_epoch) = (vec![ONE], 2);
-    newcomer.assume(&grown);
+    newcomer.apply_partition_state(&grown);
     rt.advance(SYNC);
     append(&leader, 0, "a").expect("space");
     assert!(!exchange(&leader, &newcomer), "it may lose this and go on");
-    leader.assume(&grown);
+    leader.apply_partition_state(&grown);
     assert!(exchange(&leader, &newcomer));
     assert_eq!(newcomer.offsets().end, Offset(1));
 }
@@ -592,32 +615,32 @@ fn a_leader_does_not_serve_an_unknown_replica() {
 fn a_follower_refetches_if_the_leader_does_not_know_its_epoch() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, TWO);
-    partition.assume(&led_by(ONE, 1, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
     rt.advance(Duration::from_secs(1));
-    let bell = Bell::new();
-    partition.subscribe(&bell);
+    let ready_set = ReadySet::new();
+    partition.subscribe(&ready_set);
     let (start, end) = (Offset(0), Offset(4));
-    partition.take_news(LeaderEpoch(1), ReplicaNews::OutOfRange { start, end });
+    partition.apply_fetch_result(LeaderEpoch(1), FetchResult::OutOfRange { start, end });
     rt.advance(Duration::from_secs(1));
-    assert!(!bell.take().is_empty());
+    assert!(!ready_set.take().is_empty());
 }
 
 #[test]
 fn a_joining_follower_that_stops_fetching_holds_back_commits_only_briefly() {
     let rt = TestRuntime::new(1);
-    let (leader, follower) = (create(&rt, ONE), create(&rt.beside(2, SYNC), TWO));
+    let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
     state.in_sync = vec![ONE];
-    leader.assume(&state);
-    follower.assume(&state);
+    leader.apply_partition_state(&state);
+    follower.apply_partition_state(&state);
     rt.advance(SYNC);
     let position = follower.position().expect("it follows");
-    leader.told(TWO, 22, &position);
+    leader.update_follower(TWO, 22, &position);
     append(&leader, 0, "a").expect("space");
     rt.advance(SYNC);
     assert_eq!(leader.offsets().high_watermark, Offset(0), "it keeps up");
     rt.advance(Duration::from_secs(1));
-    assert_eq!(leader.wish(|_| false), None);
+    assert_eq!(leader.next_isr_change(|_| false), None);
     assert_eq!(leader.offsets().high_watermark, Offset(1));
 }
 
@@ -625,24 +648,24 @@ fn a_joining_follower_that_stops_fetching_holds_back_commits_only_briefly() {
 fn delete_records_succeeds_on_retry_after_a_failed_sync() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, ONE);
-    partition.assume(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
     append(&partition, 0, "a").expect("space");
     append(&partition, 1, "b").expect("space");
     rt.advance(SYNC * 9);
     rt.disk().fail_syncs(1);
-    let trimmed = rt.block_on(partition.trim(Some(Offset(1)), Duration::ZERO));
+    let trimmed = rt.block_on(partition.delete_records(Some(Offset(1)), Duration::ZERO));
     trimmed.expect_err("it is not durable");
     rt.advance(Duration::from_secs(2));
     assert_eq!(partition.status(), Status::Online);
     assert_eq!(partition.offsets().start, Offset(1));
-    let trimmed = rt.block_on(partition.trim(Some(Offset(1)), Duration::ZERO));
+    let trimmed = rt.block_on(partition.delete_records(Some(Offset(1)), Duration::ZERO));
     assert_eq!(trimmed.ok(), Some(Offset(1)));
 }
 
 #[test]
 fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
-    let (rt, _, leader, _) = copied();
-    assert!(rt.disk().spoil("orders-0/0.msg", 0, 512));
+    let (rt, _, leader, _) = replicated();
+    assert!(rt.disk().make_unreadable("orders-0/0.msg", 0, 512));
     let found = leader.find_time(0, Isolation::ReadUncommitted, None);
     found.expect_err("it cannot be read");
     leader.roll_by_time(NOW_MS);
@@ -651,29 +674,29 @@ fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
 
 /// What brokers ONE and TWO have in their active segments.
 fn active(rt: &TestRuntime, replica: &TestPartition) -> Vec<u8> {
-    let path = replica.with_log(|log| format!("orders-0/{}.msg", log.segment_place().no));
+    let path = replica.with_log(|log| format!("orders-0/{}.msg", log.active_segment().no));
     rt.disk().read(&path).expect("it is there").to_vec()
 }
 
 #[test]
 fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
-    let (rt, other, one, two) = copied();
+    let (rt, other, one, two) = replicated();
     let both = [ONE, TWO];
     append(&one, 1, "of the old leader alone").expect("space");
-    two.assume(&led_by(TWO, 2, &both));
-    one.assume(&led_by(TWO, 2, &both));
+    two.apply_partition_state(&led_by(TWO, 2, &both));
+    one.apply_partition_state(&led_by(TWO, 2, &both));
     append(&two, 1, "b").expect("space");
-    copy(&rt, &two, &one);
+    replicate(&rt, &two, &one);
     assert_eq!(one.offsets().end, two.offsets().end);
-    let no = |replica: &TestPartition| replica.with_log(|log| log.segment_place().no);
+    let no = |replica: &TestPartition| replica.with_log(|log| log.active_segment().no);
     assert_ne!(no(&one), no(&two), "truncation used a segment number");
     // Corruption makes the leader roll the segment.
-    assert!(other.disk().spoil("orders-0/0.msg", 0, 512));
+    assert!(other.disk().make_unreadable("orders-0/0.msg", 0, 512));
     let found = two.find_time(0, Isolation::ReadUncommitted, None);
     found.expect_err("it cannot be read");
     two.roll_by_time(NOW_MS);
     append(&two, 2, "c").expect("space");
-    copy(&rt, &two, &one);
+    replicate(&rt, &two, &one);
     assert_eq!(active(&rt, &one), active(&other, &two));
 }
 
@@ -682,22 +705,22 @@ fn idle_producers_expire_even_with_unlimited_retention() {
     for leader in [ONE, TWO] {
         let rt = TestRuntime::with_sync_time(1, SYNC);
         let partition = create(&rt, ONE);
-        partition.assume(&led_by(ONE, 1, &[ONE, TWO]));
+        partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
         let mut forever = config();
         forever.log.retention_ms = None;
         partition.reconfigure(forever);
         append(&partition, 0, "a").expect("space");
         append(&partition, 9, "b").expect_err("a gap");
-        partition.assume(&led_by(leader, 2, &[ONE, TWO]));
-        partition.sweep(NOW_MS + 2 * 24 * 3_600_000);
-        partition.assume(&led_by(ONE, 3, &[ONE, TWO]));
+        partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]));
+        partition.apply_retention(NOW_MS + 2 * 24 * 3_600_000);
+        partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]));
         append(&partition, 9, "b").expect("the producer has expired");
     }
 }
 
 #[test]
 fn a_follower_that_diverged_below_the_leaders_log_start_truncates_fully() {
-    let (rt, _, one, two) = copied();
+    let (rt, _, one, two) = replicated();
     let both = [ONE, TWO];
     let mut lost = batch_by(ProducerId(6), 0, "of the old leader alone");
     let appended = one.append(&mut lost, None, Acks::Leader, NOW_MS);
@@ -706,14 +729,14 @@ fn a_follower_that_diverged_below_the_leaders_log_start_truncates_fully() {
         in_sync: vec![TWO],
         ..led_by(TWO, 2, &both)
     };
-    two.assume(&alone);
-    one.assume(&alone);
+    two.apply_partition_state(&alone);
+    one.apply_partition_state(&alone);
     append(&two, 1, "b").expect("space");
     rt.advance(SYNC * 10);
-    let trimmed = rt.block_on(two.trim(Some(Offset(2)), Duration::ZERO));
+    let trimmed = rt.block_on(two.delete_records(Some(Offset(2)), Duration::ZERO));
     trimmed.expect("it is committed");
-    copy(&rt, &two, &one);
+    replicate(&rt, &two, &one);
     assert_eq!(one.offsets().start, Offset(2));
-    one.assume(&led_by(ONE, 3, &both));
+    one.apply_partition_state(&led_by(ONE, 3, &both));
     append(&one, 2, "c").expect("what came before it was acknowledged");
 }

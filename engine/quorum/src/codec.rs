@@ -16,7 +16,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use highwater_types::BrokerId;
 
-use crate::entry::{Base, Body, Entry, Place};
+use crate::entry::{Body, Entry, LogId, Snapshot};
 use crate::members::{Change, Members};
 
 /// Exclusive upper bound on terms and indexes, so that adding them cannot overflow.
@@ -47,13 +47,13 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.put_slice(bytes);
 }
 
-pub(crate) fn put_place(place: Place, out: &mut Vec<u8>) {
+pub(crate) fn put_log_id(place: LogId, out: &mut Vec<u8>) {
     out.put_u64(place.index);
     out.put_u64(place.term);
 }
 
-pub(crate) fn place(input: &mut Bytes) -> Option<Place> {
-    Some(Place {
+pub(crate) fn log_id(input: &mut Bytes) -> Option<LogId> {
+    Some(LogId {
         index: number(input)?,
         term: number(input)?,
     })
@@ -83,25 +83,25 @@ fn members(input: &mut Bytes) -> Option<Members> {
     })
 }
 
-pub(crate) fn put_base(base: &Base, out: &mut Vec<u8>) {
-    put_place(base.place, out);
+pub(crate) fn put_base(base: &Snapshot, out: &mut Vec<u8>) {
+    put_log_id(base.log_id, out);
     put_members(&base.members, out);
     put_bytes(&base.state, out);
 }
 
 /// Decodes a snapshot. It must either follow an entry and have a valid membership, or be the empty
 /// snapshot that precedes the first entry.
-pub(crate) fn base(input: &mut Bytes) -> Option<Base> {
-    let (place, members) = (place(input)?, members(input)?);
+pub(crate) fn base(input: &mut Bytes) -> Option<Snapshot> {
+    let (place, members) = (log_id(input)?, members(input)?);
     let len = input.try_get_u32().ok()?;
     let state = take(input, len)?;
-    let base = Base {
-        place,
+    let base = Snapshot {
+        log_id: place,
         members,
         state,
     };
-    let is_sound = place.index > 0 && place.term > 0 && base.members.is_sound();
-    (is_sound || base == Base::default()).then_some(base)
+    let is_sound = place.index > 0 && place.term > 0 && base.members.is_valid();
+    (is_sound || base == Snapshot::default()).then_some(base)
 }
 
 pub(crate) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
@@ -127,7 +127,7 @@ pub(crate) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
 /// `term_max`.
 ///
 /// Payloads are copied, so that an entry in memory does not keep a whole message or file alive.
-pub(crate) fn entries(input: &mut Bytes, after: Place, term_max: u64) -> Option<Vec<Entry>> {
+pub(crate) fn entries(input: &mut Bytes, after: LogId, term_max: u64) -> Option<Vec<Entry>> {
     let count = input.try_get_u32().ok()?;
     let mut last = after;
     // Not preallocated: `count` is untrusted.
@@ -138,7 +138,7 @@ pub(crate) fn entries(input: &mut Bytes, after: Place, term_max: u64) -> Option<
             return None;
         }
         let index = last.index + 1;
-        last = Place { index, term };
+        last = LogId { index, term };
         let body = body(input)?;
         entries.push(Entry { index, term, body });
     }

@@ -10,10 +10,10 @@
 use bytes::Bytes;
 use highwater_types::BrokerId;
 
-use crate::entry::{Base, Entry, HardState, Place};
+use crate::entry::{Entry, HardState, LogId, Snapshot};
 use crate::error::ChangeError;
 use crate::members::{Change, Members};
-use crate::message::{Letter, Message};
+use crate::message::{Envelope, Message};
 
 /// A consensus algorithm by which a majority of nodes agrees on one log.
 pub(crate) trait Consensus {
@@ -28,7 +28,7 @@ pub(crate) trait Consensus {
     /// correct node would send it to this one or because it arrived too early.
     fn receive(&mut self, from: BrokerId, message: Message) -> bool;
 
-    /// Appends commands to the log. Only allowed while [`Standing::accepts`] is true.
+    /// Appends commands to the log. Only allowed while [`RaftStatus::accepts_proposals`] is true.
     fn propose(&mut self, commands: Vec<Command>);
 
     /// Proposes a membership change. Returns the id of the entry whose commit completes it, or
@@ -36,7 +36,7 @@ pub(crate) trait Consensus {
     ///
     /// # Errors
     /// [`ChangeError`]; nothing was proposed.
-    fn change(&mut self, change: Change) -> Result<Option<Place>, ChangeError>;
+    fn change(&mut self, change: Change) -> Result<Option<LogId>, ChangeError>;
 
     /// Transfers leadership to `to` once it has caught up with the log.
     fn transfer(&mut self, to: BrokerId);
@@ -48,7 +48,7 @@ pub(crate) trait Consensus {
     fn written(&mut self, number: u64);
 
     /// Returns the node's current role and term.
-    fn standing(&self) -> Standing;
+    fn raft_status(&self) -> RaftStatus;
 
     /// Returns the state that the node must persist.
     fn hard_state(&self) -> HardState;
@@ -62,27 +62,27 @@ pub(crate) trait Consensus {
 
     /// Whether a majority of voters has persisted a commit index of at least `index`. Always false
     /// unless this node is the leader.
-    fn is_known(&self, index: u64) -> bool;
+    fn majority_knows_commit(&self, index: u64) -> bool;
 
     /// Sends the latest commit index to the other nodes again.
-    fn remind(&mut self);
+    fn broadcast_commit(&mut self);
 
     /// Returns the entries starting at index `first`.
     fn entries_from(&self, first: u64) -> Vec<Entry>;
 
     /// Drops the entries up to `index`, which a durable snapshot covers, from memory. Retains the
     /// newest `bytes_max` bytes of them for slightly lagging followers.
-    fn forget(&mut self, index: u64, bytes_max: u64);
+    fn compact(&mut self, index: u64, bytes_max: u64);
 }
 
 /// The recovered state from which a node starts.
-pub(crate) struct Start {
+pub(crate) struct InitialState {
     pub hard: HardState,
     /// The id of the entry preceding `entries`.
-    pub base: Place,
+    pub base: LogId,
     pub entries: Vec<Entry>,
     /// The last entry applied to the state machine; `members` is the membership as of this entry.
-    pub applied: Place,
+    pub applied: LogId,
     pub members: Members,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct Work {
     /// The sequence number of this work; increases with each one.
     pub number: u64,
     /// A snapshot to install: the state machine restores it, and the log restarts after it.
-    pub snapshot: Option<Base>,
+    pub snapshot: Option<Snapshot>,
     /// Whether a journal write must be durable before `promises` are sent.
     pub must_write: bool,
     /// The index of the first entry that was appended or replaced.
@@ -107,22 +107,22 @@ pub(crate) struct Work {
     /// Committed entries to apply to the state machine.
     pub committed: Vec<Entry>,
     /// Messages that may be sent immediately. The caller fills in the state of a snapshot message.
-    pub letters: Vec<Letter>,
+    pub messages: Vec<Envelope>,
     /// Messages that are held back until all work up to this one is durable.
-    pub promises: Vec<Letter>,
+    pub held_messages: Vec<Envelope>,
 }
 
 /// A node's role and term, as seen by the consensus algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct RaftStatus {
     pub term: u64,
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether the node accepts proposals: it is the leader and no leadership transfer is in
     /// progress.
-    pub accepts: bool,
+    pub accepts_proposals: bool,
     /// The current leader, if known; may be this node.
     pub leader: Option<BrokerId>,
     pub last: u64,
-    /// See [`crate::Status::forgot`].
-    pub forgot: bool,
+    /// See [`crate::Status::lost_entries`].
+    pub lost_entries: bool,
 }

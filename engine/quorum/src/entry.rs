@@ -7,7 +7,7 @@ use crate::members::{Change, Members};
 
 /// The index and term of a log entry. Two logs that contain the same id are identical up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct LogId {
     /// The entry's index, starting at 1; 0 denotes the position before the first entry.
     pub index: u64,
     /// The term of the leader that appended the entry.
@@ -38,8 +38,8 @@ pub(crate) enum Body {
 }
 
 impl Entry {
-    pub fn place(&self) -> Place {
-        Place {
+    pub fn log_id(&self) -> LogId {
+        LogId {
             index: self.index,
             term: self.term,
         }
@@ -57,10 +57,10 @@ pub(crate) struct HardState {
     pub commit: u64,
 }
 
-/// A snapshot: the state machine's state and the membership as of the entry [`Base::place`].
+/// A snapshot: the state machine's state and the membership as of the entry [`Snapshot::log_id`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Base {
-    pub place: Place,
+pub(crate) struct Snapshot {
+    pub log_id: LogId,
     pub members: Members,
     /// The serialized state machine; empty at index 0.
     pub state: Bytes,

@@ -4,7 +4,7 @@ use highwater_runtime::DiskError;
 use highwater_types::BrokerId;
 use thiserror::Error;
 
-use crate::journal::FOLDER;
+use crate::journal::DIR_NAME;
 
 /// An error from opening the quorum. No existing data has been lost.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -25,31 +25,31 @@ pub enum OpenError {
     /// The file is corrupt in a way that a crash cannot explain: restore it from a backup, or
     /// remove the node from the quorum and add it again.
     #[error("{path:?} is corrupt at byte {at}: {why}")]
-    Damaged {
+    Corrupt {
         /// The file's path.
         path: String,
         /// The byte position of the corruption.
         at: u64,
         /// The kind of corruption.
-        why: Damage,
+        why: Corruption,
     },
     /// The state machine cannot decode the snapshot or an entry of this log.
-    #[error("cannot load the metadata in {FOLDER:?}: {why}")]
+    #[error("cannot load the metadata in {DIR_NAME:?}: {why}")]
     State {
         /// The state machine's error message.
         why: String,
     },
     /// There is no log: bootstrap a new quorum, or join one.
-    #[error("{FOLDER:?} contains no metadata log")]
+    #[error("{DIR_NAME:?} contains no metadata log")]
     Missing,
     /// A log already exists, and creating a new one would overwrite it.
-    #[error("{FOLDER:?} already contains a metadata log")]
+    #[error("{DIR_NAME:?} already contains a metadata log")]
     Exists,
 }
 
 /// The kind of corruption found in a journal.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Damage {
+pub enum Corruption {
     /// The file header is invalid.
     #[error("invalid file header")]
     Header,

@@ -104,7 +104,7 @@ impl<D: Disk> Shared<D> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inbox<D>> {
-        self.inbox.lock().expect("no panic holds this lock")
+        self.inbox.lock().expect("the lock is not poisoned")
     }
 
     /// Queues an event and wakes the task. If the task has exited, `add` is dropped without being
@@ -152,6 +152,6 @@ impl<D: Disk> Shared<D> {
     }
 
     fn lock_status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().expect("no panic holds this lock")
+        self.status.lock().expect("the lock is not poisoned")
     }
 }

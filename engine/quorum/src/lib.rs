@@ -11,7 +11,7 @@
 //! ```
 //! Each node runs one task, which waits for events, passes them to the consensus algorithm, and
 //! performs the resulting work in order. Users of this crate implement [`Machine`], the replicated
-//! state machine, and [`Post`], which sends messages to other nodes. `docs/format/quorum.md`
+//! state machine, and [`Transport`], which sends messages to other nodes. `docs/format/quorum.md`
 //! specifies the messages and the files.
 //!
 //! A single node is a quorum of one: it is the leader right after startup, and a commit costs one
@@ -33,9 +33,9 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-pub use error::{ChangeError, Damage, OpenError};
-pub use journal::{Cut, FOLDER};
-pub use machine::{Committed, Machine, Post, Role};
+pub use error::{ChangeError, Corruption, OpenError};
+pub use journal::{DIR_NAME, Truncation};
+pub use machine::{Committed, Machine, Role, Transport};
 pub use members::Change;
-pub use quorum::{Begin, Options, Quorum, Recovery, read_log};
+pub use quorum::{Options, Quorum, Recovery, StartMode, read_log};
 pub use status::{Member, Status};

@@ -27,7 +27,7 @@ pub trait Machine: Send + Sync + 'static {
     /// A message if `snapshot` cannot be decoded. The node then stops participating in the quorum.
     fn restore(&self, index: u64, snapshot: &Bytes) -> Result<(), String>;
 
-    /// Called when this node's role changes. [`Role::Leads`] is reported once all entries of
+    /// Called when this node's role changes. [`Role::Leader`] is reported once all entries of
     /// earlier terms are applied; from then on the state machine may propose.
     fn role(&self, role: Role);
 
@@ -45,7 +45,7 @@ pub trait Machine: Send + Sync + 'static {
 
     /// Whether this node's data directory predates its own `incarnation`, which a newer state than
     /// this one records. A node with such a stale copy does not vote.
-    fn has_forgotten(&self, incarnation: u64) -> bool;
+    fn predates_incarnation(&self, incarnation: u64) -> bool;
 }
 
 /// A committed command.
@@ -66,12 +66,12 @@ pub struct Committed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// This node is the leader and may propose in this term.
-    Leads {
+    Leader {
         /// The current term.
         term: u64,
     },
     /// This node may not propose.
-    Follows {
+    Follower {
         /// The latest term that this node has seen.
         term: u64,
         /// The leader of that term, if known; never this node.
@@ -80,7 +80,7 @@ pub enum Role {
 }
 
 /// The transport that delivers quorum messages to other nodes.
-pub trait Post: Send + Sync + 'static {
+pub trait Transport: Send + Sync + 'static {
     /// Sends `message` without blocking; the receiver passes it to [`crate::Quorum::receive`].
     /// Messages may be lost, delayed, duplicated or reordered.
     fn send(&self, to: BrokerId, message: Bytes);

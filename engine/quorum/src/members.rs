@@ -40,7 +40,7 @@ impl Members {
     }
 
     /// Whether the membership already reflects `change`.
-    pub fn have(&self, change: Change) -> bool {
+    pub fn reflects(&self, change: Change) -> bool {
         match change {
             Change::AddLearner(id) => self.voters.contains(&id) || self.learners.contains(&id),
             Change::AddVoter(id) => self.voters.contains(&id),
@@ -51,7 +51,7 @@ impl Members {
     /// Applies a committed change and returns whether it had any effect. Never removes the last
     /// voter.
     pub fn apply(&mut self, change: Change) -> bool {
-        if self.have(change) || matches!(change, Change::Remove(id) if self.is_sole_voter(id)) {
+        if self.reflects(change) || matches!(change, Change::Remove(id) if self.is_sole_voter(id)) {
             return false;
         }
         match change {
@@ -69,7 +69,7 @@ impl Members {
     }
 
     /// Whether the membership is valid: there is a voter, and no node is listed twice.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let rises = |ids: &[BrokerId]| ids.is_sorted_by(|one, next| one < next);
         let is_learner = |voter: &BrokerId| self.learners.contains(voter);
         !self.voters.is_empty()

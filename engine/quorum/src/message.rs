@@ -26,7 +26,7 @@ use bytes::{Buf, BufMut, Bytes};
 use highwater_types::BrokerId;
 
 use crate::codec;
-use crate::entry::{Base, Entry, Place};
+use crate::entry::{Entry, LogId, Snapshot};
 
 /// The message version that this build writes, and the only one that it reads.
 const VERSION: u8 = 3;
@@ -35,18 +35,18 @@ const VERSION: u8 = 3;
 pub(crate) const CRC_BYTES: usize = 4;
 
 const APPEND: u8 = 1;
-const APPENDED: u8 = 2;
-const REFUSED: u8 = 3;
+const APPEND_ACCEPTED: u8 = 2;
+const APPEND_REJECTED: u8 = 3;
 const VOTE: u8 = 4;
-const VOTED: u8 = 5;
+const VOTE_RESPONSE: u8 = 5;
 const SNAPSHOT: u8 = 6;
 const HEARTBEAT: u8 = 7;
-const ALIVE: u8 = 8;
-const TAKE_OVER: u8 = 9;
+const HEARTBEAT_RESPONSE: u8 = 8;
+const TIMEOUT_NOW: u8 = 9;
 
 /// A message and its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Letter {
+pub(crate) struct Envelope {
     pub to: BrokerId,
     pub message: Message,
 }
@@ -64,37 +64,37 @@ pub(crate) struct Message {
 pub(crate) enum Content {
     /// Raft's AppendEntries: in the leader's log, `entries` follow the entry `after`.
     Append {
-        after: Place,
+        after: LogId,
         commit: u64,
         entries: Vec<Entry>,
     },
     /// A successful append response: the sender's log matches the leader's up to `index`, and its
     /// commit index is `commit`. Both are durable on the sender.
-    Appended { index: u64, commit: u64 },
+    AppendAccepted { index: u64, commit: u64 },
     /// A failed append response: the sender lacks the leader's entry at `index`. `hint` is the last
     /// entry that may match.
-    Refused {
+    AppendRejected {
         index: u64,
         commit: u64,
-        hint: Place,
+        hint: LogId,
     },
     /// Raft's RequestVote, or a pre-vote; `last` is the candidate's last entry.
     Vote {
-        last: Place,
-        commit: Place,
-        asks: Asks,
+        last: LogId,
+        commit: LogId,
+        kind: VoteKind,
         /// The receiver's latest incarnation known to the sender; see
         /// [`crate::Machine::incarnation`].
         incarnation: u64,
     },
     /// The response to a vote or pre-vote request.
-    Voted {
-        is_rehearsal: bool,
+    VoteResponse {
+        is_pre_vote: bool,
         granted: bool,
-        commit: Place,
+        commit: LogId,
     },
     /// Raft's InstallSnapshot, sent when the receiver needs entries that the leader has compacted.
-    Snapshot(Base),
+    Snapshot(Snapshot),
     /// A leader heartbeat. The leader knows that the receiver has all entries up to `commit`.
     Heartbeat {
         commit: u64,
@@ -102,21 +102,21 @@ pub(crate) enum Content {
         sent_us: u64,
     },
     /// The response to a heartbeat. It is sent immediately, so it implies nothing about durability.
-    Alive { sent_us: u64 },
+    HeartbeatResponse { sent_us: u64 },
     /// Leadership transfer: the leader asks the receiver to start an election immediately.
-    TakeOver,
+    TimeoutNow,
 }
 
 /// The kind of a vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asks {
+pub(crate) enum VoteKind {
     /// A pre-vote: asks whether the receiver would grant its vote. No term changes.
-    WouldYou,
+    PreVote,
     /// A regular vote.
-    Do,
+    Vote,
     /// A vote to be granted even though there is a leader, because that leader is transferring
     /// leadership to the candidate.
-    DoAtOnce,
+    Transfer,
 }
 
 impl Message {
@@ -133,9 +133,11 @@ impl Message {
     /// If this is a heartbeat response in `term`, returns the time at which the leader sent the
     /// heartbeat. Only this proves to the leader that the sender has not voted for another
     /// candidate since a known time.
-    pub fn answers(&self, term: u64) -> Option<Duration> {
+    pub fn acked_heartbeat_time(&self, term: u64) -> Option<Duration> {
         match self.content {
-            Content::Alive { sent_us } if self.term == term => Some(Duration::from_micros(sent_us)),
+            Content::HeartbeatResponse { sent_us } if self.term == term => {
+                Some(Duration::from_micros(sent_us))
+            }
             _ => None,
         }
     }
@@ -171,51 +173,51 @@ impl Content {
                 commit,
                 entries,
             } => {
-                codec::put_place(*after, out);
+                codec::put_log_id(*after, out);
                 out.put_u64(*commit);
                 codec::put_entries(entries, out);
                 APPEND
             }
-            Self::Appended { index, commit } => {
+            Self::AppendAccepted { index, commit } => {
                 out.put_u64(*index);
                 out.put_u64(*commit);
-                APPENDED
+                APPEND_ACCEPTED
             }
-            Self::Refused {
+            Self::AppendRejected {
                 index,
                 commit,
                 hint,
             } => {
                 out.put_u64(*index);
                 out.put_u64(*commit);
-                codec::put_place(*hint, out);
-                REFUSED
+                codec::put_log_id(*hint, out);
+                APPEND_REJECTED
             }
             Self::Vote {
                 last,
                 commit,
-                asks,
+                kind: asks,
                 incarnation,
             } => {
-                codec::put_place(*last, out);
-                codec::put_place(*commit, out);
+                codec::put_log_id(*last, out);
+                codec::put_log_id(*commit, out);
                 out.put_u8(match asks {
-                    Asks::WouldYou => 0,
-                    Asks::Do => 1,
-                    Asks::DoAtOnce => 2,
+                    VoteKind::PreVote => 0,
+                    VoteKind::Vote => 1,
+                    VoteKind::Transfer => 2,
                 });
                 out.put_u64(*incarnation);
                 VOTE
             }
-            Self::Voted {
-                is_rehearsal,
+            Self::VoteResponse {
+                is_pre_vote: is_rehearsal,
                 granted,
                 commit,
             } => {
                 out.put_u8(u8::from(!is_rehearsal));
                 out.put_u8(u8::from(*granted));
-                codec::put_place(*commit, out);
-                VOTED
+                codec::put_log_id(*commit, out);
+                VOTE_RESPONSE
             }
             Self::Snapshot(base) => {
                 codec::put_base(base, out);
@@ -226,11 +228,11 @@ impl Content {
                 out.put_u64(*sent_us);
                 HEARTBEAT
             }
-            Self::Alive { sent_us } => {
+            Self::HeartbeatResponse { sent_us } => {
                 out.put_u64(*sent_us);
-                ALIVE
+                HEARTBEAT_RESPONSE
             }
-            Self::TakeOver => TAKE_OVER,
+            Self::TimeoutNow => TIMEOUT_NOW,
         }
     }
 
@@ -238,54 +240,56 @@ impl Content {
         Some(match kind {
             APPEND => {
                 // Every log starts with a snapshot, so every entry has a predecessor.
-                let after = codec::place(input).filter(|after| is_in(*after, term))?;
+                let after = codec::log_id(input).filter(|after| is_valid_in_term(*after, term))?;
                 Self::Append {
                     after,
                     commit: codec::number(input)?,
                     entries: codec::entries(input, after, term)?,
                 }
             }
-            APPENDED => Self::Appended {
+            APPEND_ACCEPTED => Self::AppendAccepted {
                 index: codec::number(input)?,
                 commit: codec::number(input)?,
             },
-            REFUSED => Self::Refused {
+            APPEND_REJECTED => Self::AppendRejected {
                 index: codec::number(input)?,
                 commit: codec::number(input)?,
-                hint: codec::place(input)?,
+                hint: codec::log_id(input)?,
             },
             VOTE => Self::Vote {
-                last: codec::place(input).filter(|last| is_in(*last, term))?,
-                commit: codec::place(input)?,
-                asks: match input.try_get_u8().ok()? {
-                    0 => Asks::WouldYou,
-                    1 => Asks::Do,
-                    2 => Asks::DoAtOnce,
+                last: codec::log_id(input).filter(|last| is_valid_in_term(*last, term))?,
+                commit: codec::log_id(input)?,
+                kind: match input.try_get_u8().ok()? {
+                    0 => VoteKind::PreVote,
+                    1 => VoteKind::Vote,
+                    2 => VoteKind::Transfer,
                     _ => return None,
                 },
                 incarnation: input.try_get_u64().ok()?,
             },
-            VOTED => Self::Voted {
-                is_rehearsal: !flag(input)?,
+            VOTE_RESPONSE => Self::VoteResponse {
+                is_pre_vote: !flag(input)?,
                 granted: flag(input)?,
-                commit: codec::place(input)?,
+                commit: codec::log_id(input)?,
             },
-            SNAPSHOT => Self::Snapshot(codec::base(input).filter(|base| is_in(base.place, term))?),
+            SNAPSHOT => Self::Snapshot(
+                codec::base(input).filter(|base| is_valid_in_term(base.log_id, term))?,
+            ),
             HEARTBEAT => Self::Heartbeat {
                 commit: codec::number(input)?,
                 sent_us: codec::number(input)?,
             },
-            ALIVE => Self::Alive {
+            HEARTBEAT_RESPONSE => Self::HeartbeatResponse {
                 sent_us: codec::number(input)?,
             },
-            TAKE_OVER => Self::TakeOver,
+            TIMEOUT_NOW => Self::TimeoutNow,
             _ => return None,
         })
     }
 }
 
 /// Whether the given entry can exist in the log of a node that is in `term`.
-fn is_in(place: Place, term: u64) -> bool {
+fn is_valid_in_term(place: LogId, term: u64) -> bool {
     place.index > 0 && (1..=term).contains(&place.term)
 }
 

@@ -8,13 +8,13 @@ use highwater_runtime::task::oneshot;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 use highwater_types::BrokerId;
 
-use crate::consensus::Start;
-use crate::entry::{Base, Body, HardState, Place};
+use crate::consensus::InitialState;
+use crate::entry::{Body, HardState, LogId, Snapshot};
 use crate::error::{ChangeError, OpenError};
 use crate::inbox::{Proposal, Shared};
-use crate::journal::frame::Whole;
-use crate::journal::{Cut, FOLDER, Journal, number_of, recover};
-use crate::machine::{Committed, Machine, Post};
+use crate::journal::frame::FullState;
+use crate::journal::{DIR_NAME, Journal, Truncation, number_of, recover};
+use crate::machine::{Committed, Machine, Transport};
 use crate::members::{Change, Members};
 use crate::raft::Raft;
 use crate::status::Status;
@@ -22,7 +22,7 @@ use crate::task::{Parts, Task};
 
 /// The log id of a new quorum's bootstrap snapshot. The first entry follows it, so a node that
 /// joins with an empty log must receive this snapshot first.
-const FOUNDED: Place = Place { index: 1, term: 1 };
+const BOOTSTRAP_LOG_ID: LogId = LogId { index: 1, term: 1 };
 
 /// A handle to a node's quorum task. Clones refer to the same task and may be used on any core.
 pub struct Quorum<R: Runtime, M> {
@@ -41,11 +41,11 @@ impl<R: Runtime, M> Clone for Quorum<R, M> {
 
 /// How a node initializes its log at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub enum StartMode {
     /// Continue with the existing log in the data directory.
     Existing,
     /// Bootstrap a new quorum with this node as its only member.
-    Found {
+    Bootstrap {
         /// The initial state of the state machine: empty, or migrated from an older format.
         snapshot: Bytes,
     },
@@ -77,7 +77,7 @@ pub struct Recovery {
     /// The last entry that is known to be committed and has been applied.
     pub applied: u64,
     /// The torn tail that was truncated, if any.
-    pub cut: Option<Cut>,
+    pub truncation: Option<Truncation>,
 }
 
 impl<R: Runtime, M: Machine> Quorum<R, M> {
@@ -86,7 +86,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
     /// # Errors
     /// [`DiskError`] if the directory cannot be listed.
     pub fn exists(runtime: &R) -> Result<bool, DiskError> {
-        match runtime.disk().list(FOLDER) {
+        match runtime.disk().list(DIR_NAME) {
             Ok(entries) => Ok(entries.iter().any(|entry| number_of(&entry.name).is_some())),
             Err(error) if error.kind == DiskErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -105,8 +105,8 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
     pub async fn open(
         runtime: R,
         me: BrokerId,
-        begin: Begin,
-        post: Arc<dyn Post>,
+        begin: StartMode,
+        post: Arc<dyn Transport>,
         machine: Arc<M>,
         options: Options,
     ) -> Result<(Self, Recovery), OpenError> {
@@ -115,20 +115,20 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         let found = recover(&disk)?;
         let is_new = found.is_none();
         let log = match (begin, &found) {
-            (Begin::Existing, Some(found)) => found.log.clone(),
-            (Begin::Existing, None) => return Err(OpenError::Missing),
+            (StartMode::Existing, Some(found)) => found.log.clone(),
+            (StartMode::Existing, None) => return Err(OpenError::Missing),
             (_, Some(_)) => return Err(OpenError::Exists),
-            (Begin::Found { snapshot }, None) => founded(me, snapshot),
-            (Begin::Join, None) => Whole::default(),
+            (StartMode::Bootstrap { snapshot }, None) => bootstrap_log(me, snapshot),
+            (StartMode::Join, None) => FullState::default(),
         };
         if is_new {
-            disk.create_dir(FOLDER)?;
+            disk.create_dir(DIR_NAME)?;
         }
-        let start = bring_up(&*machine, me, log)?;
+        let start = replay(&*machine, me, log)?;
         let recovery = Recovery {
             fresh: is_new,
             applied: start.applied.index,
-            cut: found.as_ref().and_then(|found| found.cut.clone()),
+            truncation: found.as_ref().and_then(|found| found.truncation.clone()),
         };
         let shared = Arc::new(Shared::new());
         let (started, answer) = oneshot::channel();
@@ -136,7 +136,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         let task = Task::new(Parts {
             runtime: runtime.clone(),
             me,
-            post,
+            transport: post,
             machine,
             applied: start.applied,
             consensus: Raft::new(me, start, Box::new(move || draws.draw("quorum.election"))),
@@ -171,7 +171,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         });
     }
 
-    /// Delivers a message that node `from` sent with [`Post::send`]. `message` may be arbitrary
+    /// Delivers a message that node `from` sent with [`Transport::send`]. `message` may be arbitrary
     /// bytes.
     pub fn receive(&self, from: BrokerId, message: Bytes) {
         self.shared.push(|batch| batch.add_message(from, message));
@@ -223,22 +223,22 @@ pub fn read_log<D: Disk, M: Machine>(disk: &D, machine: &M) -> Result<bool, Open
         return Ok(false);
     };
     let mut log = found.log;
-    log.hard.commit = log.base.place.index + log.entries.len() as u64;
+    log.hard.commit = log.base.log_id.index + log.entries.len() as u64;
     // No broker has id 0, so `commit` alone determines which entries are applied.
-    bring_up(machine, BrokerId(0), log)?;
+    replay(machine, BrokerId(0), log)?;
     Ok(true)
 }
 
 /// Returns the initial log of a new quorum.
-fn founded(me: BrokerId, state: Bytes) -> Whole {
-    Whole {
+fn bootstrap_log(me: BrokerId, state: Bytes) -> FullState {
+    FullState {
         hard: HardState {
-            term: FOUNDED.term,
+            term: BOOTSTRAP_LOG_ID.term,
             vote: None,
-            commit: FOUNDED.index,
+            commit: BOOTSTRAP_LOG_ID.index,
         },
-        base: Base {
-            place: FOUNDED,
+        base: Snapshot {
+            log_id: BOOTSTRAP_LOG_ID,
             members: Members::alone(me),
             state,
         },
@@ -250,18 +250,22 @@ fn founded(me: BrokerId, state: Bytes) -> Whole {
 ///
 /// A sole voter's log is committed up to the entry that adds another voter: no other node's
 /// acknowledgement was needed, and no other node can overwrite these entries.
-fn bring_up<M: Machine>(machine: &M, me: BrokerId, log: Whole) -> Result<Start, OpenError> {
-    let Whole {
+fn replay<M: Machine>(
+    machine: &M,
+    me: BrokerId,
+    log: FullState,
+) -> Result<InitialState, OpenError> {
+    let FullState {
         mut hard,
         base,
         entries,
     } = log;
-    if base.place.index > 0 {
+    if base.log_id.index > 0 {
         machine
-            .restore(base.place.index, &base.state)
+            .restore(base.log_id.index, &base.state)
             .map_err(|why| OpenError::State { why })?;
     }
-    let (mut applied, mut members) = (base.place, base.members);
+    let (mut applied, mut members) = (base.log_id, base.members);
     for entry in &entries {
         if entry.index > hard.commit && !members.is_sole_voter(me) {
             break;
@@ -280,12 +284,12 @@ fn bring_up<M: Machine>(machine: &M, me: BrokerId, log: Whole) -> Result<Start, 
                 applied.map_err(|why| OpenError::State { why })?;
             }
         }
-        applied = entry.place();
+        applied = entry.log_id();
     }
     hard.commit = applied.index;
-    Ok(Start {
+    Ok(InitialState {
         hard,
-        base: base.place,
+        base: base.log_id,
         entries,
         applied,
         members,

@@ -1,7 +1,7 @@
 //! Implements [`Consensus`] with the `raft` crate (raft-rs), which only this module uses.
 //!
 //! raft-rs panics when a message contradicts its log, and draws election timeouts from system
-//! randomness. [`Raft::admits`] filters out such messages, and [`Raft::keep_time`] overrides the
+//! randomness. [`Raft::admits`] filters out such messages, and [`Raft::override_election_timeout`] overrides the
 //! timeouts. `docs/adr/0013-metadata-quorum.md` describes how each problem was found.
 
 mod convert;
@@ -15,13 +15,13 @@ use ::raft::{Config, INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRo
 use highwater_types::BrokerId;
 
 use self::convert::{
-    base_of, broker, conf_change, entry_of, letter_of, raft_command, raft_entry, raft_hard_state,
-    raft_id, raft_message,
+    broker, conf_change, entry_of, envelope_of, raft_command, raft_entry, raft_hard_state, raft_id,
+    raft_message, snapshot_of,
 };
 use self::memory::Memory;
 use crate::codec;
-use crate::consensus::{Command, Consensus, Standing, Start, Work};
-use crate::entry::{Base, Body, Entry, HardState, Place};
+use crate::consensus::{Command, Consensus, InitialState, RaftStatus, Work};
+use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
 use crate::error::ChangeError;
 use crate::members::{Change, Members};
 use crate::message::{Content, Message};
@@ -49,7 +49,7 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const IN_FLIGHT_MAX: usize = 64;
 
 /// A learner that lags by more than this many entries cannot be promoted to voter.
-const BEHIND_MAX: u64 = 100;
+const LAG_MAX: u64 = 100;
 
 /// Returns the range of election timeouts, in ticks, for the voter at `rank` of `voters`. The
 /// ranges are disjoint, because simultaneous candidates split the vote, which costs another
@@ -81,15 +81,15 @@ pub(crate) struct Raft {
     /// The tick at which a snapshot was sent, by destination node.
     snapshots: BTreeMap<u64, u64>,
     /// Whether this node has lost entries that it once acknowledged to a leader.
-    forgot: bool,
+    lost_entries: bool,
     /// The highest index that any leader's heartbeat showed this node to have acknowledged. Kept
     /// across terms, because a new leader does not know the match index yet.
-    counted_on: u64,
+    acked_index: u64,
 }
 
 impl Raft {
     /// Creates the instance for node `me` from its recovered state.
-    pub fn new(me: BrokerId, start: Start, draw: Draw) -> Self {
+    pub fn new(me: BrokerId, start: InitialState, draw: Draw) -> Self {
         let config = Config {
             id: raft_id(me),
             election_tick: ELECTION_TICKS,
@@ -119,14 +119,14 @@ impl Raft {
             unwritten_vote: None,
             ticks: 0,
             snapshots: BTreeMap::new(),
-            forgot: false,
-            counted_on: 0,
+            lost_entries: false,
+            acked_index: 0,
         };
-        raft.keep_time();
+        raft.override_election_timeout();
         raft
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
@@ -138,7 +138,7 @@ impl Raft {
     /// deterministic one. raft-rs draws a timeout whenever it resets `election_elapsed` to 0, and
     /// reads it only in `tick`. This runs after every step that may draw, so raft-rs's value is
     /// never used.
-    fn keep_time(&mut self) {
+    fn override_election_timeout(&mut self) {
         if self.node.raft.election_elapsed == 0 {
             let voters = &self.members().voters;
             let rank = voters.iter().position(|voter| *voter == self.me);
@@ -162,32 +162,34 @@ impl Raft {
         match &message.content {
             // A node without a log does not vote. Neither does one that lost entries: its vote
             // could elect a leader that lacks committed entries.
-            Content::Vote { .. } => !is_new && !self.forgot,
+            Content::Vote { .. } => !is_new && !self.lost_entries,
             // The winner becomes leader immediately, so its log must already be durable.
-            Content::Voted { .. } | Content::TakeOver => log.persisted == last && !self.forgot,
+            Content::VoteResponse { .. } | Content::TimeoutNow => {
+                log.persisted == last && !self.lost_entries
+            }
             // If the snapshot lists this empty node as a voter, the node has lost its log and must
             // be removed first. Otherwise, a snapshot at the commit index must match this node's
             // log.
             Content::Snapshot(base) if is_new => base.members.learners.contains(&self.me),
-            Content::Snapshot(Base { place, .. }) => {
+            Content::Snapshot(Snapshot { log_id: place, .. }) => {
                 place.index != log.committed || log.match_term(place.index, place.term)
             }
             // A follower never acknowledges more than this node sent, and a leader's heartbeat only
             // refers to entries that this node once had.
-            Content::Appended { index, .. } => *index <= last,
+            Content::AppendAccepted { index, .. } => *index <= last,
             Content::Heartbeat { commit, .. } => *commit <= last,
             // A follower that lost entries must not silently receive them again; it detects the
             // loss from a heartbeat.
-            Content::Refused { hint, .. } => self
+            Content::AppendRejected { hint, .. } => self
                 .matched(from)
                 .is_none_or(|matched| matched <= hint.index),
-            Content::Append { .. } | Content::Alive { .. } => true,
+            Content::Append { .. } | Content::HeartbeatResponse { .. } => true,
         }
     }
 
     /// Handles a heartbeat response. If `from` has waited too long for a snapshot, reports the
     /// snapshot to raft-rs as failed.
-    fn note_alive(&mut self, from: BrokerId) {
+    fn on_heartbeat_response(&mut self, from: BrokerId) {
         let id = raft_id(from);
         let waits = self.node.raft.prs().get(id);
         if waits.is_none_or(|progress| progress.state != ProgressState::Snapshot) {
@@ -204,10 +206,10 @@ impl Raft {
     /// Advances the commit index from a vote response. raft-rs drops responses from earlier terms,
     /// but their commit index is still valid. Without this, a node that does not know that a voter
     /// was removed would request its vote forever.
-    fn note_commit(&mut self, term: u64, commit: Place) {
+    fn note_commit(&mut self, term: u64, commit: LogId) {
         let raft = &mut self.node.raft;
-        let is_news = term < raft.term && raft.state != StateRole::Leader && commit.term > 0;
-        let is_taken = is_news && raft.raft_log.maybe_commit(commit.index, commit.term);
+        let is_newer = term < raft.term && raft.state != StateRole::Leader && commit.term > 0;
+        let is_taken = is_newer && raft.raft_log.maybe_commit(commit.index, commit.term);
         if is_taken && raft.state != StateRole::Follower {
             // The commit may change the membership, and with it the set of voters.
             let term = raft.term;
@@ -234,13 +236,13 @@ impl Raft {
     fn step_down(&mut self) {
         let voters = &self.node.store().members.voters;
         // The successor is the first of the voters with the highest match index.
-        let heir = voters
+        let successor = voters
             .iter()
             .rev()
             .copied()
             .max_by_key(|id| self.matched(*id));
-        if let Some(heir) = heir.filter(|_| self.leads()) {
-            self.node.raft.send_timeout_now(raft_id(heir));
+        if let Some(successor) = successor.filter(|_| self.is_leader()) {
+            self.node.raft.send_timeout_now(raft_id(successor));
         }
         let term = self.node.raft.term;
         self.node.raft.become_follower(term, INVALID_ID);
@@ -260,39 +262,39 @@ impl Raft {
 impl Consensus for Raft {
     fn tick(&mut self) {
         self.ticks += 1;
-        if self.forgot && !self.leads() {
+        if self.lost_entries && !self.is_leader() {
             self.node.raft.election_elapsed = 0;
         }
         self.node.tick();
-        self.keep_time();
+        self.override_election_timeout();
     }
 
     fn campaign(&mut self) {
-        if self.members().voters.contains(&self.me) && !self.forgot {
+        if self.members().voters.contains(&self.me) && !self.lost_entries {
             // raft-rs ignores this on a leader, which is fine.
             let _ = self.node.campaign();
-            self.keep_time();
+            self.override_election_timeout();
         }
     }
 
     fn receive(&mut self, from: BrokerId, message: Message) -> bool {
-        let is_current = message.term >= self.node.raft.term && !self.leads();
+        let is_current = message.term >= self.node.raft.term && !self.is_leader();
         if let (Content::Heartbeat { commit, .. }, true) = (&message.content, is_current) {
             // A heartbeat's commit index never exceeds what this node has acknowledged as durable.
-            self.counted_on = self.counted_on.max(*commit);
-            self.forgot = (1..self.counted_on).contains(&self.last());
+            self.acked_index = self.acked_index.max(*commit);
+            self.lost_entries = (1..self.acked_index).contains(&self.last());
         }
         if from == self.me || from.0 == 0 || !self.admits(from, &message) {
             return false;
         }
         match message.content {
-            Content::Alive { .. } => self.note_alive(from),
-            Content::Voted { commit, .. } => self.note_commit(message.term, commit),
+            Content::HeartbeatResponse { .. } => self.on_heartbeat_response(from),
+            Content::VoteResponse { commit, .. } => self.note_commit(message.term, commit),
             _ => {}
         }
         // An error means that the sender is not a member.
         let is_taken = self.node.step(raft_message(from, self.me, message)).is_ok();
-        self.keep_time();
+        self.override_election_timeout();
         is_taken
     }
 
@@ -304,25 +306,25 @@ impl Consensus for Raft {
         message.set_entries(entries.into());
         let taken = self.node.step(message);
         taken.expect("a leader with no transfer in progress accepts every command");
-        self.keep_time();
+        self.override_election_timeout();
     }
 
-    fn change(&mut self, change: Change) -> Result<Option<Place>, ChangeError> {
-        let Standing {
+    fn change(&mut self, change: Change) -> Result<Option<LogId>, ChangeError> {
+        let RaftStatus {
             term,
-            leads,
-            accepts,
+            is_leader: leads,
+            accepts_proposals: accepts,
             leader,
             last,
             ..
-        } = self.standing();
+        } = self.raft_status();
         if !leads {
             return Err(ChangeError::NotLeader { leader });
         }
         if !accepts || self.node.raft.has_pending_conf() {
             return Err(ChangeError::Busy);
         }
-        if self.members().have(change) {
+        if self.members().reflects(change) {
             return Ok(None);
         }
         match change {
@@ -332,7 +334,7 @@ impl Consensus for Raft {
             Change::Remove(id) if id == self.me => return Err(ChangeError::Transfer),
             Change::AddVoter(id) => {
                 let matched = self.matched(id).unwrap_or(0);
-                if matched == 0 || matched + BEHIND_MAX < last {
+                if matched == 0 || matched + LAG_MAX < last {
                     return Err(ChangeError::Behind { matched, last });
                 }
             }
@@ -341,15 +343,15 @@ impl Consensus for Raft {
         let context = codec::change_bytes(change).to_vec();
         let proposed = self.node.propose_conf_change(context, conf_change(change));
         proposed.expect("a leader with no transfer in progress accepts every change");
-        self.keep_time();
+        self.override_election_timeout();
         let index = last + 1;
-        Ok(Some(Place { index, term }))
+        Ok(Some(LogId { index, term }))
     }
 
     fn transfer(&mut self, to: BrokerId) {
-        if self.leads() {
+        if self.is_leader() {
             self.node.transfer_leader(raft_id(to));
-            self.keep_time();
+            self.override_election_timeout();
         }
     }
 
@@ -358,7 +360,7 @@ impl Consensus for Raft {
             return None;
         }
         let mut ready = self.node.ready();
-        let leads = self.leads();
+        let leads = self.is_leader();
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
         // raft-rs emits messages in hash map order; sort them for determinism.
@@ -377,8 +379,8 @@ impl Consensus for Raft {
             memory.hard = hard.clone();
         }
         if !ready.snapshot().is_empty() {
-            let base = base_of(ready.snapshot());
-            memory.begin_after(&base);
+            let base = snapshot_of(ready.snapshot());
+            memory.install_snapshot(&base);
             work.snapshot = Some(base);
         }
         let entries = ready.take_entries();
@@ -402,10 +404,10 @@ impl Consensus for Raft {
             }
         }
         if let Some(last) = work.committed.last() {
-            self.node.mut_store().applied = last.place();
+            self.node.mut_store().applied = last.log_id();
         }
         self.note_applied();
-        self.keep_time();
+        self.override_election_timeout();
 
         // A sole voter becomes leader before its vote is durable; until then, even a leader's
         // messages are held.
@@ -415,11 +417,11 @@ impl Consensus for Raft {
                 self.snapshots.insert(message.to, self.ticks);
             }
             let is_answer = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
-            let letter = letter_of(message);
+            let letter = envelope_of(message);
             if (leads || is_answer) && !is_bound {
-                work.letters.push(letter);
+                work.messages.push(letter);
             } else {
-                work.promises.push(letter);
+                work.held_messages.push(letter);
             }
         }
         Some(work)
@@ -431,19 +433,19 @@ impl Consensus for Raft {
             self.unwritten_vote = None;
         }
         self.note_applied();
-        self.keep_time();
+        self.override_election_timeout();
     }
 
-    fn standing(&self) -> Standing {
+    fn raft_status(&self) -> RaftStatus {
         let raft = &self.node.raft;
-        let leads = self.leads();
-        Standing {
+        let leads = self.is_leader();
+        RaftStatus {
             term: raft.term,
-            leads,
-            accepts: leads && raft.lead_transferee.is_none(),
+            is_leader: leads,
+            accepts_proposals: leads && raft.lead_transferee.is_none(),
             leader: broker(raft.leader_id),
             last: self.last(),
-            forgot: self.forgot,
+            lost_entries: self.lost_entries,
         }
     }
 
@@ -463,21 +465,21 @@ impl Consensus for Raft {
     fn matched(&self, id: BrokerId) -> Option<u64> {
         let progress = self.node.raft.prs().get(raft_id(id));
         progress
-            .filter(|_| self.leads())
+            .filter(|_| self.is_leader())
             .map(|progress| progress.matched)
     }
 
-    fn is_known(&self, index: u64) -> bool {
+    fn majority_knows_commit(&self, index: u64) -> bool {
         let knows = |id: &&BrokerId| {
             let progress = self.node.raft.prs().get(raft_id(**id));
             **id == self.me || progress.is_some_and(|progress| progress.committed_index >= index)
         };
         let voters = &self.members().voters;
-        self.leads() && voters.iter().filter(knows).count() > voters.len() / 2
+        self.is_leader() && voters.iter().filter(knows).count() > voters.len() / 2
     }
 
-    fn remind(&mut self) {
-        if self.leads() {
+    fn broadcast_commit(&mut self) {
+        if self.is_leader() {
             self.node.raft.bcast_append();
         }
     }
@@ -488,9 +490,9 @@ impl Consensus for Raft {
         memory.entries.iter().skip(skipped).map(entry_of).collect()
     }
 
-    fn forget(&mut self, index: u64, bytes_max: u64) {
+    fn compact(&mut self, index: u64, bytes_max: u64) {
         let index = index.min(self.node.raft.raft_log.applied);
-        self.node.mut_store().forget(index, bytes_max);
+        self.node.mut_store().compact(index, bytes_max);
     }
 }
 

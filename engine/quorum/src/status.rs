@@ -22,7 +22,7 @@ pub struct Status {
     /// Whether this node has lost entries that it once acknowledged, because its data directory is
     /// a stale copy. The node neither votes nor leads until it is removed from the quorum and added
     /// again.
-    pub forgot: bool,
+    pub lost_entries: bool,
     /// The members, sorted by id.
     pub members: Vec<Member>,
 }
@@ -40,7 +40,7 @@ pub struct Member {
     /// of its last message or, on a leader, the send time of the last heartbeat that it
     /// acknowledged. `None` for the local node, and if there has been no contact since process
     /// start.
-    pub heard: Option<Duration>,
+    pub last_contact: Option<Duration>,
 }
 
 impl Status {
@@ -49,14 +49,14 @@ impl Status {
     /// time. Returns `None` if too few voters have been in contact, or if `me` is not the leader,
     /// because messages from its successor would then count as contact too.
     #[must_use]
-    pub fn majority_heard(&self, me: BrokerId, now: Duration) -> Option<Duration> {
+    pub fn majority_contact(&self, me: BrokerId, now: Duration) -> Option<Duration> {
         if self.leader != Some(me) {
             return None;
         }
         let voters = self.members.iter().filter(|member| member.is_voter);
         let heard = |member: &Member| match member.id == me {
             true => Some(now),
-            false => member.heard,
+            false => member.last_contact,
         };
         let mut heard: Vec<Option<Duration>> = voters.map(heard).collect();
         heard.sort_unstable();
@@ -77,7 +77,7 @@ mod tests {
                 id: BrokerId(id),
                 is_voter: true,
                 matched: None,
-                heard: heard.map(Duration::from_secs),
+                last_contact: heard.map(Duration::from_secs),
             };
             let mut status = Status {
                 leader: Some(BrokerId(9)),
@@ -85,9 +85,9 @@ mod tests {
                 ..Status::default()
             };
             let now = Duration::from_secs(9);
-            assert_eq!(status.majority_heard(BrokerId(me), now), None, "deposed");
+            assert_eq!(status.majority_contact(BrokerId(me), now), None, "deposed");
             status.leader = Some(BrokerId(me));
-            let at = status.majority_heard(BrokerId(me), now);
+            let at = status.majority_contact(BrokerId(me), now);
             at.map(|at| at.as_secs())
         };
         assert_eq!(heard(1, &[None]), Some(9), "a sole voter");

@@ -19,21 +19,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_runtime::task::{Either, first, oneshot};
+use highwater_runtime::task::{Either, oneshot, select_biased};
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::BrokerId;
 
 use self::abstain::OTHER_VERSION;
-use self::follow::Follow;
-use self::writes::{Changed, Lacking, Promise, Writes};
+use self::follow::Applier;
+use self::writes::{Changed, HeldOutput, Unwritten, Writes};
 use crate::consensus::{Command, Consensus, Work};
-use crate::entry::Place;
+use crate::entry::LogId;
 use crate::error::ChangeError;
 use crate::inbox::{Batch, Proposal, Shared};
 use crate::journal::Journal;
-use crate::machine::{Machine, Post};
+use crate::machine::{Machine, Transport};
 use crate::members::Change;
-use crate::message::{Content, Letter, Message};
+use crate::message::{Content, Envelope, Message};
 use crate::status::{Member, Status};
 
 /// The duration of one Raft tick.
@@ -43,10 +43,10 @@ const TICK: Duration = Duration::from_millis(50);
 pub(crate) struct Parts<R: Runtime, M, C> {
     pub runtime: R,
     pub me: BrokerId,
-    pub post: Arc<dyn Post>,
+    pub transport: Arc<dyn Transport>,
     pub machine: Arc<M>,
     /// The last entry applied to the state machine.
-    pub applied: Place,
+    pub applied: LogId,
     pub consensus: C,
     pub journal: Journal<R::Disk>,
     /// The number of bytes of entries kept in memory even though a durable snapshot covers them.
@@ -61,8 +61,8 @@ pub(crate) struct Parts<R: Runtime, M, C> {
 pub(crate) struct Task<R: Runtime, M, C> {
     runtime: R,
     me: BrokerId,
-    post: Arc<dyn Post>,
-    follow: Follow<M>,
+    transport: Arc<dyn Transport>,
+    applier: Applier<M>,
     consensus: C,
     writes: Writes<R::Disk>,
     kept_bytes_max: u64,
@@ -75,15 +75,15 @@ pub(crate) struct Task<R: Runtime, M, C> {
     changed: Vec<Changed>,
     next_tick: Option<Duration>,
     /// The last contact with each node; see [`Member::heard`].
-    heard: BTreeMap<BrokerId, Duration>,
+    last_contact: BTreeMap<BrokerId, Duration>,
     /// The last index covered by the snapshot in the journal that is being created.
     covers: Option<u64>,
     /// Whether the task exits as soon as no write is in flight.
     is_ending: bool,
     /// Whether the state machine rejected a snapshot or an entry; nothing more is applied then.
-    gave_up: bool,
+    is_halted: bool,
     /// Whether the reason why this node does not vote has been logged.
-    said_abstained: bool,
+    abstention_logged: bool,
     stops: Vec<oneshot::Sender<()>>,
 }
 
@@ -92,8 +92,8 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         Self {
             runtime: parts.runtime,
             me: parts.me,
-            post: parts.post,
-            follow: Follow::new(parts.machine, parts.applied),
+            transport: parts.transport,
+            applier: Applier::new(parts.machine, parts.applied),
             consensus: parts.consensus,
             writes: Writes::new(parts.journal),
             kept_bytes_max: parts.kept_bytes_max,
@@ -103,11 +103,11 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             held: Vec::new(),
             changed: Vec::new(),
             next_tick: None,
-            heard: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
             covers: None,
             is_ending: false,
-            gave_up: false,
-            said_abstained: false,
+            is_halted: false,
+            abstention_logged: false,
             stops: Vec::new(),
         }
     }
@@ -119,17 +119,17 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         if self.consensus.members().is_sole_voter(self.me) {
             self.consensus.campaign();
         }
-        self.settle();
-        while !self.is_ending || self.writes.is_under_way() {
+        self.drain_work();
+        while !self.is_ending || self.writes.is_in_flight() {
             let batch = self.wait().await;
-            self.take_in(batch);
-            self.settle();
+            self.handle_batch(batch);
+            self.drain_work();
             if self.is_tick_due() {
                 self.consensus.tick();
                 if !self.changed.is_empty() {
-                    self.consensus.remind();
+                    self.consensus.broadcast_commit();
                 }
-                self.settle();
+                self.drain_work();
             }
         }
         // Callers waiting for any other response see their channel close.
@@ -146,45 +146,45 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             return self.shared.next().await;
         };
         let pause = until.saturating_sub(self.runtime.mono());
-        match first(self.shared.next(), self.runtime.sleep(pause)).await {
+        match select_biased(self.shared.next(), self.runtime.sleep(pause)).await {
             Either::First(batch) => batch,
             Either::Second(()) => Batch::default(),
         }
     }
 
-    fn take_in(&mut self, batch: Batch<R::Disk>) {
+    fn handle_batch(&mut self, batch: Batch<R::Disk>) {
         if let Some((journal, outcome)) = batch.written {
             self.write_ended(journal, outcome);
         }
         let now = self.runtime.mono();
         for (from, message) in batch.messages {
-            if self.writes.is_refused() {
+            if self.writes.is_failing() {
                 continue;
             }
-            let standing = self.consensus.standing();
+            let standing = self.consensus.raft_status();
             let message = Message::decode(message);
             if message
                 .as_ref()
-                .is_some_and(|message| self.is_outgrown(message))
+                .is_some_and(|message| self.is_stale_sole_voter(message))
             {
                 self.runtime.mark("quorum.stale-single-voter");
                 let why = "its data directory is an old copy from when it was the only voter";
-                return self.give_up(why.to_owned(), "restart it with an empty data directory");
+                return self.halt(why.to_owned(), "restart it with an empty data directory");
             }
             if message.as_ref().is_some_and(|one| self.abstains(one)) {
-                self.say_abstained(from);
+                self.log_abstention(from);
                 continue;
             }
-            let heard_at = match standing.leads {
+            let heard_at = match standing.is_leader {
                 true => message
                     .as_ref()
-                    .and_then(|message| message.answers(standing.term)),
+                    .and_then(|message| message.acked_heartbeat_time(standing.term)),
                 false => Some(now),
             };
             if !message.is_some_and(|message| self.consensus.receive(from, message)) {
                 self.runtime.mark("quorum.message-rejected");
             } else if let Some(heard_at) = heard_at {
-                let last = self.heard.entry(from).or_default();
+                let last = self.last_contact.entry(from).or_default();
                 *last = heard_at.clamp(*last, now);
             }
         }
@@ -200,15 +200,15 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     }
 
     fn begin_change(&mut self, change: Change, answer: oneshot::Sender<Result<(), ChangeError>>) {
-        let begun = match self.writes.is_refused() {
+        let begun = match self.writes.is_failing() {
             true => Err(ChangeError::Busy),
             false => self.consensus.change(change),
         };
         match begun {
-            Ok(Some(at)) => self.follow.changes(at, answer),
+            Ok(Some(at)) => self.applier.change_proposed(at, answer),
             Ok(None) => self.changed.push(Changed {
-                index: self.follow.applied().index,
-                answer,
+                index: self.applier.applied().index,
+                reply: answer,
             }),
             // The caller may have dropped its receiver.
             Err(error) => drop(answer.send(Err(error))),
@@ -217,10 +217,10 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
 
     /// Completes the membership changes that a majority of voters knows to be committed. From then
     /// on a removed node may be shut down permanently, and any minority of the rest may fail.
-    fn tell_changed(&mut self) {
-        let leads = self.consensus.standing().leads;
+    fn complete_changes(&mut self) {
+        let leads = self.consensus.raft_status().is_leader;
         for changed in std::mem::take(&mut self.changed) {
-            if leads && !self.consensus.is_known(changed.index) {
+            if leads && !self.consensus.majority_knows_commit(changed.index) {
                 self.changed.push(changed);
                 continue;
             }
@@ -229,17 +229,17 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             } else {
                 Err(ChangeError::Undecided)
             };
-            let _ = changed.answer.send(outcome);
+            let _ = changed.reply.send(outcome);
         }
     }
 
     /// Whether a tick is due. A long pause counts as a single tick: the messages that arrived
     /// meanwhile were processed first, and may show that the other nodes are alive.
     fn is_tick_due(&mut self) -> bool {
-        let leads = self.consensus.standing().leads;
+        let leads = self.consensus.raft_status().is_leader;
         let members = self.consensus.members();
         let is_idle = members.is_alone(self.me) || members.voters.is_empty();
-        if is_idle || self.writes.is_refused() {
+        if is_idle || self.writes.is_failing() {
             self.next_tick = None;
             return false;
         }
@@ -251,16 +251,16 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         let next = due + TICK;
         self.next_tick = Some(if next > now { next } else { now + TICK });
         // Skip the tick on a non-leader with pending writes, so that it cannot start an election.
-        leads || self.writes.is_settled()
+        leads || self.writes.is_all_durable()
     }
 
     /// Performs all pending work, until only time or new events can produce more.
-    fn settle(&mut self) {
-        self.feed();
+    fn drain_work(&mut self) {
+        self.submit_proposals();
         let mut campaigned = false;
         loop {
             while let Some(work) = self.consensus.work() {
-                self.carry_out(work);
+                self.perform(work);
             }
             if self.is_ending {
                 break;
@@ -268,41 +268,41 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             if self.write() {
                 continue;
             }
-            if campaigned || !self.must_lead() {
+            if campaigned || !self.must_campaign() {
                 break;
             }
             self.consensus.campaign();
             campaigned = true;
         }
-        self.follow.tell_role(&self.standing());
-        self.tell_changed();
-        self.show_status();
-        if self.writes.is_settled() {
-            self.say_started(Ok(()));
+        self.applier.report_role(&self.raft_status());
+        self.complete_changes();
+        self.publish_status();
+        if self.writes.is_all_durable() {
+            self.report_started(Ok(()));
         }
     }
 
     /// Whether this node must start an election immediately: it is the only voter, so there is no
     /// other leader to wait for.
-    fn must_lead(&self) -> bool {
+    fn must_campaign(&self) -> bool {
         let decides_alone = self.consensus.members().is_sole_voter(self.me);
-        decides_alone && !self.consensus.standing().leads && self.writes.is_settled()
+        decides_alone && !self.consensus.raft_status().is_leader && self.writes.is_all_durable()
     }
 
     /// Passes held proposals to Raft, and drops those of terms in which this node is not the
     /// leader.
-    fn feed(&mut self) {
+    fn submit_proposals(&mut self) {
         if self.held.is_empty() {
             return;
         }
-        let standing = self.consensus.standing();
+        let standing = self.consensus.raft_status();
         // Report the role first, so that the state machine stops proposing if it is not the leader.
-        self.follow.tell_role(&standing);
+        self.applier.report_role(&standing);
         let term = standing.term;
-        let is_open = standing.accepts && !self.writes.is_refused();
+        let is_open = standing.accepts_proposals && !self.writes.is_failing();
         let (mut commands, mut dropped) = (Vec::new(), BTreeMap::new());
         for proposal in std::mem::take(&mut self.held) {
-            if !standing.leads || proposal.term != term {
+            if !standing.is_leader || proposal.term != term {
                 dropped.entry(proposal.term).or_insert(proposal.ticket);
             } else if is_open {
                 let Proposal {
@@ -314,75 +314,75 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             }
         }
         if let (Some(first), Some(last)) = (commands.first(), commands.last()) {
-            self.follow.proposed(term, first.ticket, last.ticket);
+            self.applier.proposed(term, first.ticket, last.ticket);
             self.consensus.propose(commands);
         }
         for (term, ticket) in dropped {
-            self.follow.machine().dropped(term, ticket);
+            self.applier.machine().dropped(term, ticket);
         }
     }
 
-    fn carry_out(&mut self, work: Work) {
-        if self.gave_up {
+    fn perform(&mut self, work: Work) {
+        if self.is_halted {
             return;
         }
         if let Some(base) = &work.snapshot
-            && let Err(why) = self.follow.restore(base)
+            && let Err(why) = self.applier.restore(base)
         {
-            return self.give_up(why, OTHER_VERSION);
+            return self.halt(why, OTHER_VERSION);
         }
         // A former leader's state machine must learn its role before it applies another leader's
         // entries.
-        self.follow.tell_role(&self.consensus.standing());
+        self.applier.report_role(&self.consensus.raft_status());
         let mut promises = Vec::new();
         for entry in work.committed {
             // Planted bug: a follower skips an entry that the other nodes apply.
             if self.runtime.buggify("bug.metadata-change-missed")
                 && entry.index % 16 == 0
-                && !self.consensus.standing().leads
+                && !self.consensus.raft_status().is_leader
             {
                 continue;
             }
-            match self.follow.apply(entry) {
+            match self.applier.apply(entry) {
                 Ok(promise) => promises.extend(promise),
-                Err(why) => return self.give_up(why, OTHER_VERSION),
+                Err(why) => return self.halt(why, OTHER_VERSION),
             }
         }
-        for letter in work.letters {
+        for letter in work.messages {
             self.send(letter);
         }
-        promises.extend(work.promises.into_iter().map(Promise::Letter));
-        let lacking = Lacking {
+        promises.extend(work.held_messages.into_iter().map(HeldOutput::Message));
+        let lacking = Unwritten {
             any: work.must_write,
             from: work.changed_from,
-            whole: work.snapshot.is_some(),
+            needs_new_journal: work.snapshot.is_some(),
         };
         self.writes.note(work.number, lacking, promises);
     }
 
-    fn send(&self, mut letter: Letter) {
+    fn send(&self, mut letter: Envelope) {
         match &mut letter.message.content {
             // The snapshot is taken now, from the state machine's latest state.
-            Content::Snapshot(base) => *base = self.base(),
+            Content::Snapshot(base) => *base = self.snapshot(),
             Content::Vote { incarnation, .. } => {
-                *incarnation = self.follow.machine().incarnation(letter.to);
+                *incarnation = self.applier.machine().incarnation(letter.to);
             }
             Content::Heartbeat { sent_us, .. } => {
                 *sent_us = u64::try_from(self.runtime.mono().as_micros()).unwrap_or(0);
             }
             _ => {}
         }
-        self.post.send(letter.to, letter.message.encode());
+        self.transport.send(letter.to, letter.message.encode());
     }
 
-    fn show_status(&self) {
-        let (standing, hard) = (self.standing(), self.consensus.hard_state());
+    fn publish_status(&self) {
+        let (standing, hard) = (self.raft_status(), self.consensus.hard_state());
         let members = self.consensus.members();
         let member = |id: &BrokerId, is_voter| Member {
             id: *id,
             is_voter,
             matched: self.consensus.matched(*id),
-            heard: self.heard.get(id).copied(),
+            last_contact: self.last_contact.get(id).copied(),
         };
         let voters = members.voters.iter().map(|id| member(id, true));
         let learners = members.learners.iter().map(|id| member(id, false));
@@ -393,9 +393,9 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             leader: standing.leader,
             vote: hard.vote,
             commit: hard.commit,
-            applied: self.follow.applied().index,
+            applied: self.applier.applied().index,
             last: standing.last,
-            forgot: standing.forgot,
+            lost_entries: standing.lost_entries,
             members,
         });
     }

@@ -27,7 +27,7 @@ pub(crate) struct NewFrame<'a> {
 
 impl NewFrame<'_> {
     /// Appends the frame, including its CRC, to `out`. Writes whole words into uninitialized
-    /// memory; [`NewFrame::put_plainly`] is the safe reference implementation.
+    /// memory; [`NewFrame::put_reference`] is the safe reference implementation.
     ///
     /// # Panics
     /// If the sections are larger than [`SECTIONS_BYTES_MAX`].
@@ -147,7 +147,7 @@ impl NewFrame<'_> {
 #[cfg(test)]
 impl NewFrame<'_> {
     /// Field-by-field reference implementation of [`NewFrame::put`].
-    pub(crate) fn put_plainly(&self, out: &mut BytesMut) {
+    pub(crate) fn put_reference(&self, out: &mut BytesMut) {
         use bytes::BufMut;
         let key = self.key.unwrap_or_default();
         let value = self.value.unwrap_or_default();

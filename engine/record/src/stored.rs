@@ -268,7 +268,7 @@ impl<'a> VerifiedFrames<'a> {
         }
         let is_in_place = if self.has_gaps {
             (self.from..=self.last).contains(&frame.offset)
-                && (self.is_first || self.states_its_offset(&frame))
+                && (self.is_first || self.has_matching_offset_delta(&frame))
         } else {
             frame.offset == self.from
         };
@@ -290,7 +290,7 @@ impl<'a> VerifiedFrames<'a> {
         Ok(frame)
     }
 
-    fn states_its_offset(&self, frame: &FrameView<'_>) -> bool {
+    fn has_matching_offset_delta(&self, frame: &FrameView<'_>) -> bool {
         let stated = offset_delta(frame.protocol_data);
         stated.is_some_and(|delta| self.base.0 + u64::from(delta) == frame.offset.0)
     }

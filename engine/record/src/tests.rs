@@ -243,7 +243,7 @@ fn a_frame_is_encoded_as_by_the_reference_implementation() {
         };
         let (mut got, mut expected) = (BytesMut::from(&b"x"[..]), BytesMut::from(&b"x"[..]));
         frame.put(&mut got);
-        frame.put_plainly(&mut expected);
+        frame.put_reference(&mut expected);
         assert_eq!(got, expected, "seed {seed}");
     }
 }

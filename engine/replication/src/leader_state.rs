@@ -15,26 +15,26 @@ use std::time::Duration;
 use highwater_types::{BrokerId, Offset};
 
 /// The backoff after an AlterIsr request was rejected or got no response.
-const REFUSED_PAUSE: Duration = Duration::from_millis(200);
+const ALTER_ISR_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A follower that is about to join the ISR stops holding back the high watermark if it has not
 /// fetched for this long.
-const AWAITED: Duration = Duration::from_millis(500);
+const JOINING_SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// A follower that is about to join the ISR holds back the high watermark only if it lags by at
 /// most this much, because acknowledgements are delayed by its lag.
-const LEVEL: Duration = Duration::from_secs(1);
+const JOINING_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// A partition's replicas, ISR and ELR as committed in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct IsrState {
     /// The partition epoch, which increases with each change.
     pub epoch: u32,
     /// All replicas, including the leader.
     pub replicas: Vec<BrokerId>,
     /// The number of replicas, excluding those being added by a reassignment. Caps
     /// `min.insync.replicas`.
-    pub replica_count_before_move: usize,
+    pub original_replica_count: usize,
     /// The ISR, including the leader.
     pub in_sync: Vec<BrokerId>,
     /// The eligible leader replicas (ELR, KIP-966): outside the ISR, but holding all committed
@@ -44,7 +44,7 @@ pub struct Shape {
 
 /// The offsets of one replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reached {
+pub struct ReplicaOffsets {
     /// The log start offset.
     pub start: Offset,
     /// The log end offset.
@@ -53,7 +53,7 @@ pub struct Reached {
     pub synced: Offset,
 }
 
-impl Reached {
+impl ReplicaOffsets {
     /// The offset that counts towards the high watermark: `synced` if `by_sync`, otherwise `end`.
     #[must_use]
     pub fn counted(self, by_sync: bool) -> Offset {
@@ -66,9 +66,9 @@ impl Reached {
 struct Follower {
     /// The follower's incarnation at its last fetch.
     incarnation: u64,
-    reached: Reached,
+    offsets: ReplicaOffsets,
     /// The time of the last fetch.
-    told_at: Duration,
+    last_fetch_at: Duration,
     /// An earlier time and the leader's log end offset at that time. Kept until the follower
     /// reaches that offset.
     milestone: (Duration, Offset),
@@ -84,51 +84,51 @@ struct Follower {
 
 impl Follower {
     /// Whether the follower was caught up within the last `lag_max`.
-    fn keeps_up(&self, lag_max: Duration, now: Duration) -> bool {
+    fn is_caught_up(&self, lag_max: Duration, now: Duration) -> bool {
         self.caught_up_at > Duration::ZERO && now.saturating_sub(self.caught_up_at) <= lag_max
     }
 }
 
 /// The leader's state for one partition in one leader epoch.
 #[derive(Clone, Debug)]
-pub struct Leadership {
+pub struct LeaderState {
     me: BrokerId,
     incarnation: u64,
-    shape: Shape,
+    isr_state: IsrState,
     /// The log end offset at the start of this leader epoch.
-    started_at: Offset,
-    began: Duration,
+    epoch_start_offset: Offset,
+    leader_since: Duration,
     followers: BTreeMap<BrokerId, Follower>,
     /// Whether only fsynced records count. If so, a follower with a hung disk lags regardless of
     /// what is in its page cache.
     by_sync: bool,
     /// The ISR in the pending AlterIsr request. A retry carries the same incarnations, because a
     /// member that has restarted since has not caught up in its new one. Source: KIP-903.
-    asked: Option<Vec<(BrokerId, u64)>>,
+    pending_isr: Option<Vec<(BrokerId, u64)>>,
     /// When to send the next AlterIsr request after a rejection or a missing response.
-    ask_again_at: Option<Duration>,
+    retry_at: Option<Duration>,
 }
 
-impl Leadership {
+impl LeaderState {
     /// Starts a leader epoch at `log_end`. ISR members have `replica.lag.time.max.ms` to send their
     /// first fetch.
     #[must_use]
     pub fn new(
         (me, incarnation): (BrokerId, u64),
-        shape: Shape,
+        shape: IsrState,
         log_end: Offset,
         now: Duration,
     ) -> Self {
         let leadership = Self {
             me,
             incarnation,
-            shape,
-            started_at: log_end,
-            began: now,
+            isr_state: shape,
+            epoch_start_offset: log_end,
+            leader_since: now,
             followers: BTreeMap::new(),
             by_sync: false,
-            asked: None,
-            ask_again_at: None,
+            pending_isr: None,
+            retry_at: None,
         };
         leadership.check();
         leadership
@@ -136,20 +136,20 @@ impl Leadership {
 
     /// Whether the partition has no other replica.
     #[must_use]
-    pub fn is_alone(&self) -> bool {
-        self.shape.replicas.len() == 1
+    pub fn is_sole_replica(&self) -> bool {
+        self.isr_state.replicas.len() == 1
     }
 
     /// The log end offset at the start of this leader epoch.
     #[must_use]
-    pub fn started_at(&self) -> Offset {
-        self.started_at
+    pub fn epoch_start_offset(&self) -> Offset {
+        self.epoch_start_offset
     }
 
     /// The latest ISR state from the metadata.
     #[must_use]
-    pub fn shape(&self) -> &Shape {
-        &self.shape
+    pub fn isr_state(&self) -> &IsrState {
+        &self.isr_state
     }
 
     /// Whether the ISR is smaller than `min_in_sync`, capped at the replication factor (kafka rule
@@ -159,13 +159,13 @@ impl Leadership {
     /// `min.insync.replicas` than this broker, temporarily or permanently. While it relies on
     /// replicas outside the ISR, no record may be committed without them.
     #[must_use]
-    pub fn is_short(&self, min_in_sync: usize) -> bool {
-        let Shape {
-            replica_count_before_move,
+    pub fn is_under_min_isr(&self, min_in_sync: usize) -> bool {
+        let IsrState {
+            original_replica_count: replica_count_before_move,
             in_sync,
             eligible,
             ..
-        } = &self.shape;
+        } = &self.isr_state;
         !eligible.is_empty() || in_sync.len() < min_in_sync.min(*replica_count_before_move)
     }
 
@@ -173,15 +173,15 @@ impl Leadership {
     /// leader's current log end offset.
     ///
     /// Source: Kafka's `Replica.updateFetchState`; kafka rule 41.
-    pub fn told(
+    pub fn update_follower(
         &mut self,
         broker: BrokerId,
         incarnation: u64,
-        reached: Reached,
+        reached: ReplicaOffsets,
         log_end: Offset,
         now: Duration,
     ) {
-        if broker == self.me || !self.shape.replicas.contains(&broker) {
+        if broker == self.me || !self.isr_state.replicas.contains(&broker) {
             return;
         }
         let before = self.followers.get(&broker).copied();
@@ -197,13 +197,13 @@ impl Leadership {
                 (caught_up_at, (now, log_end))
             }
             Some(before) => (before.caught_up_at, before.milestone),
-            None if self.shape.in_sync.contains(&broker) => (self.began, (now, log_end)),
+            None if self.isr_state.in_sync.contains(&broker) => (self.leader_since, (now, log_end)),
             None => (Duration::ZERO, (now, log_end)),
         };
         let follower = Follower {
             incarnation,
-            reached,
-            told_at: now,
+            offsets: reached,
+            last_fetch_at: now,
             milestone,
             caught_up_at,
             joins_at: before.and_then(|before| before.joins_at),
@@ -212,16 +212,16 @@ impl Leadership {
     }
 
     /// Discards the follower state of `broker`, which was fenced or has restarted.
-    pub fn forget(&mut self, broker: BrokerId) {
+    pub fn remove_follower(&mut self, broker: BrokerId) {
         self.followers.remove(&broker);
     }
 
     /// The offsets of an ISR member, if it has fetched in this leader epoch.
     #[must_use]
-    pub fn reached(&self, broker: BrokerId) -> Option<Reached> {
-        let in_sync = self.shape.in_sync.contains(&broker);
+    pub fn follower_offsets(&self, broker: BrokerId) -> Option<ReplicaOffsets> {
+        let in_sync = self.isr_state.in_sync.contains(&broker);
         let follower = self.followers.get(&broker).filter(|_| in_sync)?;
-        Some(follower.reached)
+        Some(follower.offsets)
     }
 
     /// Computes the high watermark. Returns `None` while under min ISR, or while a member of the
@@ -233,27 +233,27 @@ impl Leadership {
     #[must_use]
     pub fn committed(
         &self,
-        own: Reached,
+        own: ReplicaOffsets,
         by_sync: bool,
         min_in_sync: usize,
         (lag_max, now): (Duration, Duration),
     ) -> Option<Offset> {
-        if self.is_short(min_in_sync) {
+        if self.is_under_min_isr(min_in_sync) {
             return None;
         }
         let mut committed = own.counted(by_sync);
-        if self.is_alone() {
+        if self.is_sole_replica() {
             return Some(committed);
         }
-        for broker in self.maximal().filter(|broker| *broker != self.me) {
-            committed = committed.min(self.followers.get(&broker)?.reached.counted(by_sync));
+        for broker in self.maximal_isr().filter(|broker| *broker != self.me) {
+            committed = committed.min(self.followers.get(&broker)?.offsets.counted(by_sync));
         }
         let keeps_up = |follower: &&Follower| {
-            follower.keeps_up(lag_max.min(LEVEL), now)
-                && now.saturating_sub(follower.told_at) <= AWAITED
+            follower.is_caught_up(lag_max.min(JOINING_LAG_MAX), now)
+                && now.saturating_sub(follower.last_fetch_at) <= JOINING_SILENCE_MAX
         };
         for follower in self.followers.values().filter(keeps_up) {
-            committed = committed.min(follower.reached.counted(by_sync));
+            committed = committed.min(follower.offsets.counted(by_sync));
         }
         Some(committed)
     }
@@ -272,111 +272,112 @@ impl Leadership {
     /// - `may_join` does not report it as shutting down. The controller would reject it, but if the
     ///   controller fails before responding, the follower stays in the maximal ISR until a new
     ///   controller is elected (KIP-841).
-    pub fn wanted(
+    pub fn propose_isr(
         &mut self,
-        own: Reached,
+        own: ReplicaOffsets,
         high_watermark: Offset,
         by_sync: bool,
         (lag_max, now): (Duration, Duration),
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<Vec<(BrokerId, u64)>> {
-        if self.is_alone() {
+        if self.is_sole_replica() {
             return None;
         }
         self.by_sync = by_sync;
         for (broker, follower) in &mut self.followers {
-            let reached = follower.reached.counted(by_sync);
+            let reached = follower.offsets.counted(by_sync);
             // On an idle partition a follower sends no fetch positions, but is still caught up.
             if reached >= own.end {
                 (follower.caught_up_at, follower.milestone) = (now, (now, own.end));
             }
-            let is_complete = reached >= high_watermark && reached >= self.started_at;
+            let is_complete = reached >= high_watermark && reached >= self.epoch_start_offset;
             // A new leader's high watermark may still be too low.
-            let old = high_watermark.max(self.started_at);
+            let old = high_watermark.max(self.epoch_start_offset);
             let joins_at = follower.joins_at.or(is_complete.then_some(old));
-            follower.joins_at = joins_at.filter(|_| !self.shape.in_sync.contains(broker));
+            follower.joins_at = joins_at.filter(|_| !self.isr_state.in_sync.contains(broker));
         }
-        if self.asked.is_some() {
-            if self.ask_again_at.is_none_or(|at| now < at) {
+        if self.pending_isr.is_some() {
+            if self.retry_at.is_none_or(|at| now < at) {
                 return None;
             }
-            self.ask_again_at = None;
-            return self.asked.clone();
+            self.retry_at = None;
+            return self.pending_isr.clone();
         }
-        if self.ask_again_at.is_some_and(|at| now < at) {
+        if self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
         let stays = |broker: BrokerId| {
-            let in_sync = self.shape.in_sync.contains(&broker);
+            let in_sync = self.isr_state.in_sync.contains(&broker);
             if broker == self.me {
                 return true;
             }
             match self.followers.get(&broker) {
-                // `Leadership::told` and the loop above ensure that a follower at the log end is
+                // `LeaderState::update_follower` and the loop above ensure that a follower at the log end is
                 // caught up.
-                Some(follower) if !follower.keeps_up(lag_max, now) => false,
+                Some(follower) if !follower.is_caught_up(lag_max, now) => false,
                 Some(_) if in_sync => true,
                 Some(follower) => {
-                    let reached = follower.reached.counted(by_sync);
-                    let has_deleted = follower.reached.start >= own.start;
-                    let is_complete = reached >= high_watermark && reached >= self.started_at;
+                    let reached = follower.offsets.counted(by_sync);
+                    let has_deleted = follower.offsets.start >= own.start;
+                    let is_complete =
+                        reached >= high_watermark && reached >= self.epoch_start_offset;
                     let is_moving =
-                        self.shape.replicas.len() > self.shape.replica_count_before_move;
-                    let is_durable = |at| follower.reached.synced >= at;
+                        self.isr_state.replicas.len() > self.isr_state.original_replica_count;
+                    let is_durable = |at| follower.offsets.synced >= at;
                     let is_safe = !is_moving || follower.joins_at.is_some_and(is_durable);
                     has_deleted && is_complete && is_safe && may_join(broker)
                 }
-                None => in_sync && now.saturating_sub(self.began) <= lag_max,
+                None => in_sync && now.saturating_sub(self.leader_since) <= lag_max,
             }
         };
-        let replicas = self.shape.replicas.iter().copied();
+        let replicas = self.isr_state.replicas.iter().copied();
         let wanted: Vec<BrokerId> = replicas.filter(|broker| stays(*broker)).collect();
-        let same = wanted.len() == self.shape.in_sync.len()
+        let same = wanted.len() == self.isr_state.in_sync.len()
             && wanted
                 .iter()
-                .all(|broker| self.shape.in_sync.contains(broker));
+                .all(|broker| self.isr_state.in_sync.contains(broker));
         if same {
             return None;
         }
-        self.ask_again_at = None;
-        self.asked = Some(self.with_incarnations(&wanted));
+        self.retry_at = None;
+        self.pending_isr = Some(self.with_incarnations(&wanted));
         self.check();
-        self.asked.clone()
+        self.pending_isr.clone()
     }
 
     /// Handles a rejected AlterIsr request: reverts to the committed ISR, and decides again after a
     /// backoff (kafka rule 46).
-    pub fn refused(&mut self, now: Duration) {
-        self.asked = None;
-        self.ask_again_at = Some(now + REFUSED_PAUSE);
+    pub fn on_rejected(&mut self, now: Duration) {
+        self.pending_isr = None;
+        self.retry_at = Some(now + ALTER_ISR_BACKOFF);
     }
 
     /// Handles an AlterIsr request that got no response. The change may have been committed, so the
     /// maximal ISR stays in effect and the request is retried.
-    pub fn unanswered(&mut self, now: Duration) {
-        if self.asked.is_some() {
-            self.ask_again_at = Some(now + REFUSED_PAUSE);
+    pub fn on_no_response(&mut self, now: Duration) {
+        if self.pending_isr.is_some() {
+            self.retry_at = Some(now + ALTER_ISR_BACKOFF);
         }
     }
 
     /// Applies an ISR state from the metadata, unless its partition epoch is not newer.
-    pub fn reshaped(&mut self, shape: Shape) {
-        if shape.epoch <= self.shape.epoch {
+    pub fn update_isr_state(&mut self, shape: IsrState) {
+        if shape.epoch <= self.isr_state.epoch {
             return;
         }
-        self.shape = shape;
-        self.asked = None;
-        self.ask_again_at = None;
-        let replicas = &self.shape.replicas;
+        self.isr_state = shape;
+        self.pending_isr = None;
+        self.retry_at = None;
+        let replicas = &self.isr_state.replicas;
         self.followers.retain(|broker, _| replicas.contains(broker));
         self.check();
     }
 
     /// The maximal ISR: the committed ISR plus the members of a pending change (KIP-497).
-    pub fn maximal(&self) -> impl Iterator<Item = BrokerId> {
-        let asked = self.asked.iter().flatten().map(|(broker, _)| broker);
-        let added = asked.filter(|broker| !self.shape.in_sync.contains(broker));
-        self.shape.in_sync.iter().chain(added).copied()
+    pub fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
+        let asked = self.pending_isr.iter().flatten().map(|(broker, _)| broker);
+        let added = asked.filter(|broker| !self.isr_state.in_sync.contains(broker));
+        self.isr_state.in_sync.iter().chain(added).copied()
     }
 
     fn with_incarnations(&self, brokers: &[BrokerId]) -> Vec<(BrokerId, u64)> {
@@ -395,9 +396,9 @@ impl Leadership {
 
     #[track_caller]
     fn check(&self) {
-        let Shape {
+        let IsrState {
             replicas, in_sync, ..
-        } = &self.shape;
+        } = &self.isr_state;
         assert!(
             in_sync.contains(&self.me),
             "leader {} is not in the ISR {in_sync:?}",

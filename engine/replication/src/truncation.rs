@@ -1,15 +1,6 @@
 //! Computes the offset to which a follower truncates when its log has diverged from the leader's.
 
-use highwater_types::{LeaderEpoch, Offset};
-
-/// A leader epoch and its end offset in a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EpochEnd {
-    /// The epoch.
-    pub epoch: LeaderEpoch,
-    /// The offset after its last record.
-    pub end: Offset,
-}
+use highwater_types::{EpochEnd, LeaderEpoch, Offset};
 
 /// Returns the offset to which a follower with log end offset `log_end` must truncate.
 ///
@@ -22,14 +13,16 @@ pub struct EpochEnd {
 ///
 /// Source: KIP-101, KIP-279; kafka rule 36.
 #[must_use]
-pub fn cut_after(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> Offset {
+pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> Offset {
     match own {
         // Both logs have the epoch, so they agree up to the smaller end offset.
-        Some(own) if own.epoch == leader.epoch => own.end.min(leader.end).min(log_end),
+        Some(own) if own.epoch == leader.epoch => {
+            own.end_offset.min(leader.end_offset).min(log_end)
+        }
         // The follower lacks the leader's epoch, so nothing after its own older epoch is in the
         // leader's log.
-        Some(own) => own.end.min(log_end),
-        None => leader.end.min(log_end),
+        Some(own) => own.end_offset.min(log_end),
+        None => leader.end_offset.min(log_end),
     }
 }
 
@@ -53,10 +46,13 @@ mod tests {
             let known: Vec<_> = self.0.iter().filter(|run| run.0 <= asked.0).collect();
             let epoch = known.last().map_or(asked, |run| LeaderEpoch(run.0));
             let end = Offset(known.iter().map(|run| run.1).sum());
-            (asked.0 <= newest).then_some(EpochEnd { epoch, end })
+            (asked.0 <= newest).then_some(EpochEnd {
+                epoch,
+                end_offset: end,
+            })
         }
 
-        fn cut(&mut self, to: Offset) {
+        fn truncate(&mut self, to: Offset) {
             let mut left = to.0;
             for (_, count) in &mut self.0 {
                 *count = left.min(*count);
@@ -116,14 +112,14 @@ mod tests {
                     let newest = leader.0.last().map_or(0, |run| run.0);
                     let told = leader.end_for(asked).unwrap_or(EpochEnd {
                         epoch: LeaderEpoch(newest),
-                        end: leader.end(),
+                        end_offset: leader.end(),
                     });
-                    if told.epoch == asked && told.end >= log.end() {
+                    if told.epoch == asked && told.end_offset >= log.end() {
                         break;
                     }
-                    let to = cut_after(told, log.end_for(told.epoch), log.end());
+                    let to = truncation_offset(told, log.end_for(told.epoch), log.end());
                     assert!(to < log.end(), "each round must truncate");
-                    log.cut(to);
+                    log.truncate(to);
                 }
                 assert!(
                     leader.epochs().starts_with(&log.epochs()),

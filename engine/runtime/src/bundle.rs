@@ -31,13 +31,13 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// - [`KvError::Corrupt`]: call [`Runtime::destroy_kv`] and open again; the contents are
     ///   rebuilt from the log.
     /// - [`KvError::Disk`]: an I/O error that the operator must resolve.
-    fn open_kv(&self, folder: &str) -> Result<Self::Kv, KvError>;
+    fn open_kv(&self, dir: &str) -> Result<Self::Kv, KvError>;
 
     /// Deletes the index store in the given subdirectory, if it exists. The store must not be open.
     ///
     /// # Errors
     /// [`KvError::Disk`] if the directory cannot be removed.
-    fn destroy_kv(&self, folder: &str) -> Result<(), KvError>;
+    fn destroy_kv(&self, dir: &str) -> Result<(), KvError>;
 
     /// Returns the monotonic time since process start. Use it for timeouts and leases.
     fn mono(&self) -> Duration;

@@ -70,10 +70,10 @@ pub enum KvOp {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KvError {
     /// The store's files are corrupt: destroy it and rebuild it from the log.
-    #[error("the index store in {folder:?} is corrupt: {why}")]
+    #[error("the index store in {dir:?} is corrupt: {why}")]
     Corrupt {
         /// The store's directory, relative to the data directory.
-        folder: String,
+        dir: String,
         /// The store's error message.
         why: String,
     },

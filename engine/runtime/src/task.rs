@@ -21,7 +21,7 @@ pub enum Either<A, B> {
 /// Waits for the first of two futures to complete. If both are ready, `a` always wins.
 ///
 /// The other future is dropped, so never pass a file operation that must run to completion.
-pub async fn first<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Output> {
+pub async fn select_biased<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Output> {
     let (mut a, mut b) = (pin!(a), pin!(b));
     std::future::poll_fn(move |cx: &mut Context<'_>| {
         if let Poll::Ready(value) = Pin::as_mut(&mut a).poll(cx) {
@@ -33,19 +33,19 @@ pub async fn first<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Out
 }
 
 /// Waits for `future` for at most `limit`; returns `None` on timeout.
-pub async fn within<R: Runtime, F: Future>(
+pub async fn timeout<R: Runtime, F: Future>(
     runtime: &R,
     limit: Duration,
     future: F,
 ) -> Option<F::Output> {
-    match first(future, runtime.sleep(limit)).await {
+    match select_biased(future, runtime.sleep(limit)).await {
         Either::First(value) => Some(value),
         Either::Second(()) => None,
     }
 }
 
 /// Yields once to the other tasks on this core.
-pub async fn let_others_run() {
+pub async fn yield_now() {
     let mut waited = false;
     std::future::poll_fn(move |cx: &mut Context<'_>| {
         if std::mem::replace(&mut waited, true) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
-use highwater_runtime::task::{let_others_run, within};
+use highwater_runtime::task::{timeout, yield_now};
 use highwater_runtime::{Net, Runtime, Writer};
 use highwater_sim_disk::TestRuntime;
 use support::{Client, TestBroker, batch_of, start, start_with};
@@ -22,9 +22,9 @@ fn written(broker: &TestBroker) -> usize {
     let catalog = broker.catalog();
     let partitions = &catalog.named("t").expect("it is served").partitions;
     let is_written = |place: &&_| {
-        let place: &highwater_broker::Place<TestRuntime> = place;
+        let place: &highwater_broker::HostedPartition<TestRuntime> = place;
         place
-            .here()
+            .online()
             .expect("it is here")
             .with_log(|log| log.end().0 > 0)
     };
@@ -73,7 +73,7 @@ fn other_tasks_run_between_batches_that_decompress_to_a_large_size() {
         world.spawn("another task", async move {
             while !all.borrow().contains(&4) {
                 all.borrow_mut().insert(written(&broker));
-                let_others_run().await;
+                yield_now().await;
             }
         });
         let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
@@ -118,7 +118,7 @@ fn incomplete_requests_use_bounded_memory_and_delay_others_only_briefly() {
         for (len, limit) in [(1_000_000, 1), (16 << 20, 15)] {
             let batch = batch_of(&[&"x".repeat(len)]);
             let produced = honest.produce("t", &batch);
-            let answer = within(&world, Duration::from_secs(limit), produced).await;
+            let answer = timeout(&world, Duration::from_secs(limit), produced).await;
             let answer = answer.expect("it is served in time");
             assert_eq!(answer.error_code, 0, "{len} bytes");
         }
@@ -133,7 +133,7 @@ fn a_client_that_trickles_bytes_is_disconnected() {
         let mut client = Client::connect(&world, &address).await;
         client.write(Bytes::from_static(&[0, 0, 1, 0, 0])).await;
         for _ in 0..10 {
-            if let Some(end) = within(&world, Duration::from_secs(50), client.frame()).await {
+            if let Some(end) = timeout(&world, Duration::from_secs(50), client.frame()).await {
                 return assert_eq!(end, None);
             }
             client.write(Bytes::from_static(&[0])).await;

@@ -46,7 +46,7 @@ use highwater_protocol_kafka::message::messages::fetch_response::PartitionData;
 use highwater_protocol_kafka::message::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
 };
-use highwater_runtime::task::{oneshot, within};
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Disk, File, Net, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
@@ -204,7 +204,7 @@ fn partition(node: &Node, topic: &str) -> PartitionState {
 fn log_end(node: &Node, topic: &str) -> u64 {
     let catalog = node.broker.catalog();
     let entry = catalog.named(topic).expect("it is served");
-    let partition = entry.partitions[0].here().expect("it has a replica");
+    let partition = entry.partitions[0].online().expect("it has a replica");
     partition.with_log(|log| log.end().0)
 }
 
@@ -289,18 +289,18 @@ fn acks_all_succeeds_while_the_isr_is_at_min_isr() {
 
 /// Transfers the quorum leadership until `node` is the controller.
 async fn give_control(world: &TestRuntime, nodes: &[Node], node: u32) {
-    let heir = BrokerId(node);
+    let successor = BrokerId(node);
     until(world, "another controller", || {
         let controls = |node: &&Node| node.broker.metadata().is_controller();
         let Some(controller) = nodes.iter().find(controls) else {
             return false;
         };
         let metadata = controller.broker.metadata();
-        let is_heir = metadata.broker() == heir;
-        if !is_heir {
-            metadata.quorum().transfer(heir);
+        let is_successor = metadata.broker() == successor;
+        if !is_successor {
+            metadata.quorum().transfer(successor);
         }
-        is_heir
+        is_successor
     })
     .await;
 }
@@ -443,13 +443,13 @@ fn a_new_cluster_at_the_address_of_a_former_member_stays_separate() {
         let runtime = lost.runtime.kill();
         wipe(&runtime);
         for member in [2, 3] {
-            world.net().cut(member, 1);
+            world.net().block(member, 1);
         }
         let broker = begin(&runtime, 1, 1)
             .await
             .expect("it starts while isolated");
         for member in [2, 3] {
-            world.net().mend(member, 1);
+            world.net().unblock(member, 1);
         }
         let other = Node { runtime, broker };
         let (first, second) = (id(&nodes[0]), id(&other));
@@ -473,7 +473,7 @@ fn a_wiped_member_of_a_running_cluster_does_not_bootstrap_another() {
         wipe(&runtime);
         let started = highwater_server::Server::start(runtime.clone(), config(1, 1)).await;
         let refused = started.map(drop).expect_err("no peers are configured");
-        assert!(matches!(refused, StartError::Missed), "{refused}");
+        assert!(matches!(refused, StartError::EmptyMember), "{refused}");
         let node = highwater_server::Server::start(runtime.kill(), config(1, 3)).await;
         node.expect("it joins once its peers are configured");
     });
@@ -509,9 +509,9 @@ fn wiped_nodes_bootstrap_no_second_cluster_in_any_startup_order() {
                     started
                 });
             for started in starts.collect::<Vec<_>>() {
-                let refused = within(&world, LIMIT, started).await.expect("startup ends");
+                let refused = timeout(&world, LIMIT, started).await.expect("startup ends");
                 let refused = refused.expect("a result").expect_err("a second cluster");
-                assert!(matches!(refused, StartError::Missed), "{refused}");
+                assert!(matches!(refused, StartError::EmptyMember), "{refused}");
             }
         });
     }
@@ -530,7 +530,7 @@ fn a_node_with_a_new_address_registers_while_the_controller_has_the_old_one() {
         cluster.internal = "0.0.0.0:9099".to_owned();
         cluster.nodes[2].1 = "10.0.0.3:9099".to_owned();
         let started = begin_as(&runtime, config);
-        let broker = within(&world, LIMIT, started).await;
+        let broker = timeout(&world, LIMIT, started).await;
         broker.expect("it registers").expect("it starts");
     });
 }
@@ -548,7 +548,7 @@ fn a_node_joins_when_the_quorum_leader_is_not_in_its_node_list() {
         let cluster = config.cluster.as_mut().expect("it has others");
         cluster.nodes.remove(3);
         let started = begin_as(&world.machine(5), config);
-        let broker = within(&world, LIMIT, started).await;
+        let broker = timeout(&world, LIMIT, started).await;
         broker
             .expect("it is added to the quorum")
             .expect("it starts");

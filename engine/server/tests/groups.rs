@@ -322,7 +322,7 @@ fn the_offsets_log_stays_bounded_without_losing_offsets() {
         world.sleep(Duration::from_secs(600)).await;
         let catalog = broker.catalog();
         let topic = catalog.named("__consumer_offsets").expect("it was created");
-        let logs = topic.here();
+        let logs = topic.online_partitions();
         let sizes = logs.map(|partition| partition.with_log(|log| log.size()));
         let total: u64 = sizes.sum();
         assert!(total < 40 << 20, "{total} bytes are kept");

@@ -17,7 +17,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes, api};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_sim_disk::{Tear, TestRuntime};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use support::{Client, batch_of, start_with};
@@ -132,7 +132,7 @@ impl Talk {
         let mut body = BytesMut::new();
         request.encode(&mut body, version).expect("it encodes");
         client.write(frame(key, version, &body)).await;
-        let mut answer = within(&self.world, PATIENCE, client.frame()).await??;
+        let mut answer = timeout(&self.world, PATIENCE, client.frame()).await??;
         let header = key.response_header_version(version);
         ResponseHeader::decode(&mut answer, header).expect("a header");
         Some(T::decode(&mut answer, version).expect("a body"))
@@ -148,7 +148,7 @@ impl Talk {
                 self.mean_it(&mut client).await
             } else {
                 client.write(self.request()).await;
-                let answer = within(&self.world, PATIENCE, client.frame()).await;
+                let answer = timeout(&self.world, PATIENCE, client.frame()).await;
                 answer.flatten().map(drop)
             };
             if answered.is_none() {

@@ -210,8 +210,8 @@ fn records_of_a_topic_that_restored_metadata_lacks_are_kept() {
                 .extend(paths.map(|path| (path.clone(), world.disk().read(&path).expect("whole"))));
         }
     }
-    let folders = world.disk().list("").expect("a disk");
-    let kept = folders.iter().find(|entry| entry.name.starts_with('+'));
+    let dirs = world.disk().list("").expect("a disk");
+    let kept = dirs.iter().find(|entry| entry.name.starts_with('+'));
     let kept = kept.expect("the first topic's records are there");
     let files = world.disk().list(&kept.name).expect("a directory");
     assert!(files.iter().any(|file| file.name.ends_with(".msg")));

@@ -1,13 +1,17 @@
 //! The engine's basic types: newtypes for all numbers that could be confused with each other.
 
+mod fetch_result;
 mod ids;
+mod isr_change;
 mod offset;
 mod replica;
 mod sealed;
 
+pub use fetch_result::{EpochEnd, FetchResult};
 pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };
+pub use isr_change::IsrChange;
 pub use offset::{Offset, Position};
-pub use replica::{ReplicaPosition, SegmentPlace};
-pub use sealed::SealedSegment;
+pub use replica::{ReplicaPosition, SegmentBoundary};
+pub use sealed::{SealedReport, SealedSegment};

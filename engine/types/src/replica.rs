@@ -33,7 +33,7 @@ impl ReplicaPosition {
     /// offset. It signals this with a high watermark below its log start offset, which an intact
     /// log never has.
     #[must_use]
-    pub fn asks_start(&self) -> bool {
+    pub fn requests_log_start(&self) -> bool {
         self.high_watermark < self.log_start
     }
 }
@@ -41,7 +41,7 @@ impl ReplicaPosition {
 /// Identifies a segment of the leader's log. Followers roll at the same offsets as the leader and
 /// write identical segment headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentPlace {
+pub struct SegmentBoundary {
     /// The segment number.
     pub no: SegmentNo,
     /// The segment's start offset.

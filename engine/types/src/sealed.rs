@@ -1,6 +1,6 @@
 //! The cluster metadata that describes a sealed segment.
 
-use crate::{Offset, SegmentNo};
+use crate::{LeaderEpoch, Offset, SegmentNo, TopicId};
 
 /// The range, size and checksum of a sealed segment on the partition leader. Replicas are
 /// byte-identical, so each can be verified against it.
@@ -32,4 +32,19 @@ impl SealedSegment {
     pub fn overlaps(&self, other: &Self) -> bool {
         self.start < other.end && other.start < self.end
     }
+}
+
+/// A leader's report of its partition's sealed segments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SealedReport {
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: u32,
+    /// The sender's leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The leader's log start offset.
+    pub start: Offset,
+    /// New sealed segments, in order.
+    pub segments: Vec<SealedSegment>,
 }

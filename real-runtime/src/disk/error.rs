@@ -10,19 +10,19 @@ use highwater_runtime::{DiskError, DiskErrorKind};
 pub enum OpenError {
     /// Another process uses the directory.
     #[error("data directory {} is locked by another broker (pid {pid}). Stop that broker, or \
-        choose another directory with --data-dir.", folder.display())]
+        choose another directory with --data-dir.", directory.display())]
     Locked {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The pid of the lock holder, or `?` if it is unknown.
         pid: String,
     },
     /// This user has no write access to the directory or its files.
     #[error("data directory {} is not writable: {why}. Grant this user write access, or choose \
-        another directory with --data-dir.", folder.display())]
-    NoRight {
+        another directory with --data-dir.", directory.display())]
+    PermissionDenied {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The OS error message.
         why: String,
     },
@@ -33,31 +33,37 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// This process has too many files open.
-    #[error("data directory {} cannot be opened: {}.", folder.display(), DiskErrorKind::FileLimit)]
+    #[error("data directory {} cannot be opened: {}.", directory.display(), DiskErrorKind::FileLimit)]
     FileLimit {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// Any other error.
-    #[error("data directory {} cannot be opened: {why}. Check the path and the disk, or choose another directory with --data-dir.", folder.display())]
+    #[error("data directory {} cannot be opened: {why}. Check the path and the disk, or choose another directory with --data-dir.", directory.display())]
     Failed {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The OS error message.
         why: String,
     },
 }
 
 impl OpenError {
-    pub(super) fn new(folder: &Path, error: &io::Error) -> Self {
-        let (folder, why) = (folder.to_owned(), reason(error));
-        if folder.is_file() {
-            return Self::File { path: folder };
+    pub(super) fn new(dir: &Path, error: &io::Error) -> Self {
+        let (dir, why) = (dir.to_owned(), reason(error));
+        if dir.is_file() {
+            return Self::File { path: dir };
         }
         match error.raw_os_error() {
-            Some(libc::EACCES | libc::EPERM | libc::EROFS) => Self::NoRight { folder, why },
-            Some(libc::EMFILE | libc::ENFILE) => Self::FileLimit { folder },
-            _ => Self::Failed { folder, why },
+            Some(libc::EACCES | libc::EPERM | libc::EROFS) => Self::PermissionDenied {
+                directory: dir,
+                why,
+            },
+            Some(libc::EMFILE | libc::ENFILE) => Self::FileLimit { directory: dir },
+            _ => Self::Failed {
+                directory: dir,
+                why,
+            },
         }
     }
 }

@@ -101,7 +101,7 @@ impl FileInner {
     }
 
     /// Records that the file was unlinked. `removed` is kept until the file is closed.
-    pub(super) fn is_removed(&self, removed: Removed) {
+    pub(super) fn set_removed(&self, removed: Removed) {
         let mut slot = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
         *slot = Some(removed);
     }
@@ -121,7 +121,7 @@ impl FileInner {
     }
 
     /// Fails with `ReadOnly` if the data directory was opened read-only.
-    fn may_change(&self, op: &'static str) -> Result<(), DiskError> {
+    fn check_writable(&self, op: &'static str) -> Result<(), DiskError> {
         if self.read_only {
             let path = self.path.clone();
             return Err(DiskError {
@@ -223,7 +223,7 @@ impl File for RealFile {
 
     fn append(&self, parts: &[&[u8]]) -> Result<u64, DiskError> {
         let inner = &*self.inner;
-        inner.may_change("append")?;
+        inner.check_writable("append")?;
         let mut writer = inner.writer();
         let start = inner.len.load(Ordering::Acquire);
         let added = match write_all_at(&inner.file, parts, start) {
@@ -253,7 +253,7 @@ impl File for RealFile {
 
     fn rewrite(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let inner = &*self.inner;
-        inner.may_change("rewrite")?;
+        inner.check_writable("rewrite")?;
         let _writer = inner.writer();
         let (end, len) = (position + bytes.len() as u64, self.len());
         assert!(
@@ -331,7 +331,7 @@ impl File for RealFile {
 
     fn truncate(&self, len: u64) -> Result<(), DiskError> {
         let inner = &*self.inner;
-        inner.may_change("truncate")?;
+        inner.check_writable("truncate")?;
         let mut writer = inner.writer();
         let before = inner.len.load(Ordering::Acquire);
         assert!(
@@ -350,7 +350,7 @@ impl File for RealFile {
 
     fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static {
         let (inner, disk) = (Arc::clone(&self.inner), self.disk.clone());
-        let done = self.disk.syncs_of(&inner.path).run(move || {
+        let done = self.disk.sync_pool_for(&inner.path).run(move || {
             inner.file.sync_data().map_err(|error| {
                 // This marker file states that the page cache can be trusted. Remove it here,
                 // because the process may be killed before the waiting task sees the failure.
@@ -366,7 +366,7 @@ impl File for RealFile {
 
     fn seal(&self) -> Result<(), DiskError> {
         let inner = &*self.inner;
-        inner.may_change("seal")?;
+        inner.check_writable("seal")?;
         let mut writer = inner.writer();
         inner.sealed.store(true, Ordering::Relaxed);
         let len = inner.len.load(Ordering::Acquire);
@@ -423,8 +423,8 @@ mod tests {
 
     #[test]
     fn reopening_after_a_torn_append_exposes_the_torn_bytes() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let disk = RealDisk::open(folder.path()).expect("the directory is not locked");
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(dir.path()).expect("the directory is not locked");
         let file = disk.create("log").expect("an empty directory");
         file.append(&[b"whole"]).expect("the disk has space");
         // Simulate a device that fails after a partial write.
@@ -440,8 +440,8 @@ mod tests {
 
     #[test]
     fn an_unreadable_page_is_an_error_not_a_sigbus() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let disk = RealDisk::open(folder.path()).expect("the directory is not locked");
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(dir.path()).expect("the directory is not locked");
         let file = disk.create("log").expect("an empty directory");
         file.append(&[&[1; 100_000]]).expect("the disk has space");
         // A mapped page past the end of the file fails like a page on a bad sector.

@@ -103,12 +103,12 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     }
     // SAFETY: the call succeeded, so it filled the whole struct.
     let facts = unsafe { facts.assume_init() };
-    Ok(room(&facts))
+    Ok(usable_bytes(&facts))
 }
 
 /// The free bytes, capped at [`INODE_BYTES`] per free inode, because a log that cannot roll a
 /// segment accepts no records. No cap applies if the file system does not count inodes.
-fn room(facts: &libc::statvfs) -> u64 {
+fn usable_bytes(facts: &libc::statvfs) -> u64 {
     let bytes = facts.f_bavail * facts.f_frsize;
     match facts.f_files {
         0 => bytes,
@@ -131,7 +131,7 @@ mod tests {
             let mut facts: libc::statvfs = unsafe { std::mem::zeroed() };
             (facts.f_bavail, facts.f_frsize) = (1 << 20, 4096);
             (facts.f_files, facts.f_favail) = (inodes, free);
-            room(&facts) >> 20
+            usable_bytes(&facts) >> 20
         };
         let rooms = [
             with(200, 0),

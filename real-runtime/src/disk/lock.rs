@@ -14,36 +14,39 @@ pub(super) const NAME: &str = "LOCK";
 
 /// An exclusive lock on a data directory, held until drop. The kernel releases it however the
 /// process dies. The lock file is left in place in an initialised data directory, and after a kill.
-pub(super) struct FolderLock {
-    folder: PathBuf,
+pub(super) struct DirectoryLock {
+    directory: PathBuf,
     file: File,
     /// The directory itself is locked too: an operator may remove a lock file whose pid looks
     /// stale, such as the pid of a process in another container.
     _inode: Option<File>,
     /// Whether this process created the lock file and the directory. If so, they are removed on
     /// drop unless the directory was initialised as a data directory.
-    made_file: bool,
-    made_folder: bool,
+    created_file: bool,
+    created_directory: bool,
 }
 
-impl FolderLock {
-    /// Locks `folder`, creating it if it is missing, and writes this process's pid to the lock
+impl DirectoryLock {
+    /// Locks `dir`, creating it if it is missing, and writes this process's pid to the lock
     /// file.
     ///
     /// # Errors
     /// [`OpenError::Locked`] with the pid of the lock holder.
-    pub(super) fn take(folder: &Path) -> Result<Self, OpenError> {
-        let failed = |error: io::Error| OpenError::new(folder, &error);
-        let made_folder = !folder.exists();
-        fs::create_dir_all(folder).map_err(failed)?;
-        let path = folder.join(NAME);
-        let inode = File::open(folder).map_err(failed)?;
+    pub(super) fn take(dir: &Path) -> Result<Self, OpenError> {
+        let failed = |error: io::Error| OpenError::new(dir, &error);
+        let made_dir = !dir.exists();
+        fs::create_dir_all(dir).map_err(failed)?;
+        let path = dir.join(NAME);
+        let inode = File::open(dir).map_err(failed)?;
         let inode_lock = match inode.try_lock() {
             Ok(()) => Some(inode),
             Err(TryLockError::WouldBlock) => {
                 let pid = File::open(&path).map_or_else(|_| "?".to_owned(), holder);
-                let folder = folder.to_owned();
-                return Err(OpenError::Locked { folder, pid });
+                let dir = dir.to_owned();
+                return Err(OpenError::Locked {
+                    directory: dir,
+                    pid,
+                });
             }
             // Some network file systems can lock only regular files.
             Err(TryLockError::Error(_)) => None,
@@ -57,7 +60,7 @@ impl FolderLock {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
                     return Err(OpenError::Locked {
-                        folder: folder.to_owned(),
+                        directory: dir.to_owned(),
                         pid: holder(file),
                     });
                 }
@@ -70,28 +73,28 @@ impl FolderLock {
             .and_then(|()| file.rewind())
             .and_then(|()| writeln!(file, "{}", process::id()));
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: dir.to_owned(),
             file,
             _inode: inode_lock,
-            made_file,
-            made_folder,
+            created_file: made_file,
+            created_directory: made_dir,
         })
     }
 }
 
-impl Drop for FolderLock {
+impl Drop for DirectoryLock {
     /// Restores the directory's original state if it was never initialised as a data directory. The
     /// lock file is removed while it is still locked.
     fn drop(&mut self) {
-        let path = self.folder.join(NAME);
-        let is_ours = self.made_file && is_at(&self.file, &path);
-        if !is_ours || self.folder.join(META_FILE).exists() {
+        let path = self.directory.join(NAME);
+        let is_ours = self.created_file && is_at(&self.file, &path);
+        if !is_ours || self.directory.join(META_FILE).exists() {
             return;
         }
         // Failures are harmless. A non-empty directory is not removed.
         let _ = fs::remove_file(path);
-        if self.made_folder {
-            let _ = fs::remove_dir(&self.folder);
+        if self.created_directory {
+            let _ = fs::remove_dir(&self.directory);
         }
     }
 }
@@ -136,12 +139,12 @@ mod tests {
     fn an_uninitialised_directory_is_restored_on_drop() {
         let world = tempfile::tempdir().expect("a temporary directory");
         let new = world.path().join("new");
-        drop(FolderLock::take(&new).expect("the directory is not locked"));
+        drop(DirectoryLock::take(&new).expect("the directory is not locked"));
         assert!(!new.exists());
-        drop(FolderLock::take(world.path()).expect("the directory is not locked"));
+        drop(DirectoryLock::take(world.path()).expect("the directory is not locked"));
         assert!(!world.path().join(NAME).exists());
         fs::write(world.path().join(NAME), "theirs").expect("the file is writable");
-        drop(FolderLock::take(world.path()).expect("the directory is not locked"));
+        drop(DirectoryLock::take(world.path()).expect("the directory is not locked"));
         assert!(
             world.path().join(NAME).exists(),
             "another process created the lock file"
@@ -149,9 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn a_data_folder_keeps_its_lock_file() {
+    fn a_data_dir_keeps_its_lock_file() {
         let world = tempfile::tempdir().expect("a temporary directory");
-        let lock = FolderLock::take(world.path()).expect("the directory is not locked");
+        let lock = DirectoryLock::take(world.path()).expect("the directory is not locked");
         fs::write(world.path().join(META_FILE), "").expect("the file is writable");
         drop(lock);
         assert!(world.path().join(NAME).exists());
@@ -160,11 +163,11 @@ mod tests {
     #[test]
     fn a_directory_stays_locked_after_its_lock_file_is_removed() {
         let world = tempfile::tempdir().expect("a temporary directory");
-        let lock = FolderLock::take(world.path()).expect("the directory is not locked");
+        let lock = DirectoryLock::take(world.path()).expect("the directory is not locked");
         fs::remove_file(world.path().join(NAME)).expect("the file exists");
-        assert!(FolderLock::take(world.path()).is_err());
+        assert!(DirectoryLock::take(world.path()).is_err());
         drop(lock);
-        assert!(FolderLock::take(world.path()).is_ok());
+        assert!(DirectoryLock::take(world.path()).is_ok());
     }
 
     #[test]
@@ -175,7 +178,7 @@ mod tests {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for _ in 0..500 {
-                        let Ok(lock) = FolderLock::take(world.path()) else {
+                        let Ok(lock) = DirectoryLock::take(world.path()) else {
                             continue;
                         };
                         let before = holders.fetch_add(1, std::sync::atomic::Ordering::SeqCst);

@@ -29,7 +29,7 @@ pub use file::RealFile;
 use error::disk_error;
 use file::FileInner;
 use files::{OpenFiles, Removed};
-use lock::FolderLock;
+use lock::DirectoryLock;
 use publish::Publishing;
 
 /// The file that marks a directory as the data directory of one broker.
@@ -63,7 +63,7 @@ struct Inner {
     readers: Blocking,
     publishing: Arc<Publishing>,
     /// `None` if the directory was opened read-only.
-    lock: Option<FolderLock>,
+    lock: Option<DirectoryLock>,
 }
 
 impl RealDisk {
@@ -73,7 +73,7 @@ impl RealDisk {
     /// # Errors
     /// [`OpenError::Locked`] with the pid of the lock holder. Other errors need operator action.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
-        let lock = FolderLock::take(root)?;
+        let lock = DirectoryLock::take(root)?;
         Ok(Self::over(root, Some(lock)))
     }
 
@@ -87,7 +87,7 @@ impl RealDisk {
         Ok(Self::over(root, None))
     }
 
-    fn over(root: &Path, lock: Option<FolderLock>) -> Self {
+    fn over(root: &Path, lock: Option<DirectoryLock>) -> Self {
         let inner = Inner {
             root: root.to_owned(),
             files: Arc::new(OpenFiles::default()),
@@ -120,7 +120,7 @@ impl RealDisk {
     }
 
     /// The thread pool that runs fsyncs of `path`.
-    fn syncs_of(&self, path: &str) -> &Blocking {
+    fn sync_pool_for(&self, path: &str) -> &Blocking {
         match path.split_once('/') {
             Some(("quorum", _)) => &self.inner.quorum,
             _ => &self.inner.pool,
@@ -132,7 +132,7 @@ impl RealDisk {
     }
 
     /// Fails with `ReadOnly` if the directory was opened read-only.
-    fn may_change(&self, op: &'static str, path: &str) -> Result<(), DiskError> {
+    fn check_writable(&self, op: &'static str, path: &str) -> Result<(), DiskError> {
         if self.is_read_only() {
             return Err(DiskError {
                 op,
@@ -195,7 +195,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &str) -> Result<RealFile, DiskError> {
-        self.may_change("create", path)?;
+        self.check_writable("create", path)?;
         let created = fs::OpenOptions::new()
             .read(true)
             .write(true)
@@ -205,7 +205,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
-        self.may_change("create_dir", path)?;
+        self.check_writable("create_dir", path)?;
         let absolute = self.absolute(path);
         match fs::create_dir(&absolute) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && absolute.is_dir() => {
@@ -250,7 +250,7 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &str) -> Result<(), DiskError> {
-        self.may_change("remove", path)?;
+        self.check_writable("remove", path)?;
         let absolute = self.absolute(path);
         let file = fs::File::open(&absolute);
         let removed = fs::remove_file(&absolute);
@@ -260,14 +260,14 @@ impl Disk for RealDisk {
         {
             let removed = Removed::new(file, &self.inner.closer);
             if let Some(open) = self.inner.files.get((facts.dev(), facts.ino())) {
-                open.is_removed(removed);
+                open.set_removed(removed);
             }
         }
         Ok(())
     }
 
     fn remove_dir(&self, path: &str) -> Result<(), DiskError> {
-        self.may_change("remove_dir", path)?;
+        self.check_writable("remove_dir", path)?;
         if path.is_empty() {
             let kind = DiskErrorKind::Failed("cannot remove the data directory".to_owned());
             return Err(DiskError {
@@ -288,7 +288,7 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.may_change("rename", from)?;
+        self.check_writable("rename", from)?;
         let (absolute, target) = (self.absolute(from), self.absolute(to));
         // rename(2) lets a directory replace an empty directory, which no caller intends.
         if from != to && target.exists() && (target.is_dir() || absolute.is_dir()) {
@@ -306,8 +306,8 @@ impl Disk for RealDisk {
     fn sync_dir(&self, path: &str) -> impl Future<Output = Result<(), DiskError>> + 'static {
         let (absolute, path) = (self.absolute(path), path.to_owned());
         let trust = self.absolute(PAGE_CACHE_TRUST_FILE);
-        let done = self.syncs_of(&format!("{path}/")).run(move || {
-            let synced = fs::File::open(&absolute).and_then(|folder| folder.sync_all());
+        let done = self.sync_pool_for(&format!("{path}/")).run(move || {
+            let synced = fs::File::open(&absolute).and_then(|dir| dir.sync_all());
             synced.map_err(|error| {
                 // As in `File::sync`: the process may be killed before the caller sees the failure.
                 let _ = fs::remove_file(trust);
@@ -325,10 +325,10 @@ impl Disk for RealDisk {
         path: &str,
         content: Bytes,
     ) -> impl Future<Output = Result<(), DiskError>> + 'static {
-        let refused = self.may_change("publish", path);
+        let refused = self.check_writable("publish", path);
         let (absolute, path) = (self.absolute(path), path.to_owned());
         let publishing = Arc::clone(&self.inner.publishing);
-        let pool = self.syncs_of(&path).clone();
+        let pool = self.sync_pool_for(&path).clone();
         async move {
             refused?;
             let done = pool.run(move || {

@@ -18,7 +18,7 @@ impl Publishing {
     /// Writes `content` to a temporary file next to `path`, fsyncs it, renames it to `path` and
     /// fsyncs the directory. Blocks on the device: never call this on a core.
     pub(super) fn publish(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let turn = self.turn(path);
+        let turn = self.lock_path(path);
         let mut beside = path.as_os_str().to_owned();
         beside.push(".tmp");
         let beside = Path::new(&beside);
@@ -28,31 +28,31 @@ impl Publishing {
             let _ = fs::remove_file(beside);
             return Err(error);
         }
-        let folder = path.parent().expect("a file is in a directory");
-        File::open(folder)?.sync_all()?;
+        let dir = path.parent().expect("a file is in a directory");
+        File::open(dir)?.sync_all()?;
         drop(turn);
         Ok(())
     }
 
-    fn turn<'a>(&'a self, path: &Path) -> Turn<'a> {
+    fn lock_path<'a>(&'a self, path: &Path) -> PathGuard<'a> {
         let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
         while busy.contains(path) {
             busy = self.done.wait(busy).unwrap_or_else(PoisonError::into_inner);
         }
         busy.insert(path.to_owned());
-        Turn {
+        PathGuard {
             publishing: self,
             path: path.to_owned(),
         }
     }
 }
 
-struct Turn<'a> {
+struct PathGuard<'a> {
     publishing: &'a Publishing,
     path: PathBuf,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for PathGuard<'_> {
     fn drop(&mut self) {
         let busy = self.publishing.busy.lock();
         busy.unwrap_or_else(PoisonError::into_inner)

@@ -11,12 +11,12 @@ const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
 const OPEN_FILES_MAX: i32 = 64;
 const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
 
-pub(super) fn made<T>(raw: *mut T) -> NonNull<T> {
+pub(super) fn non_null<T>(raw: *mut T) -> NonNull<T> {
     NonNull::new(raw).expect("RocksDB constructors abort instead of returning null")
 }
 
 /// Converts RocksDB's error string, if there is one, into an `Err` and frees it.
-pub(super) fn taken(error: *mut c_char) -> Result<(), String> {
+pub(super) fn take_error(error: *mut c_char) -> Result<(), String> {
     let Some(error) = NonNull::new(error) else {
         return Ok(());
     };
@@ -42,9 +42,9 @@ impl Settings {
     pub(super) fn new() -> Self {
         // SAFETY: plain constructors and setters on objects created here.
         unsafe {
-            let raw = made(ffi::rocksdb_options_create());
-            let table = made(ffi::rocksdb_block_based_options_create());
-            let cache = made(ffi::rocksdb_cache_create_lru(BLOCK_CACHE_BYTES));
+            let raw = non_null(ffi::rocksdb_options_create());
+            let table = non_null(ffi::rocksdb_block_based_options_create());
+            let cache = non_null(ffi::rocksdb_cache_create_lru(BLOCK_CACHE_BYTES));
             ffi::rocksdb_block_based_options_set_block_cache(table.as_ptr(), cache.as_ptr());
             let options = raw.as_ptr();
             ffi::rocksdb_options_set_block_based_table_factory(options, table.as_ptr());
@@ -91,10 +91,10 @@ impl Options {
     pub(super) fn new() -> Self {
         // SAFETY: plain constructors and setters on objects created here.
         unsafe {
-            let read = made(ffi::rocksdb_readoptions_create());
-            let write = made(ffi::rocksdb_writeoptions_create());
+            let read = non_null(ffi::rocksdb_readoptions_create());
+            let write = non_null(ffi::rocksdb_writeoptions_create());
             ffi::rocksdb_writeoptions_disable_WAL(write.as_ptr(), 1);
-            let flush = made(ffi::rocksdb_flushoptions_create());
+            let flush = non_null(ffi::rocksdb_flushoptions_create());
             ffi::rocksdb_flushoptions_set_wait(flush.as_ptr(), 1);
             Self { read, write, flush }
         }
@@ -120,7 +120,7 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(operations: &[KvOp]) -> Self {
         // SAFETY: RocksDB copies keys and values; the batch is live.
-        let raw = unsafe { made(ffi::rocksdb_writebatch_create()) };
+        let raw = unsafe { non_null(ffi::rocksdb_writebatch_create()) };
         let batch = raw.as_ptr();
         for operation in operations {
             // SAFETY: as above.

@@ -8,7 +8,7 @@ use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Durability, Layers};
 
-use super::data_dir::Folder;
+use super::data_dir::Directory;
 use super::members::{self, Members};
 use super::node::Node;
 use crate::text;
@@ -17,8 +17,8 @@ use crate::text;
 const NAMED_MAX: usize = 20;
 
 /// The content of a single broker's banner.
-pub(super) struct Facts<'a> {
-    pub folder: &'a Folder,
+pub(super) struct BannerInfo<'a> {
+    pub directory: &'a Directory,
     pub settings: &'a StaticSettings,
     /// `None` for a single-node broker.
     pub members: Option<&'a Members>,
@@ -28,7 +28,7 @@ pub(super) struct Facts<'a> {
 }
 
 /// The banner's content for each broker started by `--nodes`.
-pub(super) struct Seated {
+pub(super) struct BrokerInfo {
     pub bound: Vec<SocketAddr>,
     pub advertised: (String, u16),
     pub cluster_id: String,
@@ -58,9 +58,9 @@ fn durability(settings: &StaticSettings) -> &'static str {
 }
 
 /// The banner of one broker.
-pub(super) fn of_one(facts: &Facts<'_>) -> String {
-    let Facts {
-        folder,
+pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
+    let BannerInfo {
+        directory: dir,
         node,
         ready_ms,
         ..
@@ -75,7 +75,7 @@ pub(super) fn of_one(facts: &Facts<'_>) -> String {
     let mut text = format!(
         "highwater {version}  {kind}, pid {}, data in {} ({new}id {})    durability: {}\n",
         std::process::id(),
-        folder.shown(),
+        dir.shown(),
         metadata.state().cluster_id(),
         durability(facts.settings),
     );
@@ -98,12 +98,12 @@ pub(super) fn of_one(facts: &Facts<'_>) -> String {
         }
         _ => String::new(),
     };
-    tries(&mut text, &flag);
+    example_commands(&mut text, &flag);
     let _ = writeln!(text, "Ready in {ready_ms} ms.");
     text
 }
 
-fn tries(text: &mut String, flag: &str) {
+fn example_commands(text: &mut String, flag: &str) {
     let _ = writeln!(
         text,
         "Try:  echo hello | highwater produce greetings{flag}   then   \
@@ -137,9 +137,9 @@ fn cluster(text: &mut String, members: &Members, node: &Node) {
 
 /// The banner of several brokers in this process.
 pub(super) fn of_several(
-    folder: &Folder,
+    dir: &Directory,
     settings: &StaticSettings,
-    brokers: &[Seated],
+    brokers: &[BrokerInfo],
     ready_ms: u128,
 ) -> String {
     let version = env!("CARGO_PKG_VERSION");
@@ -151,7 +151,7 @@ pub(super) fn of_several(
          durability: {}\n",
         brokers.len(),
         std::process::id(),
-        folder.shown(),
+        dir.shown(),
         durability(settings),
     );
     for (one, number) in brokers.iter().zip(1..) {
@@ -183,7 +183,7 @@ pub(super) fn of_several(
     }
     let addresses = brokers.iter().flat_map(|one| one.bound.first());
     let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
-    tries(&mut text, &format!(" -b {}", addresses.join(",")));
+    example_commands(&mut text, &format!(" -b {}", addresses.join(",")));
     let _ = writeln!(text, "Ready in {ready_ms} ms.");
     text
 }
@@ -204,14 +204,14 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
                 text,
                 "{title}: the last run stopped cleanly; {held}, nothing to scan."
             )
-        } else if report.scanned_bytes == 0 && report.cut_bytes == 0 {
+        } else if report.scanned_bytes == 0 && report.truncated_bytes == 0 {
             writeln!(
                 text,
                 "{title}: the last run did not stop cleanly; {held}, all data was durable at the \
                  last checkpoint, nothing to scan."
             )
         } else {
-            let (scanned, cut) = (size(report.scanned_bytes), size(report.cut_bytes));
+            let (scanned, cut) = (size(report.scanned_bytes), size(report.truncated_bytes));
             writeln!(
                 text,
                 "{title}: the last run did not stop cleanly; {held}, scanned {scanned}, truncated \

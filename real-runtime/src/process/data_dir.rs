@@ -10,12 +10,12 @@ use std::process;
 use super::ProcessError;
 
 /// A data directory. A temporary one is removed on drop.
-pub(super) struct Folder {
+pub(super) struct Directory {
     path: PathBuf,
     ephemeral: bool,
 }
 
-impl Folder {
+impl Directory {
     /// Returns `data_dir`, or creates a temporary directory if `ephemeral` is set.
     pub(super) fn choose(ephemeral: bool, data_dir: &str) -> Result<Self, ProcessError> {
         if !ephemeral {
@@ -58,7 +58,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for Directory {
     fn drop(&mut self) {
         if self.ephemeral {
             // Leftovers are left to the system's cleanup of temporary files.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts a thread that sends the lines of standard input to the returned channel until EOF.
-pub(super) fn typed() -> Option<mpsc::UnboundedReceiver<String>> {
+pub(super) fn stdin_lines() -> Option<mpsc::UnboundedReceiver<String>> {
     // SAFETY: ignoring a signal installs no handler. Without this, SIGTTIN would stop a background
     // process that reads from its terminal.
     unsafe { libc::signal(libc::SIGTTIN, libc::SIG_IGN) };

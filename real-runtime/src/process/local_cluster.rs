@@ -17,10 +17,10 @@ use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Layers, Listener as Address};
 use tokio::sync::{mpsc, watch};
 
-use super::banner::{self, Seated};
-use super::data_dir::Folder;
+use super::banner::{self, BrokerInfo};
+use super::data_dir::Directory;
 use super::members::{self, Members};
-use super::node::{Node, Plan};
+use super::node::{Node, NodeConfig};
 use super::ready::ReadyFile;
 use super::signals::Signals;
 use super::{ProcessError, TAIL_BYTES, keys, ports, start_error, stop};
@@ -29,10 +29,10 @@ use crate::runtime::{self, RealRuntime};
 
 /// The default parent directory of the brokers' data directories. A single-node broker has a
 /// different default.
-const FOLDER: &str = "./highwater-cluster";
+const DEFAULT_DIRECTORY: &str = "./highwater-cluster";
 
 /// Settings that `--nodes` manages itself.
-const OWN: [&str; 4] = [
+const MANAGED_SETTINGS: [&str; 4] = [
     "node.id",
     "cluster.nodes",
     "internal.listener",
@@ -50,79 +50,85 @@ pub(super) fn run(
     ready: Option<ReadyFile>,
     began: Instant,
 ) -> Result<(), ProcessError> {
-    if let Some(key) = OWN.iter().find(|key| settings.value(key).is_some()) {
+    if let Some(key) = MANAGED_SETTINGS
+        .iter()
+        .find(|key| settings.value(key).is_some())
+    {
         return Err(ProcessError::usage(format!(
             "--nodes configures its own cluster: remove {key}, or start each node separately with \
              --node-id and --cluster."
         )));
     }
-    let folder = Folder::choose(ephemeral, settings.value("data_dir").unwrap_or(FOLDER))?;
-    fs::create_dir_all(folder.path()).map_err(|error| {
+    let dir = Directory::choose(
+        ephemeral,
+        settings.value("data_dir").unwrap_or(DEFAULT_DIRECTORY),
+    )?;
+    fs::create_dir_all(dir.path()).map_err(|error| {
         ProcessError::failed(format!(
             "cannot create directory {}: {error}. Choose another one with --data-dir.",
-            folder.path().display()
+            dir.path().display()
         ))
     })?;
-    let nodes = ports::nodes(folder.path(), count)?;
+    let nodes = ports::nodes(dir.path(), count)?;
     let settings = members::with_replicas(settings, usize::from(count));
-    let seats: Result<Vec<Seat>, ProcessError> = (1..=count)
-        .map(|number| Seat::new(number, count, &settings, &folder, &nodes))
+    let seats: Result<Vec<LocalBroker>, ProcessError> = (1..=count)
+        .map(|number| LocalBroker::new(number, count, &settings, &dir, &nodes))
         .collect();
-    let (tell, news) = mpsc::unbounded_channel();
-    let desk = Desk {
-        folder: &folder,
+    let (tell, update) = mpsc::unbounded_channel();
+    let service = LocalCluster {
+        directory: &dir,
         settings,
-        seats: seats?,
-        tell,
-        news,
+        brokers: seats?,
+        event_sender: tell,
+        events: update,
         ready,
         began,
     };
-    super::on_core(desk.run())
+    super::on_core(service.run())
 }
 
 /// A command for a broker's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum BrokerCommand {
     Serve,
     /// Shut down cleanly.
     Stop,
     /// Exit without a clean shutdown, as in a crash.
-    Die,
+    Crash,
 }
 
 /// An event from a broker's thread.
-enum News {
+enum BrokerEvent {
     /// The broker is serving clients.
-    Up(Box<Seated>),
+    Up(Box<BrokerInfo>),
     /// The broker has exited and its data directory is unlocked.
     Ended(Result<(), ProcessError>),
 }
 
 /// One broker of the local cluster, running or stopped.
-struct Seat {
+struct LocalBroker {
     number: u8,
-    plan: Plan,
-    folder: PathBuf,
-    orders: watch::Sender<Order>,
+    plan: NodeConfig,
+    directory: PathBuf,
+    commands: watch::Sender<BrokerCommand>,
     /// `None` while the broker is stopped.
     thread: Option<JoinHandle<()>>,
 }
 
-impl Seat {
+impl LocalBroker {
     fn new(
         number: u8,
         count: u8,
         settings: &StaticSettings,
-        folder: &Folder,
+        dir: &Directory,
         nodes: &str,
     ) -> Result<Self, ProcessError> {
-        let folder = folder.path().join(format!("node-{number}"));
+        let dir = dir.path().join(format!("node-{number}"));
         let known = Layers::of_statics(settings).broker_settings();
         let mut own = vec![
             ("node.id", number.to_string()),
             ("cluster.nodes", nodes.to_owned()),
-            ("data_dir", folder.display().to_string()),
+            ("data_dir", dir.display().to_string()),
             ("listeners", nth(&known.listeners, number)?),
         ];
         if !known.advertised_listeners.is_empty() {
@@ -136,38 +142,41 @@ impl Seat {
         let cluster = members.as_ref().map(Members::config).transpose()?;
         Ok(Self {
             number,
-            folder,
-            plan: Plan {
+            directory: dir,
+            plan: NodeConfig {
                 settings,
                 cluster,
                 cores: 1,
                 tail_bytes: TAIL_BYTES / usize::from(count),
             },
-            orders: watch::channel(Order::Serve).0,
+            commands: watch::channel(BrokerCommand::Serve).0,
             thread: None,
         })
     }
 
     /// Starts the broker on its own thread.
-    fn start(&mut self, tell: &mpsc::UnboundedSender<(u8, News)>) -> Result<(), ProcessError> {
-        let (number, plan, folder) = (self.number, self.plan.clone(), self.folder.clone());
-        let (orders, heard) = watch::channel(Order::Serve);
-        self.orders = orders;
+    fn start(
+        &mut self,
+        tell: &mpsc::UnboundedSender<(u8, BrokerEvent)>,
+    ) -> Result<(), ProcessError> {
+        let (number, plan, dir) = (self.number, self.plan.clone(), self.directory.clone());
+        let (orders, heard) = watch::channel(BrokerCommand::Serve);
+        self.commands = orders;
         let tell = tell.clone();
         let life = move || {
-            let up = |seated| drop(tell.send((number, News::Up(Box::new(seated)))));
-            let ended = live(number, &plan, &folder, heard, up);
+            let up = |seated| drop(tell.send((number, BrokerEvent::Up(Box::new(seated)))));
+            let ended = run_broker(number, &plan, &dir, heard, up);
             // The receiver lives as long as the process.
-            let _ = tell.send((number, News::Ended(ended)));
+            let _ = tell.send((number, BrokerEvent::Ended(ended)));
         };
         let name = format!("highwater-broker-{number}");
         let started = thread::Builder::new().name(name).spawn(life);
-        self.thread = Some(started.map_err(|error| start_error::no_thread(&error))?);
+        self.thread = Some(started.map_err(|error| start_error::spawn_failed(&error))?);
         Ok(())
     }
 
     /// Pins the port that the OS assigned, so that clients find the broker again after a restart.
-    fn keep_port(&mut self, seated: &Seated) {
+    fn keep_port(&mut self, seated: &BrokerInfo) {
         if let Some(bound) = seated.bound.first() {
             let bound = bound.to_string();
             let settings = self.plan.settings.clone();
@@ -177,7 +186,7 @@ impl Seat {
     }
 
     /// Joins the thread of a broker that has exited.
-    fn leave(&mut self) {
+    fn join(&mut self) {
         if let Some(thread) = self.thread.take() {
             // A panic on that thread would have aborted the process.
             let _ = thread.join();
@@ -210,35 +219,35 @@ fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
 }
 
 /// Runs one broker on the current thread until it exits.
-fn live(
+fn run_broker(
     number: u8,
-    plan: &Plan,
-    folder: &Path,
-    heard: watch::Receiver<Order>,
-    up: impl FnOnce(Seated),
+    plan: &NodeConfig,
+    dir: &Path,
+    heard: watch::Receiver<BrokerCommand>,
+    up: impl FnOnce(BrokerInfo),
 ) -> Result<(), ProcessError> {
-    let disk = RealDisk::open(folder).map_err(|error| start_error::no_folder(&error))?;
+    let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
     let runtime = RealRuntime::labelled(disk, &format!("broker {number}:"));
-    let runtime = runtime.map_err(|error| start_error::no_random(&error))?;
-    let ended = runtime::on_core(serve(plan, &runtime, folder, heard, up));
-    ended.map_err(|error| start_error::no_event_loop(&error))?
+    let runtime = runtime.map_err(|error| start_error::random_failed(&error))?;
+    let ended = runtime::on_core(serve(plan, &runtime, dir, heard, up));
+    ended.map_err(|error| start_error::event_loop_failed(&error))?
 }
 
 async fn serve(
-    plan: &Plan,
+    plan: &NodeConfig,
     runtime: &RealRuntime,
-    folder: &Path,
-    mut heard: watch::Receiver<Order>,
-    up: impl FnOnce(Seated),
+    dir: &Path,
+    mut heard: watch::Receiver<BrokerCommand>,
+    up: impl FnOnce(BrokerInfo),
 ) -> Result<(), ProcessError> {
-    let shown = folder.display().to_string();
+    let shown = dir.display().to_string();
     let mut node = tokio::select! {
         biased;
         node = Node::start(plan, runtime, &shown) => node?,
         // The broker is not serving yet, so a clean shutdown would gain nothing.
-        _ = heard.wait_for(|order| *order != Order::Serve) => return Ok(()),
+        _ = heard.wait_for(|order| *order != BrokerCommand::Serve) => return Ok(()),
     };
-    up(Seated {
+    up(BrokerInfo {
         bound: node.bound.clone(),
         advertised: node.advertised.clone(),
         cluster_id: node
@@ -250,26 +259,26 @@ async fn serve(
             .to_string(),
         report: std::mem::take(&mut node.report),
     });
-    let order = heard.wait_for(|order| *order != Order::Serve).await;
+    let order = heard.wait_for(|order| *order != BrokerCommand::Serve).await;
     match order.map(|order| *order) {
-        Ok(Order::Stop) => node.stop().await,
+        Ok(BrokerCommand::Stop) => node.stop().await,
         // Drop the node without a clean shutdown: unwritten data is lost, as in a crash.
         _ => Ok(()),
     }
 }
 
 /// The local cluster: all brokers and the channels that control them.
-struct Desk<'a> {
-    folder: &'a Folder,
+struct LocalCluster<'a> {
+    directory: &'a Directory,
     settings: StaticSettings,
-    seats: Vec<Seat>,
-    tell: mpsc::UnboundedSender<(u8, News)>,
-    news: mpsc::UnboundedReceiver<(u8, News)>,
+    brokers: Vec<LocalBroker>,
+    event_sender: mpsc::UnboundedSender<(u8, BrokerEvent)>,
+    events: mpsc::UnboundedReceiver<(u8, BrokerEvent)>,
     ready: Option<ReadyFile>,
     began: Instant,
 }
 
-impl Desk<'_> {
+impl LocalCluster<'_> {
     async fn run(mut self) -> Result<(), ProcessError> {
         let mut signals = Signals::new()?;
         let brokers = tokio::select! {
@@ -284,7 +293,7 @@ impl Desk<'_> {
             Ok(brokers) if !brokers.is_empty() => brokers,
             // Wait for all brokers to exit before a temporary directory is removed.
             ended => {
-                let died = self.end(Order::Die).await;
+                let died = self.end(BrokerCommand::Crash).await;
                 return ended.map(drop).and(died);
             }
         };
@@ -293,10 +302,10 @@ impl Desk<'_> {
             ready.write(&first.collect::<Vec<_>>())?;
         }
         let ready_ms = self.began.elapsed().as_millis();
-        let text = banner::of_several(self.folder, &self.settings, &brokers, ready_ms);
+        let text = banner::of_several(self.directory, &self.settings, &brokers, ready_ms);
         banner::print(&text);
         let signal = self.serve(&mut signals).await;
-        let stopped = stop(self.end(Order::Stop), signal, &mut signals).await;
+        let stopped = stop(self.end(BrokerCommand::Stop), signal, &mut signals).await;
         if let Some(ready) = &self.ready {
             ready.remove();
         }
@@ -304,22 +313,22 @@ impl Desk<'_> {
     }
 
     /// Starts every broker and waits until all are serving.
-    async fn start(&mut self) -> Result<Vec<Seated>, ProcessError> {
-        for seat in &mut self.seats {
-            seat.start(&self.tell)?;
+    async fn start(&mut self) -> Result<Vec<BrokerInfo>, ProcessError> {
+        for seat in &mut self.brokers {
+            seat.start(&self.event_sender)?;
         }
-        let mut up: Vec<Option<Seated>> = self.seats.iter().map(|_| None).collect();
+        let mut up: Vec<Option<BrokerInfo>> = self.brokers.iter().map(|_| None).collect();
         while up.iter().any(Option::is_none) {
-            match self.news.recv().await {
-                Some((number, News::Up(seated))) => up[place_of(number)] = Some(*seated),
-                Some((number, News::Ended(ended))) => {
-                    self.seats[place_of(number)].leave();
+            match self.events.recv().await {
+                Some((number, BrokerEvent::Up(seated))) => up[index_of(number)] = Some(*seated),
+                Some((number, BrokerEvent::Ended(ended))) => {
+                    self.brokers[index_of(number)].join();
                     ended?;
                 }
                 None => unreachable!("this struct holds a sender"),
             }
         }
-        for (seat, seated) in self.seats.iter_mut().zip(up.iter().flatten()) {
+        for (seat, seated) in self.brokers.iter_mut().zip(up.iter().flatten()) {
             seat.keep_port(seated);
         }
         Ok(up.into_iter().flatten().collect())
@@ -327,7 +336,7 @@ impl Desk<'_> {
 
     /// Kills and restarts brokers as requested on standard input, until a signal arrives.
     async fn serve(&mut self, signals: &mut Signals) -> &'static str {
-        let mut typed = keys::typed();
+        let mut typed = keys::stdin_lines();
         if io::stdin().is_terminal() {
             banner::line(
                 "Type 2 and Enter to kill broker 2 (simulating a crash); repeat to restart it.",
@@ -337,18 +346,18 @@ impl Desk<'_> {
             tokio::select! {
                 biased;
                 signal = signals.wait() => return signal,
-                news = self.news.recv() => self.hear(news),
-                line = next_of(&mut typed) => self.obey(&line),
+                update = self.events.recv() => self.handle_event(update),
+                line = next_of(&mut typed) => self.handle_input(&line),
             }
         }
     }
 
-    fn hear(&mut self, news: Option<(u8, News)>) {
-        let (number, news) = news.expect("this struct holds a sender");
-        let text = match news {
-            News::Up(_) => format!("Broker {number} restarted."),
-            News::Ended(ended) => {
-                self.seats[place_of(number)].leave();
+    fn handle_event(&mut self, update: Option<(u8, BrokerEvent)>) {
+        let (number, update) = update.expect("this struct holds a sender");
+        let text = match update {
+            BrokerEvent::Up(_) => format!("Broker {number} restarted."),
+            BrokerEvent::Ended(ended) => {
+                self.brokers[index_of(number)].join();
                 match ended {
                     Ok(()) => format!("Broker {number} was killed."),
                     Err(failure) => format!("Broker {number} failed to start: {failure}"),
@@ -358,20 +367,20 @@ impl Desk<'_> {
         banner::line(&text);
     }
 
-    fn obey(&mut self, line: &str) {
-        let count = self.seats.len();
+    fn handle_input(&mut self, line: &str) {
+        let count = self.brokers.len();
         let number: Option<usize> = line.parse().ok();
-        let seat = number.and_then(|number| self.seats.get_mut(number.checked_sub(1)?));
+        let seat = number.and_then(|number| self.brokers.get_mut(number.checked_sub(1)?));
         match seat {
             None if line.is_empty() => {}
             None => banner::line(&format!(
                 "{line:?} is not a broker id: type a number from 1 to {count}."
             )),
             Some(seat) if seat.thread.is_some() => {
-                seat.orders.send_replace(Order::Die);
+                seat.commands.send_replace(BrokerCommand::Crash);
             }
             Some(seat) => {
-                if let Err(failure) = seat.start(&self.tell) {
+                if let Err(failure) = seat.start(&self.event_sender) {
                     banner::line(&failure.to_string());
                 }
             }
@@ -379,16 +388,16 @@ impl Desk<'_> {
     }
 
     /// Sends `order` to every broker and waits until all have exited.
-    async fn end(&mut self, order: Order) -> Result<(), ProcessError> {
-        for seat in &self.seats {
-            seat.orders.send_replace(order);
+    async fn end(&mut self, order: BrokerCommand) -> Result<(), ProcessError> {
+        for seat in &self.brokers {
+            seat.commands.send_replace(order);
         }
         let mut all = Ok(());
-        while self.seats.iter().any(|seat| seat.thread.is_some()) {
-            let news = self.news.recv().await;
-            let (number, news) = news.expect("this struct holds a sender");
-            if let News::Ended(ended) = news {
-                self.seats[place_of(number)].leave();
+        while self.brokers.iter().any(|seat| seat.thread.is_some()) {
+            let update = self.events.recv().await;
+            let (number, update) = update.expect("this struct holds a sender");
+            if let BrokerEvent::Ended(ended) = update {
+                self.brokers[index_of(number)].join();
                 all = all.and(ended);
             }
         }
@@ -396,7 +405,7 @@ impl Desk<'_> {
     }
 }
 
-fn place_of(number: u8) -> usize {
+fn index_of(number: u8) -> usize {
     usize::from(number) - 1
 }
 

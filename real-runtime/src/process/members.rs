@@ -14,7 +14,7 @@ use crate::disk::RealDisk;
 /// Minimum length of the secret. A recorded handshake allows offline guessing.
 const SECRET_BYTES_MIN: usize = 16;
 
-const MAKE_SECRET: &str = "Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, \
+const CREATE_SECRET_HINT: &str = "Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, \
     copy it to every node, and start each with --secret-file cluster.secret";
 
 /// A broker's cluster configuration, derived from its settings.
@@ -79,7 +79,7 @@ impl Members {
         match addresses.find(|address| !is_loopback(&address.host)) {
             Some(outside) if self.secret_file.is_none() => Err(ProcessError::usage(format!(
                 "the nodes of this cluster use a non-loopback address ({}) but have no secret to \
-                 authenticate each other. {MAKE_SECRET}.",
+                 authenticate each other. {CREATE_SECRET_HINT}.",
                 outside.addr()
             ))),
             _ => Ok(()),
@@ -119,11 +119,11 @@ impl Members {
 }
 
 /// Rejects starting a cluster member as a single-node broker, which would wait for the other nodes
-/// forever. `folder` is the data directory as displayed in messages.
+/// forever. `dir` is the data directory as displayed in messages.
 ///
 /// # Errors
 /// A failure that explains how to start the node.
-pub(super) fn refuse_alone(disk: &RealDisk, folder: &str) -> Result<(), ProcessError> {
+pub(super) fn reject_member_as_single_node(disk: &RealDisk, dir: &str) -> Result<(), ProcessError> {
     // If the metadata is unreadable, startup reports that later.
     let Ok(Some(state)) = read_state(disk) else {
         return Ok(());
@@ -137,7 +137,7 @@ pub(super) fn refuse_alone(disk: &RealDisk, folder: &str) -> Result<(), ProcessE
         return Ok(());
     }
     Err(ProcessError::failed(format!(
-        "{folder} belongs to a cluster node, but no other nodes are configured, so the broker \
+        "{dir} belongs to a cluster node, but no other nodes are configured, so the broker \
          would wait for them forever. Start it with --node-id N --cluster {}, and with \
          --secret-file if the cluster has a secret.",
         nodes.join(",")
@@ -200,14 +200,14 @@ pub(super) fn is_loopback(host: &str) -> bool {
 fn read_secret(path: &str) -> Result<Vec<u8>, ProcessError> {
     let content = fs::read(path).map_err(|error| {
         ProcessError::usage(format!(
-            "cannot read the cluster's secret from {path}: {error}. {MAKE_SECRET}."
+            "cannot read the cluster's secret from {path}: {error}. {CREATE_SECRET_HINT}."
         ))
     })?;
     let secret = content.trim_ascii();
     if secret.len() < SECRET_BYTES_MIN {
         return Err(ProcessError::usage(format!(
             "the secret in {path} has {} characters; at least {SECRET_BYTES_MIN} are required to \
-             resist guessing. {MAKE_SECRET}.",
+             resist guessing. {CREATE_SECRET_HINT}.",
             secret.len()
         )));
     }

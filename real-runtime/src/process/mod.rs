@@ -26,10 +26,10 @@ use highwater_runtime::Runtime;
 
 use crate::disk::RealDisk;
 use crate::runtime::{self, RealRuntime};
-use data_dir::Folder;
+use data_dir::Directory;
 pub use error::{EXIT_CORRUPT, ProcessError, ProcessErrorKind};
 use members::Members;
-use node::{Node, Plan};
+use node::{Node, NodeConfig};
 use ready::ReadyFile;
 use signals::Signals;
 
@@ -65,14 +65,14 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
         .map(ReadyFile::new)
         .transpose()?;
     limits::raise_open_files();
-    signals::explain_failing_maps();
-    signals::survive_large_files();
+    signals::install_sigbus_handler();
+    signals::ignore_sigxfsz();
     if let Some(count) = options.nodes {
         return local_cluster::run(count, settings, options.ephemeral, ready, began);
     }
     let members = Members::of(&settings)?;
     let count = members.as_ref().map_or(1, Members::count);
-    let plan = Plan {
+    let plan = NodeConfig {
         settings: members::with_replicas(settings, count),
         cluster: members.as_ref().map(Members::config).transpose()?,
         cores: runtime::core_count(),
@@ -81,22 +81,22 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     let data_dir = Layers::of_statics(&plan.settings)
         .broker_settings()
         .data_dir;
-    let folder = Folder::choose(options.ephemeral, &data_dir)?;
+    let dir = Directory::choose(options.ephemeral, &data_dir)?;
     if members.is_none() {
-        ports::refuse_shared(folder.path())?;
+        ports::reject_local_cluster_directory(dir.path())?;
     }
-    let runtime = world(&folder)?;
+    let runtime = open_runtime(&dir)?;
     if members.is_none() {
-        members::refuse_alone(runtime.disk(), &folder.shown())?;
+        members::reject_member_as_single_node(runtime.disk(), &dir.shown())?;
     }
-    let started = Started {
+    let started = Startup {
         default_port: options.default_port,
         began,
         plan,
         members,
         runtime,
         ready,
-        folder: &folder,
+        directory: &dir,
     };
     on_core(started.run())
 }
@@ -112,27 +112,27 @@ pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessEr
     Ok(())
 }
 
-fn world(folder: &Folder) -> Result<RealRuntime, ProcessError> {
-    let disk = RealDisk::open(folder.path()).map_err(|error| start_error::no_folder(&error))?;
-    RealRuntime::new(disk).map_err(|error| start_error::no_random(&error))
+fn open_runtime(dir: &Directory) -> Result<RealRuntime, ProcessError> {
+    let disk = RealDisk::open(dir.path()).map_err(|error| start_error::directory_failed(&error))?;
+    RealRuntime::new(disk).map_err(|error| start_error::random_failed(&error))
 }
 
 fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), ProcessError> {
-    runtime::on_core(main).map_err(|error| start_error::no_event_loop(&error))?
+    runtime::on_core(main).map_err(|error| start_error::event_loop_failed(&error))?
 }
 
 /// The inputs of startup, once the data directory is locked.
-struct Started<'a> {
+struct Startup<'a> {
     default_port: bool,
     began: Instant,
-    plan: Plan,
+    plan: NodeConfig,
     members: Option<Members>,
     runtime: RealRuntime,
     ready: Option<ReadyFile>,
-    folder: &'a Folder,
+    directory: &'a Directory,
 }
 
-impl Started<'_> {
+impl Startup<'_> {
     async fn run(self) -> Result<(), ProcessError> {
         // A single-node broker starts in milliseconds, and until then a signal kills the process,
         // which is safe. A cluster node may wait a long time for the others, so it handles signals
@@ -141,10 +141,10 @@ impl Started<'_> {
             None => None,
             Some(_) => Some(Signals::new()?),
         };
-        let folder = self.folder.shown();
+        let dir = self.directory.shown();
         let node = tokio::select! {
             biased;
-            node = Node::start(&self.plan, &self.runtime, &folder) => node?,
+            node = Node::start(&self.plan, &self.runtime, &dir) => node?,
             signal = signals::first_of(&mut early) => {
                 banner::line(&format!("{signal}: exiting before the cluster was ready."));
                 return Ok(());
@@ -157,8 +157,8 @@ impl Started<'_> {
         if let Some(ready) = &self.ready {
             ready.write(&node.bound[..1])?;
         }
-        banner::print(&banner::of_one(&banner::Facts {
-            folder: self.folder,
+        banner::print(&banner::of_one(&banner::BannerInfo {
+            directory: self.directory,
             settings: &self.plan.settings,
             members: self.members.as_ref(),
             node: &node,

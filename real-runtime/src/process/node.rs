@@ -20,14 +20,14 @@ use crate::runtime::RealRuntime;
 const VOTE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The maximum interval between two polls of the cluster metadata.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The configuration that a broker is started with.
 #[derive(Clone)]
-pub(super) struct Plan {
+pub(super) struct NodeConfig {
     pub settings: StaticSettings,
     /// `None` for a single-node broker.
     pub cluster: Option<ClusterConfig>,
@@ -49,23 +49,23 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Starts a broker on this core; `folder` is its data directory as displayed in messages. A
+    /// Starts a broker on this core; `dir` is its data directory as displayed in messages. A
     /// cluster member waits for a majority of the nodes. Dropping the future or the node stops the
     /// broker as a crash would.
     ///
     /// # Errors
     /// A failure that explains what the operator must do.
     pub(super) async fn start(
-        plan: &Plan,
+        plan: &NodeConfig,
         runtime: &RealRuntime,
-        folder: &str,
+        dir: &str,
     ) -> Result<Self, ProcessError> {
         let settings = Layers::of_statics(&plan.settings).broker_settings();
         // Bind before recovery, so that a port in use is reported before the directory is modified.
         let mut listeners = Vec::new();
         for address in &settings.listeners {
             let listening = runtime.net().listen(&address.addr()).await;
-            listeners.push(listening.map_err(|error| start_error::no_port(address, &error))?);
+            listeners.push(listening.map_err(|error| start_error::listen_failed(address, &error))?);
         }
         let advertised = advertised(&settings, &listeners);
         let config = BrokerConfig {
@@ -79,9 +79,9 @@ impl Node {
             // A single-node broker starts in milliseconds, so clients that connect during startup
             // just wait.
             None => starting.await,
-            Some(_) => turning_away(&mut listeners, starting).await,
+            Some(_) => rejecting_connections(&mut listeners, starting).await,
         };
-        let (server, report) = started.map_err(|error| start_error::no_start(&error, folder))?;
+        let (server, report) = started.map_err(|error| start_error::startup_failed(&error, dir))?;
         let bound = listeners.iter().map(Listener::local_addr).collect();
         let cores = serve::Cores::start(
             &server,
@@ -91,7 +91,7 @@ impl Node {
         )?;
         if let Some(cluster) = &plan.cluster {
             let broker = server.broker();
-            let_in(broker).await;
+            await_unfenced(broker).await;
             // In a two-node cluster only one node is a voter; a non-voter also serves clients. The
             // configured node list may be stale if the cluster has shrunk.
             let nodes = match report.is_new {
@@ -99,7 +99,7 @@ impl Node {
                 false => broker.metadata().quorum().status().members.len(),
             };
             if nodes > 2 {
-                let _ = tokio::time::timeout(VOTE_LIMIT, votes(broker)).await;
+                let _ = tokio::time::timeout(VOTE_LIMIT, await_voter(broker)).await;
             }
         }
         Ok(Self {
@@ -116,7 +116,7 @@ impl Node {
     /// # Errors
     /// If the clean shutdown marker could not be written.
     pub(super) async fn stop(self) -> Result<(), ProcessError> {
-        self.cores.accept_no_more();
+        self.cores.stop_accepting();
         let stopped = self.server.stop().await;
         self.cores.end();
         stopped.map_err(|error| {
@@ -151,9 +151,14 @@ fn advertised(settings: &BrokerSettings, listeners: &[RealListener]) -> (String,
 
 /// Awaits `start` while closing every incoming connection. Clients then try another broker
 /// immediately, instead of hanging for as long as the quorum has no majority.
-async fn turning_away<T>(listeners: &mut [RealListener], start: impl Future<Output = T>) -> T {
+async fn rejecting_connections<T>(
+    listeners: &mut [RealListener],
+    start: impl Future<Output = T>,
+) -> T {
     let doors = listeners.iter_mut();
-    let mut doors: Vec<_> = doors.map(|door| Box::pin(turn_away(door))).collect();
+    let mut doors: Vec<_> = doors
+        .map(|door| Box::pin(reject_connections(door)))
+        .collect();
     let mut start = pin!(start);
     poll_fn(|cx| {
         for door in &mut doors {
@@ -165,7 +170,7 @@ async fn turning_away<T>(listeners: &mut [RealListener], start: impl Future<Outp
     .await
 }
 
-async fn turn_away(listener: &mut RealListener) -> std::convert::Infallible {
+async fn reject_connections(listener: &mut RealListener) -> std::convert::Infallible {
     loop {
         if listener.accept().await.is_err() {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -174,7 +179,7 @@ async fn turn_away(listener: &mut RealListener) -> std::convert::Infallible {
 }
 
 /// Waits until the broker is registered and unfenced, from when on clients are directed to it.
-async fn let_in(broker: &Broker<RealRuntime>) {
+async fn await_unfenced(broker: &Broker<RealRuntime>) {
     let metadata = broker.metadata();
     let is_fenced = || {
         let state = metadata.state();
@@ -182,12 +187,12 @@ async fn let_in(broker: &Broker<RealRuntime>) {
         me.is_none_or(|me| me.fenced)
     };
     while is_fenced() {
-        let _ = tokio::time::timeout(LOOK_PAUSE, metadata.news()).await;
+        let _ = tokio::time::timeout(POLL_INTERVAL, metadata.next_event()).await;
     }
 }
 
 /// Waits until the broker is a voter, from when on the quorum tolerates the loss of another node.
-async fn votes(broker: &Broker<RealRuntime>) {
+async fn await_voter(broker: &Broker<RealRuntime>) {
     let metadata = broker.metadata();
     let votes = || {
         let members = metadata.quorum().status().members;
@@ -195,6 +200,6 @@ async fn votes(broker: &Broker<RealRuntime>) {
         me.is_some_and(|me| me.is_voter)
     };
     while !votes() {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -19,21 +19,21 @@ const PORTS: std::ops::Range<u16> = 20_000..32_768;
 
 /// Returns nodes 1 to `count` with their addresses, in the format of `cluster.nodes`.
 ///
-/// The addresses are stored in `folder` and reused at the next startup, unless a port is in use by
+/// The addresses are stored in `dir` and reused at the next startup, unless a port is in use by
 /// then.
 ///
 /// # Errors
 /// If the directory is a single broker's data directory, contains more nodes, or is not writable.
-pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
-    let shown = folder.display();
-    if folder.join(META_FILE).exists() {
+pub(super) fn nodes(dir: &Path, count: u8) -> Result<String, ProcessError> {
+    let shown = dir.display();
+    if dir.join(META_FILE).exists() {
         return Err(ProcessError::failed(format!(
             "{shown} is the data directory of a single broker. Start that broker without --nodes, \
              or choose another directory for the cluster with --data-dir."
         )));
     }
-    let path = folder.join(FILE);
-    let kept = kept(&path);
+    let path = dir.join(FILE);
+    let kept = stored_nodes(&path);
     if kept.len() > usize::from(count) {
         return Err(ProcessError::failed(format!(
             "{shown} contains {0} brokers, and fewer may not form a majority. Start it with \
@@ -45,7 +45,7 @@ pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
     for at in 0..usize::from(count) {
         let before = kept.get(at).map(|node| node.address.port);
         let before = before.filter(|port| is_free(*port));
-        let port = before.or_else(|| another(&ports));
+        let port = before.or_else(|| free_port(&ports));
         ports.push(port.ok_or_else(|| {
             ProcessError::failed(format!(
                 "no loopback port between {} and {} is free for inter-broker connections",
@@ -69,36 +69,36 @@ pub(super) fn nodes(folder: &Path, count: u8) -> Result<String, ProcessError> {
 }
 
 /// The nodes stored in the file at `path`. A corrupt file counts as missing.
-fn kept(path: &Path) -> Vec<ClusterNode> {
+fn stored_nodes(path: &Path) -> Vec<ClusterNode> {
     let kept = fs::read_to_string(path).unwrap_or_default();
     parse_nodes(&kept).unwrap_or_default()
 }
 
-/// Rejects starting a single-node broker in `folder` if it is the parent directory of a `--nodes`
+/// Rejects starting a single-node broker in `dir` if it is the parent directory of a `--nodes`
 /// cluster or the data directory of one of its brokers. The broker would wait for the others
 /// forever.
 ///
 /// # Errors
 /// A failure that explains how to start the cluster.
-pub(super) fn refuse_shared(folder: &Path) -> Result<(), ProcessError> {
-    let of_one = folder.file_name().and_then(|name| name.to_str());
+pub(super) fn reject_local_cluster_directory(dir: &Path) -> Result<(), ProcessError> {
+    let of_one = dir.file_name().and_then(|name| name.to_str());
     let number = of_one.and_then(|name| name.strip_prefix("node-")?.parse().ok());
-    let above = match folder.parent() {
+    let above = match dir.parent() {
         Some(above) if above.as_os_str().is_empty() => PathBuf::from("."),
-        above => above.unwrap_or(folder).to_owned(),
+        above => above.unwrap_or(dir).to_owned(),
     };
     let (here, beside) = (
-        kept(&folder.join(FILE)).len(),
-        kept(&above.join(FILE)).len(),
+        stored_nodes(&dir.join(FILE)).len(),
+        stored_nodes(&above.join(FILE)).len(),
     );
     let (all, count) = match number {
-        _ if here > 0 => (folder, here),
+        _ if here > 0 => (dir, here),
         Some(number) if (1..=beside).contains(&number) => (&*above, beside),
         _ => return Ok(()),
     };
-    let (all, folder) = (all.display(), folder.display());
+    let (all, dir) = (all.display(), dir.display());
     Err(ProcessError::failed(format!(
-        "{folder} belongs to a cluster of {count} brokers created by --nodes. Start them together \
+        "{dir} belongs to a cluster of {count} brokers created by --nodes. Start them together \
          with `highwater start --nodes {count} --data-dir {all}`, or choose another directory with \
          --data-dir."
     )))
@@ -106,7 +106,7 @@ pub(super) fn refuse_shared(folder: &Path) -> Result<(), ProcessError> {
 
 /// Finds a free port that is not in `taken`. The search starts at a port derived from the pid, ten
 /// ports apart for consecutive pids, so that processes started together pick different ports.
-fn another(taken: &[u16]) -> Option<u16> {
+fn free_port(taken: &[u16]) -> Option<u16> {
     let first = PORTS.start + u16::try_from(process::id() % 1_000 * 10).expect("it is small");
     let mut ports = (first..PORTS.end).chain(PORTS.start..first);
     ports.find(|port| !taken.contains(port) && is_free(*port))
@@ -122,20 +122,20 @@ mod tests {
 
     #[test]
     fn addresses_are_stable_and_nodes_can_be_added() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let three = nodes(folder.path(), 3).expect("free ports");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let three = nodes(dir.path(), 3).expect("free ports");
         assert_eq!(parse_nodes(&three).expect("they are nodes").len(), 3);
-        assert_eq!(nodes(folder.path(), 3).expect("free ports"), three);
-        let four = nodes(folder.path(), 4).expect("free ports");
+        assert_eq!(nodes(dir.path(), 3).expect("free ports"), three);
+        let four = nodes(dir.path(), 4).expect("free ports");
         assert!(four.starts_with(&format!("{three},4@")), "{four}");
-        let refused = nodes(folder.path(), 3).expect_err("it holds four");
+        let refused = nodes(dir.path(), 3).expect_err("it holds four");
         assert!(refused.message.contains("contains 4 brokers"), "{refused}");
     }
 
     #[test]
     fn a_single_node_broker_rejects_local_cluster_directories() {
         let world = tempfile::tempdir().expect("a temporary directory");
-        assert!(refuse_shared(world.path()).is_ok());
+        assert!(reject_local_cluster_directory(world.path()).is_ok());
         nodes(world.path(), 3).expect("free ports");
         for (name, is_free) in [
             ("", false),
@@ -143,16 +143,16 @@ mod tests {
             ("node-4", true),
             ("x", true),
         ] {
-            let refused = refuse_shared(&world.path().join(name));
+            let refused = reject_local_cluster_directory(&world.path().join(name));
             assert_eq!(refused.is_ok(), is_free, "{name:?}");
         }
     }
 
     #[test]
     fn a_single_node_data_directory_is_not_modified() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        fs::write(folder.path().join(META_FILE), "").expect("the file is writable");
-        assert!(nodes(folder.path(), 3).is_err());
-        assert!(!folder.path().join(FILE).exists());
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        fs::write(dir.path().join(META_FILE), "").expect("the file is writable");
+        assert!(nodes(dir.path(), 3).is_err());
+        assert!(!dir.path().join(FILE).exists());
     }
 }

@@ -45,7 +45,7 @@ impl Cores {
     ) -> Result<Self, ProcessError> {
         let threads = if is_alone { count - 1 } else { count };
         let loops: io::Result<Vec<EventLoop>> = (0..threads).map(|_| EventLoop::new()).collect();
-        let loops = loops.map_err(|error| start_error::no_event_loop(&error))?;
+        let loops = loops.map_err(|error| start_error::event_loop_failed(&error))?;
         let (phase, seen) = watch::channel(Phase::Serving);
         let mut shares: Vec<Vec<RealListener>> = (0..count).map(|_| Vec::new()).collect();
         for listener in listeners {
@@ -74,14 +74,14 @@ impl Cores {
             };
             let name = format!("highwater-core-{}", index + 1);
             let started = thread::Builder::new().name(name).spawn(core);
-            let started = started.map_err(|error| start_error::no_thread(&error))?;
+            let started = started.map_err(|error| start_error::spawn_failed(&error))?;
             cores.threads.push(started);
         }
         Ok(cores)
     }
 
     /// Stops accepting connections; existing ones are still served.
-    pub(super) fn accept_no_more(&self) {
+    pub(super) fn stop_accepting(&self) {
         self.phase.send_replace(Phase::Draining);
     }
 

@@ -8,11 +8,11 @@ use super::{EXIT_CORRUPT, ProcessError};
 
 /// A repeat of the same signal within this time is ignored: `timeout` signals the process and then
 /// its process group.
-const ECHO: Duration = Duration::from_millis(500);
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(500);
 
 /// Installs a SIGBUS handler that prints a message and exits. The kernel sends SIGBUS when it
 /// cannot read a page of a mapped file, because the disk failed or the file was truncated.
-pub(super) fn explain_failing_maps() {
+pub(super) fn install_sigbus_handler() {
     extern "C" fn explain(_signal: libc::c_int) {
         const MESSAGE: &[u8] = b"highwater: SIGBUS while reading a memory-mapped file: the disk \
             failed, or a file in the data directory was truncated. The broker is exiting; \
@@ -31,7 +31,7 @@ pub(super) fn explain_failing_maps() {
 
 /// Ignores SIGXFSZ, so that a write past the file size limit (`ulimit -f`) fails as on a full disk.
 /// By default the kernel kills the process, and nothing is logged.
-pub(super) fn survive_large_files() {
+pub(super) fn ignore_sigxfsz() {
     // SAFETY: ignoring a signal installs no handler.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
@@ -74,7 +74,7 @@ impl Signals {
                 () = received(&mut self.hangup) => "SIGHUP",
             };
             let now = Instant::now();
-            if !is_echo(self.last, signal, now) {
+            if !is_duplicate(self.last, signal, now) {
                 self.last = Some((signal, now));
                 return signal;
             }
@@ -82,9 +82,9 @@ impl Signals {
     }
 }
 
-/// Whether `signal`, received at `now`, is a duplicate of the last one: see [`ECHO`].
-fn is_echo(last: Option<(&'static str, Instant)>, signal: &str, now: Instant) -> bool {
-    last.is_some_and(|(before, at)| before == signal && now.duration_since(at) < ECHO)
+/// Whether `signal`, received at `now`, is a duplicate of the last one: see [`DUPLICATE_WINDOW`].
+fn is_duplicate(last: Option<(&'static str, Instant)>, signal: &str, now: Instant) -> bool {
+    last.is_some_and(|(before, at)| before == signal && now.duration_since(at) < DUPLICATE_WINDOW)
 }
 
 /// Like [`Signals::wait`], but never completes if `signals` is `None`.
@@ -118,9 +118,9 @@ mod tests {
     fn only_a_quick_repeat_of_the_same_signal_is_a_duplicate() {
         let (at, later) = (Instant::now(), Duration::from_millis(499));
         let last = Some(("SIGTERM", at));
-        assert!(is_echo(last, "SIGTERM", at + later));
-        assert!(!is_echo(last, "SIGTERM", at + ECHO));
-        assert!(!is_echo(last, "SIGINT", at + later));
-        assert!(!is_echo(None, "SIGTERM", at));
+        assert!(is_duplicate(last, "SIGTERM", at + later));
+        assert!(!is_duplicate(last, "SIGTERM", at + DUPLICATE_WINDOW));
+        assert!(!is_duplicate(last, "SIGINT", at + later));
+        assert!(!is_duplicate(None, "SIGTERM", at));
     }
 }

@@ -12,8 +12,8 @@ use crate::blocking::JobLost;
 use crate::disk::OpenError;
 
 /// The broker cannot listen for clients at `address`.
-pub(super) fn no_port(address: &Address, error: &NetError) -> ProcessError {
-    let (why, fix) = why_no_port(error, address.port, "--kafka HOST:PORT");
+pub(super) fn listen_failed(address: &Address, error: &NetError) -> ProcessError {
+    let (why, fix) = explain_listen_error(error, address.port, "--kafka HOST:PORT");
     let free = match error {
         NetError::InUse => " (port 0 picks a free one)",
         _ => "",
@@ -26,7 +26,7 @@ pub(super) fn no_port(address: &Address, error: &NetError) -> ProcessError {
 
 /// Returns why a port cannot be bound and how to fix it; `flag` is the option that selects the
 /// port.
-fn why_no_port(error: &NetError, port: u16, flag: &str) -> (String, String) {
+fn explain_listen_error(error: &NetError, port: u16, flag: &str) -> (String, String) {
     match error {
         NetError::InUse => (
             "the port is in use by another process".to_owned(),
@@ -59,12 +59,12 @@ fn why_no_port(error: &NetError, port: u16, flag: &str) -> (String, String) {
 }
 
 /// The data directory cannot be opened.
-pub(super) fn no_folder(error: &OpenError) -> ProcessError {
+pub(super) fn directory_failed(error: &OpenError) -> ProcessError {
     ProcessError::failed(error.to_string())
 }
 
 /// The OS random source is unavailable.
-pub(super) fn no_random(error: &io::Error) -> ProcessError {
+pub(super) fn random_failed(error: &io::Error) -> ProcessError {
     ProcessError::failed(format!(
         "cannot read random bytes from the OS: {}",
         why(error)
@@ -72,14 +72,14 @@ pub(super) fn no_random(error: &io::Error) -> ProcessError {
 }
 
 /// A thread cannot be spawned.
-pub(super) fn no_thread(error: &io::Error) -> ProcessError {
+pub(super) fn spawn_failed(error: &io::Error) -> ProcessError {
     ProcessError::failed(format!(
         "cannot spawn a thread: {error}. Raise this user's thread limit (`ulimit -u`, TasksMax)."
     ))
 }
 
 /// An event loop cannot be created, for lack of file descriptors.
-pub(super) fn no_event_loop(error: &io::Error) -> ProcessError {
+pub(super) fn event_loop_failed(error: &io::Error) -> ProcessError {
     ProcessError::failed(format!("cannot create an event loop: {}", why(error)))
 }
 
@@ -91,8 +91,8 @@ pub(super) fn why(error: &io::Error) -> String {
     }
 }
 
-/// The broker failed to start in `folder`.
-pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
+/// The broker failed to start in `dir`.
+pub(super) fn startup_failed(error: &StartError, dir: &str) -> ProcessError {
     // Any layer can hit a process limit, and each has its own error type. All of them include the
     // disk error's message, which already explains the fix.
     let text = error.to_string();
@@ -102,7 +102,7 @@ pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
         JobLost.to_string(),
     ];
     if limits.iter().any(|limit| text.contains(limit)) {
-        return ProcessError::failed(format!("cannot start in {folder}: {text}."));
+        return ProcessError::failed(format!("cannot start in {dir}: {text}."));
     }
     let (kind, fix) = match error {
         StartError::Internal { address, reason } => {
@@ -110,7 +110,7 @@ pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
                 .rsplit_once(':')
                 .and_then(|(_, port)| port.parse().ok());
             let flag = "--internal HOST:PORT and in --cluster of every node";
-            let (why, fix) = why_no_port(reason, port.unwrap_or(0), flag);
+            let (why, fix) = explain_listen_error(reason, port.unwrap_or(0), flag);
             return ProcessError::failed(format!(
                 "cannot listen for the other nodes on {address}: {why}. {fix}."
             ));
@@ -122,7 +122,7 @@ pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
             ProcessErrorKind::Failed,
             "Start the newer release that wrote it, or choose another directory with --data-dir",
         ),
-        StartError::DataDir(DataDirError::Damaged { .. }) => (
+        StartError::DataDir(DataDirError::Corrupt { .. }) => (
             ProcessErrorKind::Corrupt,
             "Restore the file from a backup; the logs are untouched. A cluster member can instead \
              start with an empty directory and replicate all data from the other brokers",
@@ -135,7 +135,7 @@ pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
             )
         }
         StartError::MetadataMissing { .. } => (ProcessErrorKind::Corrupt, "Nothing was changed"),
-        StartError::Missed => (
+        StartError::EmptyMember => (
             ProcessErrorKind::Failed,
             "List them in --cluster, and this broker will replicate all data from them",
         ),
@@ -153,6 +153,6 @@ pub(super) fn no_start(error: &StartError, folder: &str) -> ProcessError {
     };
     ProcessError {
         kind,
-        message: format!("cannot start in {folder}: {error}. {fix}."),
+        message: format!("cannot start in {dir}: {error}. {fix}."),
     }
 }

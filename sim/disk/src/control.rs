@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use crate::disk::SimDisk;
-use crate::faults::{DiskCounts, DiskUsage, Faults, Latency, Observer, Tear, Trap};
+use crate::faults::{CrashPoint, DiskCounts, DiskUsage, Faults, Latency, Observer, Tear};
 use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
 use crate::state::State;
@@ -47,7 +47,7 @@ impl SimDisk {
             file.views.clear();
             file.evict_lost(&mut state.loss_rng);
         }
-        state.tell("kill", "", 0, 0, true);
+        state.report("kill", "", 0, 0, true);
         state.collect();
     }
 
@@ -83,7 +83,7 @@ impl SimDisk {
         state.counts.power_losses += 1;
         state.boots += 1;
         state.counts.lossy_power_losses += u64::from(lost || names_lost);
-        state.tell(
+        state.report(
             "power_loss",
             "",
             tear.unit,
@@ -94,13 +94,13 @@ impl SimDisk {
 
     /// Sets a crash point. After the matching operation, every call fails without effect until
     /// [`SimDisk::reboot`]. `None` clears the crash point.
-    pub fn set_trap(&self, trap: Option<Trap>) {
-        self.lock().trap = trap;
+    pub fn set_crash_point(&self, trap: Option<CrashPoint>) {
+        self.lock().crash_point = trap;
     }
 
     /// Whether the crash point has been reached.
-    pub fn is_sprung(&self) -> bool {
-        self.lock().sprung.get()
+    pub fn is_crash_point_reached(&self) -> bool {
+        self.lock().crash_point_reached.get()
     }
 
     /// Returns the disk handle of the next incarnation. Kills the process first if it is still
@@ -112,8 +112,8 @@ impl SimDisk {
         let mut state = self.lock();
         state.incarnation += 1;
         state.alive = true;
-        state.trap = None;
-        state.sprung.set(false);
+        state.crash_point = None;
+        state.crash_point_reached.set(false);
         Self {
             state: self.state.clone(),
             latency: self.latency.clone(),
@@ -138,7 +138,7 @@ impl SimDisk {
 
     /// Fails the next `count` file syncs with a disk-full error. Like any failed sync, they lose
     /// the dirty bytes.
-    pub fn fill_syncs(&self, count: u32) {
+    pub fn fail_syncs_disk_full(&self, count: u32) {
         self.lock().sync_fulls_next = count;
     }
 
@@ -180,7 +180,7 @@ impl SimDisk {
         state.names = Namespace::new();
         state.corrupt_kv.clear();
         state.shrank();
-        state.tell("wipe", "", 0, 0, true);
+        state.report("wipe", "", 0, 0, true);
     }
 
     /// Copies the whole disk, both page cache and durable state, like a backup of the data
@@ -205,7 +205,7 @@ impl SimDisk {
         }
         state.corrupt_kv.clear();
         state.collect();
-        state.tell("restore", "", 0, 0, true);
+        state.report("restore", "", 0, 0, true);
     }
 
     /// Passes the page cache content of the file at `path` to `look`. Bypasses fault injection and
@@ -232,13 +232,13 @@ impl SimDisk {
 
     /// Makes the `len` bytes at `position` of the file at `path` unreadable until they are written
     /// again. Returns whether the file exists.
-    pub fn spoil(&self, path: &str, position: u64, len: u64) -> bool {
+    pub fn make_unreadable(&self, path: &str, position: u64, len: u64) -> bool {
         self.with_file(path, |file| file.unreadable.add(position, position + len))
     }
 
     /// Injects a stale read: the next read of the `len` bytes at `position` in the file at `path`
     /// returns their previous content. Returns whether the file exists.
-    pub fn read_old(&self, path: &str, position: u64, len: u64) -> bool {
+    pub fn inject_stale_read(&self, path: &str, position: u64, len: u64) -> bool {
         self.with_file(path, |file| file.stale.add(position, position + len))
     }
 
@@ -258,7 +258,7 @@ impl SimDisk {
 
     /// Simulates a misdirected write: overwrites the bytes at `position` in the file at `path`,
     /// both in the page cache and on disk. Returns whether `bytes` fit in the file.
-    pub fn misplace(&self, path: &str, position: u64, bytes: &[u8]) -> bool {
+    pub fn misdirect_write(&self, path: &str, position: u64, bytes: &[u8]) -> bool {
         let mut state = self.lock();
         let ino = state.names.find(path);
         let file = ino.and_then(|ino| state.files.get_mut(&ino));
@@ -267,7 +267,7 @@ impl SimDisk {
 
     /// Durably removes the file at `path`, as an operator or fsck might. Returns whether it
     /// existed.
-    pub fn lose(&self, path: &str) -> bool {
+    pub fn lose_file(&self, path: &str) -> bool {
         let mut state = self.lock();
         let Some((dir, name)) = state.names.parent(path) else {
             return false;
@@ -281,8 +281,8 @@ impl SimDisk {
     }
 
     /// Makes the index store in the given directory return `Corrupt` until it is destroyed.
-    pub fn corrupt_kv(&self, folder: &str) {
-        self.lock().corrupt_kv.insert(folder.to_owned());
+    pub fn corrupt_kv(&self, dir: &str) {
+        self.lock().corrupt_kv.insert(dir.to_owned());
     }
 
     /// Whether the file at `path` has no unsynced changes.

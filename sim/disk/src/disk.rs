@@ -106,11 +106,8 @@ impl SimDisk {
                 kind: refused.kind,
             });
         }
-        let folder = path
-            .rsplit_once('/')
-            .map_or("", |(folder, _)| folder)
-            .to_owned();
-        self.sync_dir(&folder).await
+        let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir).to_owned();
+        self.sync_dir(&dir).await
     }
 }
 
@@ -139,7 +136,7 @@ impl Disk for SimDisk {
         let ino = state.fresh_ino();
         state.files.insert(ino, Inode::linked());
         state.names.link(dir, name, ino);
-        state.tell("create", path, 0, 0, true);
+        state.report("create", path, 0, 0, true);
         Ok(self.handle(&mut state, path, ino))
     }
 
@@ -158,7 +155,7 @@ impl Disk for SimDisk {
         let ino = state.fresh_ino();
         state.names.dirs.insert(ino, Dir::default());
         state.names.link(dir, name, ino);
-        state.tell("create_dir", path, 0, 0, true);
+        state.report("create_dir", path, 0, 0, true);
         Ok(())
     }
 
@@ -201,7 +198,7 @@ impl Disk for SimDisk {
         state.names.unlink(dir, name);
         state.files.get_mut(&ino).expect("found above").links -= 1;
         state.shrank();
-        state.tell("remove", path, 0, 0, true);
+        state.report("remove", path, 0, 0, true);
         Ok(())
     }
 
@@ -216,10 +213,10 @@ impl Disk for SimDisk {
         let (dir, name) =
             parent.ok_or_else(|| failed("remove_dir", path, "cannot remove the root"))?;
         let mut todo = vec![ino];
-        while let Some(folder) = todo.pop() {
-            let names = state.names.dirs[&folder].cache.clone();
+        while let Some(dir) = todo.pop() {
+            let names = state.names.dirs[&dir].cache.clone();
             for (name, child) in names {
-                state.names.unlink(folder, &name);
+                state.names.unlink(dir, &name);
                 if state.names.dirs.contains_key(&child) {
                     todo.push(child);
                 }
@@ -227,7 +224,7 @@ impl Disk for SimDisk {
         }
         state.names.unlink(dir, name);
         state.recount_links();
-        state.tell("remove_dir", path, 0, 0, true);
+        state.report("remove_dir", path, 0, 0, true);
         Ok(())
     }
 
@@ -264,7 +261,7 @@ impl Disk for SimDisk {
                 .links -= 1;
         }
         state.shrank();
-        state.tell("rename", to, 0, 0, true);
+        state.report("rename", to, 0, 0, true);
         Ok(())
     }
 
@@ -285,7 +282,7 @@ impl Disk for SimDisk {
             let (ticket, fails) = called?;
             disk.wait(DiskOp::SyncDir).await;
             let mut state = disk.enter("sync_dir", &path)?;
-            state.tell("sync_dir", &path, 0, 0, !fails);
+            state.report("sync_dir", &path, 0, 0, !fails);
             if fails {
                 state.counts.syncs_failed += 1;
                 let state = &mut *state;
@@ -374,8 +371,8 @@ impl File for SimFile {
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let at = inode(state, self.open.ino).len();
         if bytes > state.free() {
-            state.counts.refused_full += 1;
-            state.tell("append", path, at, bytes, false);
+            state.counts.rejected_full += 1;
+            state.report("append", path, at, bytes, false);
             return Err(error("append", path, DiskErrorKind::Full));
         }
         let rate = state.faults.append_fail_permille;
@@ -386,7 +383,7 @@ impl File for SimFile {
             let written = between(&mut state.fault_rng, 0, bytes) as usize;
             inode(state, self.open.ino).append(&whole[..written]);
             state.grew(written as u64);
-            state.tell("append", path, at, bytes, false);
+            state.report("append", path, at, bytes, false);
             return Err(self.fail("append", "input/output error (simulated)"));
         }
         for part in parts {
@@ -398,7 +395,7 @@ impl File for SimFile {
             let file = state.files.get_mut(&self.open.ino).expect("open");
             file.write_back_some(tear, &mut state.write_back_rng);
         }
-        state.tell("append", path, at, bytes, true);
+        state.report("append", path, at, bytes, true);
         Ok(at)
     }
 
@@ -410,7 +407,7 @@ impl File for SimFile {
         let file = inode(&mut state, self.open.ino);
         let start = position.min(file.len());
         let end = file.len().min(start + into.len() as u64);
-        let Some(bytes) = file.look(start, end) else {
+        let Some(bytes) = file.read(start, end) else {
             return Err(self.unreadable(&mut state, "read"));
         };
         into[..bytes.len()].copy_from_slice(&bytes);
@@ -438,7 +435,7 @@ impl File for SimFile {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let Some(bytes) = file.look(position, end) else {
+        let Some(bytes) = file.read(position, end) else {
             return Err(self.unreadable(&mut state, "view"));
         };
         let file = inode(&mut state, self.open.ino);
@@ -459,14 +456,14 @@ impl File for SimFile {
         let rate = state.faults.append_fail_permille;
         if chance(&mut state.fault_rng, rate) {
             state.counts.appends_failed += 1;
-            state.tell("rewrite", path, position, bytes.len() as u64, false);
+            state.report("rewrite", path, position, bytes.len() as u64, false);
             return Err(self.fail("rewrite", "input/output error (simulated)"));
         }
         if !inode(state, self.open.ino).rewrite(position, bytes) {
             let violation = format!("a rewrite of {path:?} at {position} with different bytes");
             state.violations.push(violation);
         }
-        state.tell("rewrite", path, position, bytes.len() as u64, true);
+        state.report("rewrite", path, position, bytes.len() as u64, true);
         Ok(())
     }
 
@@ -500,7 +497,7 @@ impl File for SimFile {
             let bytes = len as u64;
             open.disk.wait(DiskOp::Fetch { bytes }).await;
             let state = open.disk.enter("prefetch", &open.path)?;
-            state.tell("prefetch", &open.path, position, bytes, !fails);
+            state.report("prefetch", &open.path, position, bytes, !fails);
             if fails {
                 let why = "input/output error (simulated)";
                 return Err(failed("prefetch", &open.path, why));
@@ -530,7 +527,7 @@ impl File for SimFile {
             state.violations.push(violation);
         }
         state.shrank();
-        state.tell("truncate", path, len, 0, true);
+        state.report("truncate", path, len, 0, true);
         Ok(())
     }
 
@@ -556,7 +553,7 @@ impl File for SimFile {
                 .await;
             let mut guard = open.disk.enter("sync", &open.path)?;
             let state = &mut *guard;
-            state.tell("sync", &open.path, 0, ticket.bytes(), !fails);
+            state.report("sync", &open.path, 0, ticket.bytes(), !fails);
             let file = state
                 .files
                 .get_mut(&open.ino)

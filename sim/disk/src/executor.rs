@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use crate::net::Pace;
+use crate::net::VirtualClock;
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -72,7 +72,7 @@ impl Executor {
     }
 
     /// Returns a handle for another process, with the same clock and ready queue.
-    pub fn beside(&self) -> Self {
+    pub fn new_process(&self) -> Self {
         let mut inner = self.lock();
         let process = inner.next;
         inner.next += 1;
@@ -176,7 +176,7 @@ impl Executor {
     }
 }
 
-impl Pace for Executor {
+impl VirtualClock for Executor {
     fn now(&self) -> Duration {
         self.lock().now
     }

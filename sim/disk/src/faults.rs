@@ -45,7 +45,7 @@ pub struct DiskEvent<'a> {
 /// A crash point: power is lost after the operation `op` at position 0 of a path that contains
 /// `file`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trap {
+pub struct CrashPoint {
     /// The call, as [`DiskEvent`] names it.
     pub op: String,
     /// A substring of the path.
@@ -143,7 +143,7 @@ pub struct DiskCounts {
     /// Syncs that failed.
     pub syncs_failed: u64,
     /// Appends rejected because the disk was full.
-    pub refused_full: u64,
+    pub rejected_full: u64,
     /// Page cache misses.
     pub fetches: u64,
     /// Reads that failed.

@@ -17,13 +17,13 @@ pub(crate) struct Inode {
     /// The content in the page cache.
     pub cache: Vec<u8>,
     /// The durable content. Bytes past its end are zeros.
-    platter: Vec<u8>,
+    durable: Vec<u8>,
     /// The durable file length.
-    platter_len: u64,
+    durable_len: u64,
     /// Counts changes of the cached length. The next field is the latest such change that is
     /// durable.
     version: u64,
-    platter_version: u64,
+    durable_version: u64,
     /// The smallest cached length since a length last became durable.
     low_len: u64,
     /// Ranges that may not be durable yet.
@@ -96,7 +96,7 @@ impl Inode {
     }
 
     /// Reads `[start, end)`. Returns `None` if any part is unreadable.
-    pub fn look(&mut self, start: u64, end: u64) -> Option<Vec<u8>> {
+    pub fn read(&mut self, start: u64, end: u64) -> Option<Vec<u8>> {
         if self.unreadable.within(start, end).next().is_some() {
             return None;
         }
@@ -121,7 +121,7 @@ impl Inode {
     fn revert(&mut self) {
         for (start, end) in std::mem::take(&mut self.lost).iter() {
             for at in start as usize..end as usize {
-                self.cache[at] = self.platter.get(at).copied().unwrap_or(0);
+                self.cache[at] = self.durable.get(at).copied().unwrap_or(0);
             }
         }
     }
@@ -189,8 +189,8 @@ impl Inode {
         let to = from + tear.unit * between(rng, 1, 8);
         let (from, to) = (from.max(start), to.min(end));
         self.write_back(from, to);
-        if self.low_len >= self.platter_len && self.platter_len < to && chance(rng, 500) {
-            self.platter_len = to;
+        if self.low_len >= self.durable_len && self.durable_len < to && chance(rng, 500) {
+            self.durable_len = to;
             self.low_len = to;
         }
     }
@@ -202,23 +202,23 @@ impl Inode {
             return;
         }
         let (from, to) = (start as usize, end as usize);
-        if self.platter.len() < to {
-            self.platter.resize(to, 0);
+        if self.durable.len() < to {
+            self.durable.resize(to, 0);
         }
-        self.platter[from..to].copy_from_slice(&self.cache[from..to]);
+        self.durable[from..to].copy_from_slice(&self.cache[from..to]);
         self.dirty.remove(start, end);
     }
 
     /// Makes the length of change `version` durable, unless a later length already is.
     fn persist_len(&mut self, len: u64, version: u64) {
-        if version <= self.platter_version {
+        if version <= self.durable_version {
             return;
         }
-        self.platter_version = version;
-        self.platter_len = len;
+        self.durable_version = version;
+        self.durable_len = len;
         self.low_len = len.min(self.len());
         let kept = len.max(self.len()) as usize;
-        self.platter.truncate(kept);
+        self.durable.truncate(kept);
     }
 
     /// Simulates a power loss: each unsynced unit survives at random. Returns whether anything was
@@ -239,30 +239,30 @@ impl Inode {
                 at = unit_end;
             }
         }
-        let mut len = self.platter_len;
-        if self.version > self.platter_version {
+        let mut len = self.durable_len;
+        if self.version > self.durable_version {
             let (low, high) = (
-                self.low_len.min(self.platter_len),
-                self.len().max(self.platter_len),
+                self.low_len.min(self.durable_len),
+                self.len().max(self.durable_len),
             );
             len = match between(rng, 0, 3) {
                 0 => between(rng, low, high),
                 _ if chance(rng, keep) => self.len(),
-                _ => self.platter_len,
+                _ => self.durable_len,
             };
             lost |= len != self.len();
         }
-        self.platter.resize(len as usize, 0);
-        self.settle();
+        self.durable.resize(len as usize, 0);
+        self.reload_cache();
         lost
     }
 
     /// Reloads the page cache from the durable state.
-    fn settle(&mut self) {
-        self.cache = self.platter.clone();
-        self.platter_len = self.cache.len() as u64;
-        self.low_len = self.platter_len;
-        self.platter_version = self.version;
+    fn reload_cache(&mut self) {
+        self.cache = self.durable.clone();
+        self.durable_len = self.cache.len() as u64;
+        self.low_len = self.durable_len;
+        self.durable_version = self.version;
         self.dirty = Ranges::default();
         self.lost = Ranges::default();
         self.stale = Ranges::default();
@@ -273,7 +273,7 @@ impl Inode {
     /// Flips one bit, both in the page cache and on disk.
     pub fn flip(&mut self, position: u64, bit: u8) {
         let at = position as usize;
-        for bytes in [&mut self.cache, &mut self.platter] {
+        for bytes in [&mut self.cache, &mut self.durable] {
             if let Some(byte) = bytes.get_mut(at) {
                 *byte ^= 1 << (bit % 8);
             }
@@ -283,16 +283,16 @@ impl Inode {
     /// Overwrites bytes, both in the page cache and on disk. Returns whether `bytes` fit.
     pub fn overwrite(&mut self, position: u64, bytes: &[u8]) -> bool {
         let range = position as usize..position as usize + bytes.len();
-        let fits = self.platter.len() >= range.end && self.cache.len() >= range.end;
+        let fits = self.durable.len() >= range.end && self.cache.len() >= range.end;
         if fits {
             self.cache[range.clone()].copy_from_slice(bytes);
-            self.platter[range].copy_from_slice(bytes);
+            self.durable[range].copy_from_slice(bytes);
         }
         fits
     }
 
     /// Whether the file has no unsynced changes.
     pub fn is_clean(&self) -> bool {
-        self.dirty.is_empty() && self.version == self.platter_version
+        self.dirty.is_empty() && self.version == self.durable_version
     }
 }

@@ -54,22 +54,22 @@ impl SimKv {
     ///
     /// # Errors
     /// [`KvError::Corrupt`] if the store must be destroyed; [`KvError::Disk`] on an I/O error.
-    pub fn open(disk: &SimDisk, folder: &str) -> Result<Self, KvError> {
-        if disk.lock().corrupt_kv.contains(folder) {
-            return Err(corrupt(folder, "injected corruption"));
+    pub fn open(disk: &SimDisk, dir: &str) -> Result<Self, KvError> {
+        if disk.lock().corrupt_kv.contains(dir) {
+            return Err(corrupt(dir, "injected corruption"));
         }
-        disk.create_dir(folder).map_err(KvError::Disk)?;
-        let numbers = numbers(disk, folder)?;
+        disk.create_dir(dir).map_err(KvError::Disk)?;
+        let numbers = numbers(disk, dir)?;
         let mut map = BTreeMap::new();
         for number in numbers.iter().rev() {
-            let content = read(disk, &path(folder, *number))?;
+            let content = read(disk, &path(dir, *number))?;
             let torn = |(got, magic): (&u8, &u8)| *got == 0 && *magic != 0;
             if content.len() < MAGIC.len() || content.iter().zip(MAGIC).any(torn) {
                 // The file was never synced, so none of its writes had to survive.
                 continue;
             }
             if &content[..MAGIC.len()] != MAGIC {
-                return Err(corrupt(folder, "bad magic number"));
+                return Err(corrupt(dir, "bad magic number"));
             }
             if let Some(found) = replay(&content[MAGIC.len()..]) {
                 map = found;
@@ -77,7 +77,7 @@ impl SimKv {
             }
         }
         let next = numbers.last().map_or(1, |last| last + 1);
-        let file = disk.create(&path(folder, next)).map_err(KvError::Disk)?;
+        let file = disk.create(&path(dir, next)).map_err(KvError::Disk)?;
         let mut pending = BytesMut::from(&MAGIC[..]);
         let all: Vec<KvOp> = map
             .iter()
@@ -90,7 +90,7 @@ impl SimKv {
         let store = Store {
             map,
             pending,
-            older: numbers.iter().map(|number| path(folder, *number)).collect(),
+            older: numbers.iter().map(|number| path(dir, *number)).collect(),
             broken: None,
         };
         Ok(Self {
@@ -104,13 +104,13 @@ impl SimKv {
     ///
     /// # Errors
     /// [`KvError::Disk`] on an I/O error.
-    pub fn destroy(disk: &SimDisk, folder: &str) -> Result<(), KvError> {
-        match disk.remove_dir(folder) {
+    pub fn destroy(disk: &SimDisk, dir: &str) -> Result<(), KvError> {
+        match disk.remove_dir(dir) {
             Ok(()) => {}
             Err(missing) if missing.kind == DiskErrorKind::NotFound => {}
             Err(refused) => return Err(KvError::Disk(refused)),
         }
-        disk.lock().corrupt_kv.remove(folder);
+        disk.lock().corrupt_kv.remove(dir);
         Ok(())
     }
 
@@ -196,18 +196,18 @@ impl Kv for SimKv {
         let kv = self.clone();
         let flushed = self.lock().flush(&self.file);
         let synced = self.file.sync();
-        let folder = kv
+        let dir = kv
             .file
             .path()
             .rsplit_once('/')
-            .map_or("", |(folder, _)| folder)
+            .map_or("", |(dir, _)| dir)
             .to_owned();
         async move {
-            let parent = folder.rsplit_once('/').map_or("", |(parent, _)| parent);
+            let parent = dir.rsplit_once('/').map_or("", |(parent, _)| parent);
             let durable = async {
                 flushed?;
                 synced.await.map_err(KvError::Disk)?;
-                kv.disk.sync_dir(&folder).await.map_err(KvError::Disk)?;
+                kv.disk.sync_dir(&dir).await.map_err(KvError::Disk)?;
                 kv.disk.sync_dir(parent).await.map_err(KvError::Disk)
             };
             let done = durable.await;
@@ -222,9 +222,9 @@ impl Kv for SimKv {
     }
 }
 
-fn corrupt(folder: &str, why: &str) -> KvError {
+fn corrupt(dir: &str, why: &str) -> KvError {
     KvError::Corrupt {
-        folder: folder.to_owned(),
+        dir: dir.to_owned(),
         why: why.to_owned(),
     }
 }
@@ -281,8 +281,8 @@ fn decode(mut body: Bytes) -> Option<Vec<KvOp>> {
 }
 
 /// Returns the sorted numbers of the store's files.
-fn numbers(disk: &SimDisk, folder: &str) -> Result<Vec<u64>, KvError> {
-    let entries = disk.list(folder).map_err(KvError::Disk)?;
+fn numbers(disk: &SimDisk, dir: &str) -> Result<Vec<u64>, KvError> {
+    let entries = disk.list(dir).map_err(KvError::Disk)?;
     let number = |name: &str| {
         name.strip_prefix("kv.")?
             .strip_suffix(".log")?
@@ -294,8 +294,8 @@ fn numbers(disk: &SimDisk, folder: &str) -> Result<Vec<u64>, KvError> {
     Ok(numbers)
 }
 
-fn path(folder: &str, number: u64) -> String {
-    format!("{folder}/kv.{number}.log")
+fn path(dir: &str, number: u64) -> String {
+    format!("{dir}/kv.{number}.log")
 }
 
 fn read(disk: &SimDisk, path: &str) -> Result<Vec<u8>, KvError> {

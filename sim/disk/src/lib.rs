@@ -24,9 +24,13 @@ mod tests;
 
 pub use control::Image;
 pub use disk::{SimDisk, SimFile};
-pub use faults::{DiskCounts, DiskEvent, DiskOp, DiskUsage, Faults, Latency, Observer, Tear, Trap};
+pub use faults::{
+    CrashPoint, DiskCounts, DiskEvent, DiskOp, DiskUsage, Faults, Latency, Observer, Tear,
+};
 pub use kv::SimKv;
-pub use net::{Fate, Framing, Judge, NetFaults, Pace, Passing, SimListener, SimNet};
+pub use net::{
+    Delivery, Framing, InFlightMessage, Interceptor, NetFaults, SimListener, SimNet, VirtualClock,
+};
 pub use pipe::{SimReader, SimWriter};
 pub use rng::{chance, stream};
 pub use test_runtime::TestRuntime;

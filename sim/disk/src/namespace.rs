@@ -23,9 +23,9 @@ pub(crate) struct Dir {
     /// The entries in the page cache.
     pub cache: Names,
     /// The entries that survive a power loss.
-    platter: Names,
+    durable: Names,
     version: u64,
-    platter_version: u64,
+    durable_version: u64,
 }
 
 /// The entries that a directory sync must make durable, captured when it is called.
@@ -62,8 +62,8 @@ impl Namespace {
 
     /// Returns the parent directory and the last component of `path`.
     pub fn parent<'a>(&self, path: &'a str) -> Option<(Ino, &'a str)> {
-        let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let dir = self.find(folder)?;
+        let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let dir = self.find(dir)?;
         (self.dirs.contains_key(&dir) && !name.is_empty()).then_some((dir, name))
     }
 
@@ -98,14 +98,14 @@ impl Namespace {
         let Some(dir) = self.dirs.get_mut(&ticket.dir) else {
             return;
         };
-        if dir.platter_version >= ticket.version {
+        if dir.durable_version >= ticket.version {
             return;
         }
-        dir.platter_version = ticket.version;
-        let before = std::mem::replace(&mut dir.platter, ticket.names);
+        dir.durable_version = ticket.version;
+        let before = std::mem::replace(&mut dir.durable, ticket.names);
         let gone = before
             .iter()
-            .filter(|(name, ino)| dir.platter.get(*name) != Some(ino));
+            .filter(|(name, ino)| dir.durable.get(*name) != Some(ino));
         let gone: BTreeSet<Ino> = gone.map(|(_, ino)| *ino).collect();
         // Usually no name was removed, or only names of deleted files.
         if gone.iter().any(|ino| self.is_cached(*ino)) {
@@ -121,12 +121,12 @@ impl Namespace {
 
     /// Completes a failed directory sync: each changed entry becomes durable at random.
     pub fn sync_failed(&mut self, ticket: &DirTicket, rng: &mut ChaCha8Rng) {
-        let before = self.linked_on_platter();
+        let before = self.durably_linked();
         let Some(dir) = self.dirs.get_mut(&ticket.dir) else {
             return;
         };
-        if dir.platter_version < ticket.version {
-            mix(&mut dir.platter, &ticket.names, 500, rng);
+        if dir.durable_version < ticket.version {
+            mix(&mut dir.durable, &ticket.names, 500, rng);
         }
         self.relink_moved(&before);
     }
@@ -135,27 +135,27 @@ impl Namespace {
     /// was lost, and the extra entries of files that now have more than one. The caller gives each
     /// of those a copy of the file.
     pub fn lose_power(&mut self, keep: u32, rng: &mut ChaCha8Rng) -> (bool, Vec<(Ino, Arc<str>)>) {
-        let before = self.linked_on_platter();
+        let before = self.durably_linked();
         let mut lost = false;
         for dir in self.dirs.values_mut() {
-            mix(&mut dir.platter, &dir.cache, keep, rng);
-            lost |= dir.platter != dir.cache;
+            mix(&mut dir.durable, &dir.cache, keep, rng);
+            lost |= dir.durable != dir.cache;
         }
         self.relink_moved(&before);
-        let doubled = self.doubled(rng);
+        let doubled = self.extra_links(rng);
         for dir in self.dirs.values_mut() {
-            dir.cache.clone_from(&dir.platter);
-            dir.platter_version = dir.version;
+            dir.cache.clone_from(&dir.durable);
+            dir.durable_version = dir.version;
         }
         (lost, doubled)
     }
 
     /// Returns all entries of each file except the first. A directory with several entries keeps a
     /// random one.
-    fn doubled(&mut self, rng: &mut ChaCha8Rng) -> Vec<(Ino, Arc<str>)> {
+    fn extra_links(&mut self, rng: &mut ChaCha8Rng) -> Vec<(Ino, Arc<str>)> {
         let mut places: BTreeMap<Ino, Vec<(Ino, Arc<str>)>> = BTreeMap::new();
         for (dir, names) in &self.dirs {
-            for (name, ino) in &names.platter {
+            for (name, ino) in &names.durable {
                 places.entry(*ino).or_default().push((*dir, name.clone()));
             }
         }
@@ -171,7 +171,7 @@ impl Namespace {
                     self.dirs
                         .get_mut(&dir)
                         .expect("listed above")
-                        .platter
+                        .durable
                         .remove(&name);
                 }
             } else {
@@ -185,20 +185,20 @@ impl Namespace {
     pub fn redirect(&mut self, dir: Ino, name: &str, ino: Ino) {
         let dir = self.dirs.get_mut(&dir).expect("the directory exists");
         dir.cache.insert(name.into(), ino);
-        dir.platter.insert(name.into(), ino);
+        dir.durable.insert(name.into(), ino);
     }
 
-    fn linked_on_platter(&self) -> BTreeSet<Ino> {
+    fn durably_linked(&self) -> BTreeSet<Ino> {
         self.dirs
             .values()
-            .flat_map(|dir| dir.platter.values().copied())
+            .flat_map(|dir| dir.durable.values().copied())
             .collect()
     }
 
     /// Makes the cached entry of a file durable if the file has just lost its last durable entry,
     /// so that a rename never loses a file.
     fn relink_moved(&mut self, before: &BTreeSet<Ino>) {
-        let after = self.linked_on_platter();
+        let after = self.durably_linked();
         let cut: BTreeSet<Ino> = before.difference(&after).copied().collect();
         if cut.is_empty() {
             return;
@@ -206,7 +206,7 @@ impl Namespace {
         for dir in self.dirs.values_mut() {
             for (name, ino) in &dir.cache {
                 if cut.contains(ino) {
-                    dir.platter.insert(name.clone(), *ino);
+                    dir.durable.insert(name.clone(), *ino);
                 }
             }
         }
@@ -219,7 +219,7 @@ impl Namespace {
             let Some(dir) = self.dirs.get(&ino) else {
                 continue;
             };
-            for next in dir.cache.values().chain(dir.platter.values()) {
+            for next in dir.cache.values().chain(dir.durable.values()) {
                 if seen.insert(*next) {
                     todo.push(*next);
                 }

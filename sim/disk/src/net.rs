@@ -20,11 +20,11 @@ use crate::pipe::{End, SharedPipe, SimReader, SimWriter};
 use crate::rng::{between, chance, stream};
 
 pub(crate) use frames::Tap;
-pub use frames::{Fate, Framing, Judge, Passing};
+pub use frames::{Delivery, Framing, InFlightMessage, Interceptor};
 use links::Links;
 
 /// The virtual clock that drives the network.
-pub trait Pace: Send + Sync + 'static {
+pub trait VirtualClock: Send + Sync + 'static {
     /// The time since the simulation started.
     fn now(&self) -> Duration;
 
@@ -33,7 +33,7 @@ pub trait Pace: Send + Sync + 'static {
 }
 
 /// The maximum transit time of a segment: by then TCP would have retransmitted it.
-const UNDER_WAY_MAX: Duration = Duration::from_secs(1);
+const TRANSIT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The network's fault configuration. The default has no delays and no short reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,14 +54,14 @@ pub struct NetFaults {
 /// The network state shared by all machines.
 #[derive(Clone)]
 pub(crate) struct Fabric {
-    pace: Arc<dyn Pace>,
+    pace: Arc<dyn VirtualClock>,
     state: Arc<Mutex<FabricState>>,
 }
 
 struct FabricState {
     ports: BTreeMap<(u8, u16), Port>,
     connections: Vec<Connection>,
-    dark: BTreeMap<u8, bool>,
+    powered_off: BTreeMap<u8, bool>,
     links: Links,
     framings: BTreeMap<u16, Framing>,
     faults: NetFaults,
@@ -75,56 +75,56 @@ struct FabricState {
 /// direction.
 #[derive(Clone)]
 struct Connection {
-    near: u8,
-    far: u8,
-    there: SharedPipe,
-    back: SharedPipe,
+    client: u8,
+    server: u8,
+    to_server: SharedPipe,
+    to_client: SharedPipe,
 }
 
 impl Connection {
-    fn is_of(&self, machine: u8) -> bool {
-        self.near == machine || self.far == machine
+    fn involves(&self, machine: u8) -> bool {
+        self.client == machine || self.server == machine
     }
 
     fn is_closed(&self) -> bool {
-        self.there.is_closed() && self.back.is_closed()
+        self.to_server.is_closed() && self.to_client.is_closed()
     }
 
     /// Resets the connection at both ends.
     fn reset(&self) {
-        self.there.reset();
-        self.back.reset();
+        self.to_server.reset();
+        self.to_client.reset();
     }
 
     /// Closes the end on `machine`, as its operating system would. Unread input resets the
     /// connection, as in TCP.
-    fn leave(&self, machine: u8) {
-        let (out, into) = match self.near == machine {
-            true => (&self.there, &self.back),
-            false => (&self.back, &self.there),
+    fn close_end(&self, machine: u8) {
+        let (out, into) = match self.client == machine {
+            true => (&self.to_server, &self.to_client),
+            false => (&self.to_client, &self.to_server),
         };
-        if into.has_unread() || self.near == self.far {
+        if into.has_unread() || self.client == self.server {
             return self.reset();
         }
         out.finish();
-        into.abandon();
+        into.close_reader();
     }
 
     /// Drops all further traffic without notifying either end.
-    fn fall_silent(&self) {
-        self.there.cut();
-        self.back.cut();
+    fn blackhole(&self) {
+        self.to_server.blackhole();
+        self.to_client.blackhole();
     }
 
     /// Called when a vanished end is reachable again. Resets the connection immediately or, with
     /// `half_open` and nothing in flight, at the peer's next send.
     fn restore(&self, half_open: bool) {
-        if half_open && !self.there.is_under_way() && !self.back.is_under_way() {
-            self.there.forget();
-            self.back.forget();
+        if half_open && !self.to_server.is_retransmitting() && !self.to_client.is_retransmitting() {
+            self.to_server.set_half_open();
+            self.to_client.set_half_open();
         } else {
-            self.there.restore();
-            self.back.restore();
+            self.to_server.restore();
+            self.to_client.restore();
         }
     }
 }
@@ -132,7 +132,7 @@ impl Connection {
 impl FabricState {
     /// Whether both machines have power and the link between them works in both directions.
     fn reaches(&self, machine: u8, other: u8) -> bool {
-        let has_power = |machine| !self.dark.contains_key(&machine);
+        let has_power = |machine| !self.powered_off.contains_key(&machine);
         has_power(machine) && has_power(other) && self.links.is_up(machine, other)
     }
 
@@ -180,7 +180,7 @@ impl Fabric {
         if chance(&mut state.delay_rng, faults.slow_permille) {
             us *= 20;
         }
-        Duration::from_micros(us * state.links.slowness(from, to)).min(UNDER_WAY_MAX)
+        Duration::from_micros(us * state.links.slowness(from, to)).min(TRANSIT_TIME_MAX)
     }
 
     /// Draws the maximum size of the next read.
@@ -203,11 +203,11 @@ pub struct SimNet {
 
 impl SimNet {
     /// Creates a network and returns the view of machine 1.
-    pub fn new(seed: u64, pace: Arc<dyn Pace>) -> Self {
+    pub fn new(seed: u64, pace: Arc<dyn VirtualClock>) -> Self {
         let state = FabricState {
             ports: BTreeMap::new(),
             connections: Vec::new(),
-            dark: BTreeMap::new(),
+            powered_off: BTreeMap::new(),
             links: Links::default(),
             framings: BTreeMap::new(),
             faults: NetFaults::default(),
@@ -252,14 +252,14 @@ impl SimNet {
         let state = &mut *guard;
         let mut connections = std::mem::take(&mut state.connections);
         connections.retain(|one| {
-            if !one.is_of(self.machine) {
+            if !one.involves(self.machine) {
                 return true;
             }
-            let is_heard = state.reaches(one.near, one.far);
+            let is_heard = state.reaches(one.client, one.server);
             if is_heard {
                 ended.push(one.clone());
             } else {
-                one.fall_silent();
+                one.blackhole();
             }
             !is_heard
         });
@@ -273,23 +273,29 @@ impl SimNet {
     /// connection.
     pub fn kill(&self) {
         self.unbind_all();
-        self.end_connections(|one| one.leave(self.machine));
+        self.end_connections(|one| one.close_end(self.machine));
     }
 
     /// Powers the machine off. Its peers receive nothing until [`SimNet::power_on`].
     pub fn power_off(&self) {
         self.unbind_all();
         let mut state = self.fabric.lock();
-        state.dark.insert(self.machine, true);
+        state.powered_off.insert(self.machine, true);
         let own = state.connections.iter();
-        own.filter(|one| one.is_of(self.machine))
-            .for_each(Connection::fall_silent);
+        own.filter(|one| one.involves(self.machine))
+            .for_each(Connection::blackhole);
     }
 
     /// Powers the machine on. Its old connections are reset according to [`NetFaults::half_open`].
     pub fn power_on(&self) {
-        if self.fabric.lock().dark.remove(&self.machine).is_some() {
-            self.tell_of_the_gone();
+        if self
+            .fabric
+            .lock()
+            .powered_off
+            .remove(&self.machine)
+            .is_some()
+        {
+            self.reset_dead_connections();
         }
     }
 
@@ -410,7 +416,7 @@ impl Net for SimNet {
         let end = |(from, to): (u8, u8), out: &SharedPipe, into: &SharedPipe| {
             Arc::new(End {
                 fabric: self.fabric.clone(),
-                way: (from, to),
+                direction: (from, to),
                 out: out.clone(),
                 into: into.clone(),
             })
@@ -426,10 +432,10 @@ impl Net for SimNet {
         let acceptor = port.acceptor.take();
         state.connections.retain(|one| !one.is_closed());
         state.connections.push(Connection {
-            near: self.machine,
-            far: key.0,
-            there,
-            back,
+            client: self.machine,
+            server: key.0,
+            to_server: there,
+            to_client: back,
         });
         drop(state);
         if let Some(acceptor) = acceptor {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_runtime::{NetError, Reader, Writer};
 
-use crate::net::{Fabric, Fate, Tap};
+use crate::net::{Delivery, Fabric, Tap};
 
 /// Bytes that may be in transit or unread before the writer waits.
 const WINDOW_BYTES: usize = 64 * 1024;
@@ -26,18 +26,18 @@ pub(crate) struct Pipe {
     /// The connection was reset.
     reset: bool,
     /// One end vanished without closing the connection: nothing is delivered any more.
-    cut: bool,
+    blackholed: bool,
     /// The remote end is reachable again but does not know this connection: the next segment causes
     /// a reset.
-    forgotten: bool,
+    half_open: bool,
     /// The reader has closed its end.
-    unread: bool,
+    reader_closed: bool,
     /// The link is down: in-flight segments are held.
     held: bool,
     /// The reverse link is down: the reader's ACKs do not reach the writer.
-    answers_held: bool,
+    acks_held: bool,
     /// Bytes that were read but whose ACK is held.
-    unheard: usize,
+    unacked: usize,
     last_arrival: Duration,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -94,21 +94,23 @@ impl SharedPipe {
     }
 
     /// Closes the reading end: further writes fail.
-    pub fn abandon(&self) {
+    pub fn close_reader(&self) {
         let mut pipe = self.lock();
-        pipe.unread = true;
+        pipe.reader_closed = true;
         pipe.wake();
     }
 
     /// Whether both ends are closed or the connection was reset.
     pub fn is_closed(&self) -> bool {
         let pipe = self.lock();
-        pipe.reset || (pipe.fin && pipe.unread) || (pipe.forgotten && (pipe.fin || pipe.unread))
+        pipe.reset
+            || (pipe.fin && pipe.reader_closed)
+            || (pipe.half_open && (pipe.fin || pipe.reader_closed))
     }
 
     /// Drops all further traffic: the remaining end sees silence rather than the end of the stream.
-    pub fn cut(&self) {
-        self.lock().cut = true;
+    pub fn blackhole(&self) {
+        self.lock().blackholed = true;
     }
 
     /// Holds or releases the in-flight segments when the link goes down or up.
@@ -119,30 +121,30 @@ impl SharedPipe {
     }
 
     /// Like [`SharedPipe::hold`], for the reverse link that carries the reader's ACKs.
-    pub fn hold_answers(&self, held: bool) {
+    pub fn hold_acks(&self, held: bool) {
         let mut pipe = self.lock();
-        pipe.answers_held = held;
+        pipe.acks_held = held;
         if !held {
-            pipe.buffered -= std::mem::take(&mut pipe.unheard);
+            pipe.buffered -= std::mem::take(&mut pipe.unacked);
         }
         pipe.wake();
     }
 
     /// Whether the pipe is blackholed with unacknowledged bytes, which TCP keeps retransmitting.
-    pub fn is_under_way(&self) -> bool {
+    pub fn is_retransmitting(&self) -> bool {
         let pipe = self.lock();
-        pipe.cut && pipe.buffered > 0
+        pipe.blackholed && pipe.buffered > 0
     }
 
     /// Makes a blackholed pipe half-open: the next send resets the connection.
-    pub fn forget(&self) {
+    pub fn set_half_open(&self) {
         let mut pipe = self.lock();
-        pipe.forgotten = pipe.cut;
+        pipe.half_open = pipe.blackholed;
     }
 
     /// Resets a blackholed pipe, because the vanished end is reachable again.
     pub fn restore(&self) {
-        if self.lock().cut {
+        if self.lock().blackholed {
             self.reset();
         }
     }
@@ -152,7 +154,7 @@ impl SharedPipe {
 pub(crate) struct End {
     pub fabric: Fabric,
     /// The machine that sends on `out`, and the machine that receives.
-    pub way: (u8, u8),
+    pub direction: (u8, u8),
     pub out: SharedPipe,
     pub into: SharedPipe,
 }
@@ -160,14 +162,14 @@ pub(crate) struct End {
 impl Drop for End {
     fn drop(&mut self) {
         let mut out = self.out.lock();
-        if !out.cut || out.forgotten {
+        if !out.blackholed || out.half_open {
             out.fin = true;
             out.wake();
         }
         drop(out);
         let mut into = self.into.lock();
-        if !into.cut || into.forgotten {
-            into.unread = true;
+        if !into.blackholed || into.half_open {
+            into.reader_closed = true;
             into.wake();
         }
     }
@@ -201,10 +203,12 @@ impl SimReader {
                     .segments
                     .front()
                     .map(|(at, _)| *at)
-                    .filter(|_| !pipe.cut && !pipe.held);
+                    .filter(|_| !pipe.blackholed && !pipe.held);
                 match next {
                     Some(at) if at <= now => return Poll::Ready(Ok(())),
-                    None if pipe.fin && !pipe.cut && !pipe.held => return Poll::Ready(Ok(())),
+                    None if pipe.fin && !pipe.blackholed && !pipe.held => {
+                        return Poll::Ready(Ok(()));
+                    }
                     _ => match &mut pipe.reader {
                         Some(reader) => reader.clone_from(cx.waker()),
                         none => *none = Some(cx.waker().clone()),
@@ -253,8 +257,8 @@ impl Reader for SimReader {
                 pipe.segments.pop_front();
             }
         }
-        if pipe.answers_held {
-            pipe.unheard += taken;
+        if pipe.acks_held {
+            pipe.unacked += taken;
             return Ok(taken);
         }
         pipe.buffered -= taken;
@@ -274,7 +278,7 @@ impl SimWriter {
     async fn room(&self) -> Result<usize, NetError> {
         poll_fn(|cx| {
             let mut pipe = self.end.out.lock();
-            let is_unread = pipe.unread && !pipe.answers_held;
+            let is_unread = pipe.reader_closed && !pipe.acks_held;
             if pipe.reset || pipe.fin || is_unread {
                 return Poll::Ready(Err(NetError::Closed));
             }
@@ -288,9 +292,9 @@ impl SimWriter {
     }
 
     /// Sends `segment` with the given delivery outcome.
-    fn send(&self, segment: Bytes, fate: Fate) {
-        let (from, to) = self.end.way;
-        if fate == Fate::Breaks || self.end.out.lock().forgotten {
+    fn send(&self, segment: Bytes, fate: Delivery) {
+        let (from, to) = self.end.direction;
+        if fate == Delivery::Reset || self.end.out.lock().half_open {
             self.end.out.reset();
             self.end.into.reset();
             return;
@@ -298,14 +302,14 @@ impl SimWriter {
         let arrival = self.end.fabric.now() + self.end.fabric.delay(from, to);
         let mut pipe = self.end.out.lock();
         let at = match fate {
-            Fate::Lost | Fate::Breaks => return,
-            Fate::Arrives | Fate::Twice => pipe.last_arrival.max(arrival),
+            Delivery::Lost | Delivery::Reset => return,
+            Delivery::Normal | Delivery::Duplicated => pipe.last_arrival.max(arrival),
             // The delays of consecutive late segments overlap rather than add up.
-            Fate::Late(by) => pipe.last_arrival.max(arrival + by),
-            Fate::Overtaken(by) => return pipe.push(arrival + by, segment),
+            Delivery::Delayed(by) => pipe.last_arrival.max(arrival + by),
+            Delivery::Reordered(by) => return pipe.push(arrival + by, segment),
         };
         pipe.last_arrival = at;
-        if fate == Fate::Twice {
+        if fate == Delivery::Duplicated {
             pipe.push(at, segment.clone());
         }
         pipe.push(at, segment);
@@ -315,7 +319,7 @@ impl SimWriter {
 impl Writer for SimWriter {
     async fn write_all(&mut self, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
         if let Some(tap) = &mut self.tap {
-            for (frame, fate) in tap.take(self.end.way, parts) {
+            for (frame, fate) in tap.take(self.end.direction, parts) {
                 self.room().await?;
                 self.send(frame, fate);
             }
@@ -325,7 +329,7 @@ impl Writer for SimWriter {
             while !part.is_empty() {
                 let room = self.room().await?;
                 let segment = part.split_to(part.len().min(room));
-                self.send(segment, Fate::Arrives);
+                self.send(segment, Delivery::Normal);
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_runtime::{DiskError, DiskErrorKind};
 use rand_chacha::ChaCha8Rng;
 
-use crate::faults::{DiskCounts, DiskEvent, Faults, Observer, Trap};
+use crate::faults::{CrashPoint, DiskCounts, DiskEvent, Faults, Observer};
 use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
 use crate::rng::stream;
@@ -46,9 +46,9 @@ pub(crate) struct State {
     pub corrupt_kv: BTreeSet<String>,
     pub observer: Option<Observer>,
     /// The crash point, if one is set.
-    pub trap: Option<Trap>,
+    pub crash_point: Option<CrashPoint>,
     /// Whether the crash point was reached. From then on every call fails without effect.
-    pub sprung: Cell<bool>,
+    pub crash_point_reached: Cell<bool>,
     used: Option<u64>,
     /// The number of directory syncs since [`State::collect`] last ran.
     dirs_synced: u32,
@@ -84,8 +84,8 @@ impl State {
             boots: 0,
             corrupt_kv: BTreeSet::new(),
             observer: None,
-            trap: None,
-            sprung: Cell::new(false),
+            crash_point: None,
+            crash_point_reached: Cell::new(false),
             used: None,
             dirs_synced: 0,
         }
@@ -110,7 +110,7 @@ impl State {
 
     /// Rejects calls from a dead incarnation.
     pub fn gate(&self, incarnation: u64, op: &'static str, path: &str) -> Result<(), DiskError> {
-        if self.alive && !self.sprung.get() && self.incarnation == incarnation {
+        if self.alive && !self.crash_point_reached.get() && self.incarnation == incarnation {
             return Ok(());
         }
         Err(failed(op, path, "the process that opened this is dead"))
@@ -187,10 +187,10 @@ impl State {
     }
 
     /// Reports an operation to the observer, and triggers the crash point if it matches.
-    pub fn tell(&self, op: &'static str, path: &str, at: u64, len: u64, ok: bool) {
-        let is_meant = |trap: &Trap| trap.op == op && path.contains(&trap.file) && at == 0;
-        if ok && self.trap.as_ref().is_some_and(is_meant) {
-            self.sprung.set(true);
+    pub fn report(&self, op: &'static str, path: &str, at: u64, len: u64, ok: bool) {
+        let is_meant = |trap: &CrashPoint| trap.op == op && path.contains(&trap.file) && at == 0;
+        if ok && self.crash_point.as_ref().is_some_and(is_meant) {
+            self.crash_point_reached.set(true);
         }
         if let Some(observer) = &self.observer {
             observer(&DiskEvent {

@@ -13,7 +13,7 @@ use crate::disk::SimDisk;
 use crate::executor::Executor;
 use crate::faults::{DiskOp, Latency, Tear};
 use crate::kv::SimKv;
-use crate::net::{Pace, SimNet};
+use crate::net::{SimNet, VirtualClock};
 use crate::rng::stream;
 
 /// 2026-01-01T00:00:00Z.
@@ -53,8 +53,8 @@ impl TestRuntime {
     /// Creates another machine on the same clock, with its own disk, network and random streams.
     /// `block_on` on any machine runs the tasks of all; killing one process does not affect the
     /// others.
-    pub fn beside(&self, seed: u64, sync: Duration) -> Self {
-        Self::with_sync_time_on(seed, sync, self.executor.beside())
+    pub fn isolated_machine(&self, seed: u64, sync: Duration) -> Self {
+        Self::with_sync_time_on(seed, sync, self.executor.new_process())
     }
 
     fn with_sync_time_on(seed: u64, sync: Duration, executor: Executor) -> Self {
@@ -67,7 +67,7 @@ impl TestRuntime {
     /// (without latency) and random streams. `block_on` on any machine runs the tasks of all.
     pub fn machine(&self, machine: u8) -> Self {
         let seed = self.seed ^ (u64::from(machine) << 56);
-        let executor = self.executor.beside();
+        let executor = self.executor.new_process();
         Self::on(
             self.net.machine(machine),
             seed,
@@ -170,12 +170,12 @@ impl Runtime for TestRuntime {
         &self.disk
     }
 
-    fn open_kv(&self, folder: &str) -> Result<SimKv, KvError> {
-        SimKv::open(&self.disk, folder)
+    fn open_kv(&self, dir: &str) -> Result<SimKv, KvError> {
+        SimKv::open(&self.disk, dir)
     }
 
-    fn destroy_kv(&self, folder: &str) -> Result<(), KvError> {
-        SimKv::destroy(&self.disk, folder)
+    fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
+        SimKv::destroy(&self.disk, dir)
     }
 
     fn mono(&self) -> Duration {

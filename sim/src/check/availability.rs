@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::{Failure, Outcome};
 
 /// Checks the longest gap between two acknowledgements of each partition.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
-    let Some(limit) = evidence.plan.standstill_max else {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    let Some(limit) = evidence.plan.unavailability_max else {
         return Ok(());
     };
     for (place, sent) in &evidence.history.sent {

@@ -1,11 +1,11 @@
 //! Offset commit durability: a group's committed offset is the last acknowledged commit or a later
 //! one.
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::{Failure, Outcome};
 
 /// Checks the final committed offset of every group and partition.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for ((group, place), commits) in &evidence.history.commits {
         let acked = commits
             .iter()
@@ -24,7 +24,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             allowed.push(-1);
         }
         let found = evidence
-            .finals
+            .final_state
             .commits
             .get(&(group.clone(), *place))
             .copied()

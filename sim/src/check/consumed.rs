@@ -1,15 +1,15 @@
 //! Read stability: every record that a consumer read during the run is in the final log, unchanged.
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::Failure;
 
 /// Checks every consumed record, except in partitions that may legitimately have lost data.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (place, reads) in &evidence.history.read {
         if !evidence.is_durable(*place) {
             continue;
         }
-        let log = &evidence.finals.logs[place];
+        let log = &evidence.final_state.logs[place];
         for (offset, read) in reads.range(log.log_start..) {
             let at = log
                 .records

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::Evidence;
-use crate::history::{Failure, Outcome, Read, Sent};
+use super::CheckInput;
+use crate::history::{Failure, Outcome, ReadRecord, SentRecord};
 
 /// Checks every acknowledged record against the final logs.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (place, sent) in &evidence.history.sent {
-        let log = &evidence.finals.logs[place];
-        let by_value: BTreeMap<&[u8], &Read> = log
+        let log = &evidence.final_state.logs[place];
+        let by_value: BTreeMap<&[u8], &ReadRecord> = log
             .records
             .iter()
             .filter_map(|record| record.value.as_ref().map(|value| (&value[..], record)))
@@ -31,7 +31,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
                     .map_or(log.log_start > 0, |offset| offset < log.log_start);
                 // A failover may lose records that were produced with acks=1.
                 let is_promised = record.acks_all || evidence.plan.brokers == 1;
-                if shortened || !is_promised || evidence.is_lost_as_told(*place) {
+                if shortened || !is_promised || evidence.is_loss_reported(*place) {
                     continue;
                 }
                 let property = match evidence.may_lose(*place) {
@@ -60,7 +60,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
 }
 
 /// Whether the key, value, timestamp and header are equal.
-pub(super) fn same(sent: &Sent, read: &Read) -> bool {
+pub(super) fn same(sent: &SentRecord, read: &ReadRecord) -> bool {
     read.value.as_ref() == Some(&sent.value)
         && read.key == sent.key
         && read.timestamp == sent.timestamp

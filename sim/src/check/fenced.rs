@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::Failure;
 
 /// Compares the offsets committed in each leader epoch (by acknowledgement or by the high
@@ -12,11 +12,11 @@ use crate::history::Failure;
 /// A deposed leader may not know that it was replaced. Any record that it still commits was fetched
 /// by its whole ISR before those replicas followed the new leader. The new leader is one of them,
 /// so its log already held the record when its epoch began.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let history = evidence.history;
-    for (place, confirmed) in &history.confirmed {
+    for (place, confirmed) in &history.committed_ends {
         let began = history
-            .began
+            .epoch_starts
             .get(place)
             .filter(|_| evidence.is_durable(*place));
         let Some((old, end, new, start)) = began.and_then(|began| overlap(confirmed, began)) else {

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::{Failure, GroupCommit, Outcome};
 
 /// Checks every OffsetFetch result of every partition.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let group = &evidence.history.group;
     for (place, reads) in &group.reads {
         let commits = group.commits.get(place).map_or(&[][..], Vec::as_slice);
@@ -21,7 +21,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             };
             // The time by which the returned commit had certainly taken effect.
             let since = match found {
-                Some(commit) if commit.refused => return broken(format!("{commit:?}")),
+                Some(commit) if commit.rejected => return broken(format!("{commit:?}")),
                 Some(commit) if commit.sent > read.ended => return broken(format!("{commit:?}")),
                 Some(commit) => {
                     let seen = reads

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::Evidence;
+use super::CheckInput;
 use super::durable::same;
-use crate::history::{Failure, Sent};
+use crate::history::{Failure, SentRecord};
 
 /// Checks every record of the final logs against the produced records.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
-    for (place, log) in &evidence.finals.logs {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    for (place, log) in &evidence.final_state.logs {
         let sent = evidence
             .history
             .sent
             .get(place)
             .map_or(&[][..], Vec::as_slice);
-        let by_value: BTreeMap<&[u8], &Sent> = sent
+        let by_value: BTreeMap<&[u8], &SentRecord> = sent
             .iter()
             .map(|record| (&record.value[..], record))
             .collect();

@@ -1,12 +1,12 @@
 //! Offset contiguity: offsets are unique and contiguous from the log start offset to the high
 //! watermark.
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::Failure;
 
 /// Checks every partition's final log.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
-    for (place, log) in &evidence.finals.logs {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    for (place, log) in &evidence.final_state.logs {
         for (due, record) in (log.log_start..).zip(&log.records) {
             if record.offset != due {
                 return Err(Failure::safety(

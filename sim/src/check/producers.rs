@@ -3,25 +3,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Evidence;
-use crate::history::{Failure, Sent};
+use super::CheckInput;
+use crate::history::{Failure, SentRecord};
 
 /// Checks the order of each producer's records in each final log.
 ///
 /// The simulator's non-idempotent producers never retry, so their records must also be unique, but
 /// may be in any order.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
-    for (place, log) in &evidence.finals.logs {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    for (place, log) in &evidence.final_state.logs {
         let sent = evidence
             .history
             .sent
             .get(place)
             .map_or(&[][..], Vec::as_slice);
-        let by_value: BTreeMap<&[u8], &Sent> = sent
+        let by_value: BTreeMap<&[u8], &SentRecord> = sent
             .iter()
             .map(|record| (&record.value[..], record))
             .collect();
-        let given_up = sent.iter().filter(|record| record.given_up);
+        let given_up = sent.iter().filter(|record| record.abandoned);
         let given_up: BTreeSet<(u16, u64)> = given_up
             .map(|record| (record.producer, record.number))
             .collect();
@@ -32,7 +32,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             let Some(sent) = by_value.get(&value[..]) else {
                 continue;
             };
-            let Sent {
+            let SentRecord {
                 producer, number, ..
             } = **sent;
             if let Some(first) = seen.insert((producer, number), read.offset) {

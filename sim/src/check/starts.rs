@@ -1,18 +1,23 @@
 //! Log start offset bounds: it is at least what DeleteRecords returned, and at most what
 //! DeleteRecords requests and retention allow.
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::{Failure, Outcome};
 
 /// Maximum skew of a broker's wall clock ahead of the clients' clock, in milliseconds.
-const CLOCKS_MS: i64 = 1_500;
+const CLOCK_SKEW_MS_MAX: i64 = 1_500;
 
 /// Checks every partition's final log start offset.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
-    for (place, log) in &evidence.finals.logs {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    for (place, log) in &evidence.final_state.logs {
         let topic = &evidence.plan.topics[usize::from(place.topic)];
         let start = log.log_start;
-        let told = evidence.history.starts.get(place).copied().unwrap_or(0);
+        let told = evidence
+            .history
+            .acked_log_starts
+            .get(place)
+            .copied()
+            .unwrap_or(0);
         if evidence.is_durable(*place) && start < told {
             return Err(Failure::safety(
                 "DeleteRecords durability: deleted records never reappear",
@@ -30,8 +35,8 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
             ));
         };
         let sent = evidence.history.sent.get(place).into_iter().flatten();
-        let young =
-            1_767_225_600_000 + evidence.finals.read_at_ms - retention_ms as i64 + CLOCKS_MS;
+        let young = 1_767_225_600_000 + evidence.final_state.read_at_ms - retention_ms as i64
+            + CLOCK_SKEW_MS_MAX;
         // An acks=1 record may be lost in a failover, and its offset reused by another record.
         let is_alone = evidence.plan.brokers == 1;
         let mut missed = sent.filter(|sent| {

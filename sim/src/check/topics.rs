@@ -1,10 +1,10 @@
 //! Topic durability: whether a topic exists matches its last acknowledged creation or deletion.
 
-use super::Evidence;
+use super::CheckInput;
 use crate::history::{Failure, Outcome, TopicChange};
 
 /// Checks the topics that were created and deleted during the run, and the plan's own topics.
-pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (name, changes) in &evidence.history.topics {
         let acked = changes
             .iter()
@@ -23,7 +23,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         if acked.is_none() {
             allowed.push(false);
         }
-        let exists = evidence.finals.topics.contains(name);
+        let exists = evidence.final_state.topics.contains(name);
         if !allowed.contains(&exists) {
             let is = if exists { "exists" } else { "does not exist" };
             return Err(Failure::safety(
@@ -33,7 +33,7 @@ pub fn check(evidence: &Evidence<'_>) -> Result<(), Failure> {
         }
     }
     for topic in 0..evidence.plan.topics.len() {
-        if !evidence.finals.topics.contains(&format!("t{topic}")) {
+        if !evidence.final_state.topics.contains(&format!("t{topic}")) {
             let what = format!("topic t{topic} does not exist");
             return Err(Failure::safety(
                 "topic durability: a topic exists until it is deleted",

@@ -7,18 +7,18 @@ use std::time::Duration;
 use highwater_sim_disk::{Tear, stream};
 use rand_chacha::rand_core::RngCore;
 
-use super::{lose_power, settle, tell};
+use super::{await_metadata_commit, lose_power, trace_fault};
 use crate::exec;
 use crate::workload::Workload;
 use crate::world::id_of;
 
 /// Timeout for the remaining brokers to detect the failure and take over every partition.
-const SUCCESSION_LIMIT: Duration = Duration::from_secs(15);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Powers off a random minority permanently, if the remaining brokers can operate without it.
-pub(super) async fn go(workload: &Workload) {
-    settle(workload).await;
-    let world = &workload.world;
+pub(super) async fn fail_permanently(workload: &Workload) {
+    await_metadata_commit(workload).await;
+    let world = &workload.cluster;
     let brokers = world.nodes().len() as u64;
     let mut rng = stream(workload.plan.seed, "heal.minority");
     let count = 1 + rng.next_u64() % ((brokers - 1) / 2).max(1);
@@ -27,24 +27,27 @@ pub(super) async fn go(workload: &Workload) {
         let members = (0..count).map(|nth| (first + turn + nth) % brokers + 1);
         members.map(|member| member as u8).collect()
     };
-    let Some(group) = (0..brokers).map(group).find(|group| world.may_go(group)) else {
+    let Some(group) = (0..brokers)
+        .map(group)
+        .find(|group| world.tolerates_loss_of(group))
+    else {
         return;
     };
-    tell(workload, format!("brokers {group:?} fail permanently"));
+    trace_fault(workload, format!("brokers {group:?} fail permanently"));
     workload.marks.add("workload.minority-gone");
     for node in &group {
         let tear = Tear::default();
         lose_power(workload, world.node(*node), tear);
     }
-    world.have_gone(group.clone());
+    world.mark_permanently_down(group.clone());
     // Later checks detect a partition that still has no leader after the timeout.
     let is_led = || {
-        let truth = world.truth()?;
+        let truth = world.latest_metadata()?;
         let mut partitions = truth.topics().flat_map(|topic| &topic.partitions);
         let is_gone = |leader| group.iter().any(|gone| id_of(*gone) == leader);
         partitions
             .all(|state| state.leader.is_some_and(|leader| !is_gone(leader)))
             .then_some(())
     };
-    exec::wait(SUCCESSION_LIMIT, || is_led().is_none().then_some(())).await;
+    exec::wait(FAILOVER_TIMEOUT, || is_led().is_none().then_some(())).await;
 }

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Strikes, settle, start_again, strike, tell};
+use super::{FaultCounts, await_metadata_commit, inject, restart, trace_fault};
 use crate::exec;
 use crate::node::{Node, Status};
-use crate::plan::{Act, Fault, Side, Step, Way, Who};
+use crate::plan::{Action, Direction, Fault, Peers, Step, Target};
 use crate::workload::Workload;
 use crate::world::CLIENTS;
 
@@ -21,51 +21,51 @@ const TICK: Duration = Duration::from_millis(50);
 const END_LIMIT: Duration = Duration::from_secs(40);
 
 /// State shared by all faults of a cluster run.
-struct Storm {
+struct ClusterNemesis {
     workload: Rc<Workload>,
     until: Duration,
-    strikes: RefCell<Strikes>,
+    fault_counts: RefCell<FaultCounts>,
     /// Number of active faults.
-    open: Cell<usize>,
+    active: Cell<usize>,
 }
 
 /// Injects the plan's faults until the safety phase is over and every fault has ended.
-pub(super) async fn run(workload: &Rc<Workload>) -> Strikes {
+pub(super) async fn run(workload: &Rc<Workload>) -> FaultCounts {
     let began = exec::now();
-    let storm = Rc::new(Storm {
+    let storm = Rc::new(ClusterNemesis {
         workload: Rc::clone(workload),
         until: began + workload.plan.safety,
-        strikes: RefCell::default(),
-        open: Cell::new(0),
+        fault_counts: RefCell::default(),
+        active: Cell::new(0),
     });
     for step in &workload.plan.steps {
         let at = began + step.at;
-        storm.tend_until(at.min(storm.until), || false).await;
-        if at >= storm.until || workload.broken().is_some() {
+        storm.supervise_until(at.min(storm.until), || false).await;
+        if at >= storm.until || workload.first_violation().is_some() {
             break;
         }
         let (storm, step) = (Rc::clone(&storm), step.clone());
-        storm.open.set(storm.open.get() + 1);
+        storm.active.set(storm.active.get() + 1);
         exec::spawn(async move {
-            storm.act(&step).await;
-            storm.open.set(storm.open.get() - 1);
+            storm.run_step(&step).await;
+            storm.active.set(storm.active.get() - 1);
         });
     }
-    storm.tend_until(storm.until, || false).await;
+    storm.supervise_until(storm.until, || false).await;
     let end = storm.until + END_LIMIT;
-    storm.tend_until(end, || storm.open.get() == 0).await;
-    storm.strikes.take()
+    storm.supervise_until(end, || storm.active.get() == 0).await;
+    storm.fault_counts.take()
 }
 
-impl Storm {
+impl ClusterNemesis {
     /// Sleeps until `until`, or until `is_enough` returns true. Restarts processes that exit on
     /// their own meanwhile.
-    async fn tend_until(&self, until: Duration, is_enough: impl Fn() -> bool) {
-        let world = &self.workload.world;
-        while exec::now() < until && !is_enough() && self.workload.broken().is_none() {
+    async fn supervise_until(&self, until: Duration, is_enough: impl Fn() -> bool) {
+        let world = &self.workload.cluster;
+        while exec::now() < until && !is_enough() && self.workload.first_violation().is_none() {
             for node in world.nodes() {
                 if matches!(node.status(), Status::Ended(_)) && world.is_free(node.number()) {
-                    start_again(&self.workload, node);
+                    restart(&self.workload, node);
                 }
             }
             let left = until.saturating_sub(exec::now());
@@ -74,58 +74,59 @@ impl Storm {
     }
 
     /// Sleeps for `time`, but not beyond the end of the safety phase.
-    async fn rest(&self, time: Duration) {
+    async fn sleep(&self, time: Duration) {
         let left = self.until.saturating_sub(exec::now());
         exec::sleep(time.min(left)).await;
     }
 
     fn count(&self, step: &Step, whom: &str) {
-        let mut strikes = self.strikes.borrow_mut();
-        *strikes.entry(step.act.kind()).or_default() += 1;
-        tell(&self.workload, format!("{:?} -> {whom}", step.act));
+        let mut strikes = self.fault_counts.borrow_mut();
+        *strikes.entry(step.action.kind()).or_default() += 1;
+        trace_fault(&self.workload, format!("{:?} -> {whom}", step.action));
     }
 
-    async fn act(&self, step: &Step) {
-        let world = &self.workload.world;
-        let find = |who: Who| world.find(who);
-        match &step.act {
-            Act::Machine { who, fault } => {
+    async fn run_step(&self, step: &Step) {
+        let world = &self.workload.cluster;
+        let find = |who: Target| world.resolve(who);
+        match &step.action {
+            Action::Machine { target: who, fault } => {
                 if let Some(node) = find(*who) {
-                    self.hit(step, world.node(node), fault).await;
+                    self.inject_machine_fault(step, world.node(node), fault)
+                        .await;
                 }
             }
-            Act::Cut {
-                who,
+            Action::Isolate {
+                target: who,
                 from,
-                way,
+                direction: way,
                 lasts,
             } => {
                 let Some(node) = find(*who) else { return };
                 let others = self.side(node, *from);
                 let links = links(node, &others, *way);
                 self.count(step, &format!("broker {node}, {others:?}"));
-                self.cut(links, *lasts).await;
+                self.block_links(links, *lasts).await;
             }
-            Act::Split { group, lasts } => {
+            Action::Split { group, lasts } => {
                 let group: BTreeSet<u8> = group.iter().copied().filter_map(find).collect();
                 let others = world.nodes().iter().map(Node::number);
                 let others: BTreeSet<u8> = others.filter(|node| !group.contains(node)).collect();
                 self.count(step, &format!("{group:?} and {others:?}"));
-                self.cut(between(&group, &others), *lasts).await;
+                self.block_links(between(&group, &others), *lasts).await;
             }
-            Act::Bridge { who, lasts } => {
+            Action::Bridge { target: who, lasts } => {
                 let Some(node) = find(*who) else { return };
-                let others = self.side(node, Side::Others);
+                let others = self.side(node, Peers::Others);
                 let (one, other) = others.split_at(others.len() / 2);
                 let (one, other) = (one.iter().copied(), other.iter().copied());
                 self.count(step, &format!("broker {node}"));
                 let links = between(&one.collect(), &other.collect());
-                self.cut(links, *lasts).await;
+                self.block_links(links, *lasts).await;
             }
-            Act::SlowLinks {
-                who,
+            Action::SlowLinks {
+                target: who,
                 from,
-                way,
+                direction: way,
                 times,
                 lasts,
             } => {
@@ -137,40 +138,44 @@ impl Storm {
                     all.for_each(|(from, to)| world.net().slow(*from, *to, times));
                 };
                 set(*times);
-                self.rest(*lasts).await;
+                self.sleep(*lasts).await;
                 set(1);
             }
-            Act::Hang { who, lasts } => {
+            Action::Hang { target: who, lasts } => {
                 let Some(node) = find(*who) else { return };
                 self.count(step, &format!("broker {node}"));
                 let set = |hangs| {
-                    let others = self.side(node, Side::Everybody);
+                    let others = self.side(node, Peers::All);
                     others
                         .iter()
                         .for_each(|other| world.net().hang(*other, node, hangs));
                 };
                 set(true);
-                self.rest(*lasts).await;
+                self.sleep(*lasts).await;
                 set(false);
             }
-            Act::Messages(message) => {
+            Action::Messages(message) => {
                 let from = message.from.map(find);
                 // The target does not resolve now, such as the leader of a leaderless partition.
                 let (None | Some(Some(_))) = from else { return };
                 let from = from.flatten();
                 self.count(step, &format!("from {from:?}"));
-                world.lead_astray(*message, from);
+                world.add_message_fault(*message, from);
             }
-            Act::Roll { down } => {
+            Action::Roll { down } => {
                 self.count(step, "all brokers");
-                self.roll(*down).await;
+                self.rolling_restart(*down).await;
             }
-            Act::ColdStart { who, age, ahead } => {
+            Action::ColdStart {
+                target: who,
+                age,
+                ahead,
+            } => {
                 let Some(node) = find(*who) else { return };
                 self.cold_start(step, world.node(node), *age, *ahead).await;
             }
-            Act::Blackout {
-                who,
+            Action::Blackout {
+                target: who,
                 snapshot,
                 ahead,
             } => {
@@ -182,31 +187,31 @@ impl Storm {
     }
 
     /// Injects `fault` into `node`, unless another fault has claimed the machine.
-    async fn hit(&self, step: &Step, node: &Node, fault: &Fault) {
-        let world = &self.workload.world;
+    async fn inject_machine_fault(&self, step: &Step, node: &Node, fault: &Fault) {
+        let world = &self.workload.cluster;
         let number = node.number();
         if let Fault::OldDisk { age, .. } = fault {
             node.copy_disk();
-            self.rest(*age).await;
+            self.sleep(*age).await;
         }
         let ends_life = !fault.is_momentary();
         if ends_life && !world.claim(number) {
             return;
         }
-        if fault.takes_disk() {
-            settle(&self.workload).await;
+        if fault.loses_disk() {
+            await_metadata_commit(&self.workload).await;
         }
         // A clean shutdown hands over leadership to ISR members. One of them may have lost its disk
         // without the metadata reflecting it yet.
         let leaves = matches!(
             fault,
-            Fault::Stop { .. } | Fault::LoseFront { .. } | Fault::SwapFolders { .. }
+            Fault::Stop { .. } | Fault::LoseLogHead { .. } | Fault::SwapDirs { .. }
         );
-        let is_too_much =
-            fault.takes_disk() && !world.may_lose_disk(number) || leaves && world.awaits_disk();
+        let is_too_much = fault.loses_disk() && !world.may_lose_disk(number)
+            || leaves && world.has_replaced_disk();
         if !is_too_much {
             self.count(step, &format!("broker {number}"));
-            strike(&self.workload, node, fault).await;
+            inject(&self.workload, node, fault).await;
         }
         if ends_life {
             world.release(number);
@@ -214,36 +219,36 @@ impl Storm {
     }
 
     /// Blocks the directed `links` for the duration `lasts`.
-    async fn cut(&self, links: Vec<(u8, u8)>, lasts: Duration) {
-        let net = self.workload.world.net();
-        links.iter().for_each(|(from, to)| net.cut(*from, *to));
-        self.rest(lasts).await;
-        links.iter().for_each(|(from, to)| net.mend(*from, *to));
+    async fn block_links(&self, links: Vec<(u8, u8)>, lasts: Duration) {
+        let net = self.workload.cluster.net();
+        links.iter().for_each(|(from, to)| net.block(*from, *to));
+        self.sleep(lasts).await;
+        links.iter().for_each(|(from, to)| net.unblock(*from, *to));
     }
 
     /// Performs a rolling restart, waiting for each broker to be up before stopping the next.
-    async fn roll(&self, down: Duration) {
-        let world = &self.workload.world;
+    async fn rolling_restart(&self, down: Duration) {
+        let world = &self.workload.cluster;
         for node in world.nodes() {
             if exec::now() >= self.until || !world.claim(node.number()) {
                 continue;
             }
-            strike(&self.workload, node, &Fault::Stop { down }).await;
-            node.comes_up(Duration::from_secs(5)).await;
+            inject(&self.workload, node, &Fault::Stop { down }).await;
+            node.wait_until_up(Duration::from_secs(5)).await;
             world.release(node.number());
         }
     }
 
     /// The machines on `side`, as seen from the broker `node`.
-    fn side(&self, node: u8, side: Side) -> Vec<u8> {
-        let nodes = self.workload.world.nodes().iter().map(Node::number);
+    fn side(&self, node: u8, side: Peers) -> Vec<u8> {
+        let nodes = self.workload.cluster.nodes().iter().map(Node::number);
         let others = nodes.filter(|other| *other != node);
         match side {
-            Side::Others => others.collect(),
-            Side::Clients => vec![CLIENTS],
-            Side::Everybody => others.chain([CLIENTS]).collect(),
-            Side::One(who) => {
-                let found = self.workload.world.find(who);
+            Peers::Others => others.collect(),
+            Peers::Clients => vec![CLIENTS],
+            Peers::All => others.chain([CLIENTS]).collect(),
+            Peers::One(who) => {
+                let found = self.workload.cluster.resolve(who);
                 found.filter(|found| *found != node).into_iter().collect()
             }
         }
@@ -251,13 +256,13 @@ impl Storm {
 }
 
 /// The directed links between `node` and `others`, in the direction `way`.
-fn links(node: u8, others: &[u8], way: Way) -> Vec<(u8, u8)> {
+fn links(node: u8, others: &[u8], way: Direction) -> Vec<(u8, u8)> {
     let with = |other: &u8| {
         let (out, back) = ((node, *other), (*other, node));
         match way {
-            Way::Both => vec![out, back],
-            Way::Out => vec![out],
-            Way::In => vec![back],
+            Direction::Both => vec![out, back],
+            Direction::Out => vec![out],
+            Direction::In => vec![back],
         }
     };
     others.iter().flat_map(with).collect()

@@ -6,11 +6,12 @@ use highwater_sim_disk::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::fault::draw_fault;
-use super::step::{Astray, KINDS, Post};
+use super::step::{KINDS, MessageFault, MessageKind};
 use super::{
-    Act, Fault, Message, Pace, Plan, Side, Step, TopicPlan, Way, Who, draw_clock, pick, pick_ms,
+    Action, Direction, Fault, MessageRule, Peers, Plan, Step, Target, Timeouts, TopicPlan,
+    draw_clock, pick, pick_ms,
 };
-use crate::history::Place;
+use crate::history::TopicPartition;
 
 /// The fault families. Each is enabled or disabled per run.
 const FAMILIES: [&str; 21] = [
@@ -43,11 +44,11 @@ const STEPS_MAX: u64 = 14;
 impl Plan {
     /// Generates the plan of a cluster, usually of three brokers.
     pub(super) fn draw_cluster(seed: u64) -> Self {
-        let mut plan = Self::draw_lone(seed);
+        let mut plan = Self::draw_single_node(seed);
         let rng = &mut stream(seed, "plan.cluster");
         plan.brokers = [3, 3, 3, 3, 3, 3, 3, 4, 5, 2][pick(rng, 0, 9) as usize];
         let session = pick_ms(rng, 300, 2_000);
-        plan.pace = Pace {
+        plan.timeouts = Timeouts {
             session,
             heartbeat: (session / 5).max(Duration::from_millis(50)),
             lag_max: pick_ms(rng, 300, 3_000),
@@ -64,20 +65,20 @@ impl Plan {
         let on = |family: &&&str| all_on || chance(&mut stream(seed, family), 350);
         let families: Vec<&str> = FAMILIES.iter().filter(on).copied().collect();
         plan.steps = draw_steps(&plan, &families, rng);
-        plan.strikes.clear();
+        plan.sequential_faults.clear();
         // These use separate random streams, so that they do not affect the other draws.
-        plan.moves = plan.brokers > 2 && chance(&mut stream(seed, "plan.moves"), 250);
-        plan.rules = chance(&mut stream(seed, "plan.rules"), 250);
+        plan.reassigns = plan.brokers > 2 && chance(&mut stream(seed, "plan.moves"), 250);
+        plan.alters_min_isr = chance(&mut stream(seed, "plan.rules"), 250);
         plan.forwards = chance(&mut stream(seed, "plan.forwards"), 150);
         plan.racks = plan.fetch_version >= 11 && chance(&mut stream(seed, "plan.racks"), 500);
         if plan.forwards {
-            plan.double_no_write();
+            plan.avoid_duplicate_forwards();
         }
         if plan.brokers > 2 && chance(&mut stream(seed, "plan.front"), 100) {
-            plan.lose_front(&mut stream(seed, "plan.front.steps"));
+            plan.add_log_head_loss(&mut stream(seed, "plan.front.steps"));
         }
-        let is_asked_for_more = plan.moves || plan.rules;
-        plan.minority_goes = plan.brokers > 2
+        let is_asked_for_more = plan.reassigns || plan.alters_min_isr;
+        plan.minority_fails = plan.brokers > 2
             && !is_asked_for_more
             && chance(&mut stream(seed, "plan.minority"), 200);
         plan.any_segment = true;
@@ -93,43 +94,43 @@ impl Plan {
 
     /// Turns duplication of forwarded writes into loss. A real connection never duplicates a
     /// request, and a broker cannot deduplicate the batches of a non-idempotent producer.
-    fn double_no_write(&mut self) {
-        let forward = kind("forward").map(Post::Peer);
+    fn avoid_duplicate_forwards(&mut self) {
+        let forward = kind("forward").map(MessageKind::Peer);
         for step in &mut self.steps {
-            if let Act::Messages(message) = &mut step.act
-                && Some(message.post) == forward
-                && matches!(message.fate, Astray::Twice)
+            if let Action::Messages(message) = &mut step.action
+                && Some(message.kind) == forward
+                && matches!(message.fault, MessageFault::Duplicate)
             {
-                message.fate = Astray::Lost;
+                message.fault = MessageFault::Drop;
             }
         }
     }
 
     /// Adds a fault in which a follower loses the oldest segments of its logs. Usually also kills
     /// the leader while the follower refetches them, which exposes bugs in that path.
-    fn lose_front(&mut self, rng: &mut ChaCha8Rng) {
-        let place = self.nth_place(pick(rng, 0, 1_000));
+    fn add_log_head_loss(&mut self, rng: &mut ChaCha8Rng) {
+        let place = self.nth_partition(pick(rng, 0, 1_000));
         let (at, down) = (pick_ms(rng, 1_000, 10_000), pick_ms(rng, 50, 2_000));
         let mut add = |at, who, fault| {
-            let act = Act::Machine { who, fault };
-            self.steps.push(Step { at, act });
+            let act = Action::Machine { target: who, fault };
+            self.steps.push(Step { at, action: act });
         };
-        add(at, Who::Follower(place), Fault::LoseFront { down });
+        add(at, Target::Follower(place), Fault::LoseLogHead { down });
         if chance(rng, 700) {
             let fault = Fault::Kill {
                 down: pick_ms(rng, 500, 6_000),
             };
             let later = down * pick(rng, 50, 150) as u32 / 100;
-            add(at + later, Who::Leader(place), fault);
+            add(at + later, Target::Leader(place), fault);
         }
         self.steps.sort_by_key(|step| step.at);
     }
 
     /// Maps any `nth` to one of the plan's partitions.
-    fn nth_place(&self, nth: u64) -> Place {
+    fn nth_partition(&self, nth: u64) -> TopicPartition {
         let topic = nth as usize % self.topics.len();
         let partitions = self.topics[topic].partitions as u64;
-        Place {
+        TopicPartition {
             topic: topic as u16,
             partition: (nth / 7 % partitions) as i32,
         }
@@ -157,51 +158,56 @@ fn draw_steps(plan: &Plan, families: &[&str], rng: &mut ChaCha8Rng) -> Vec<Step>
         let family = families[pick(rng, 0, families.len() as u64 - 1) as usize];
         Step {
             at,
-            act: draw_act(plan, family, rng),
+            action: draw_action(plan, family, rng),
         }
     };
     (0..count).map(one).collect()
 }
 
-fn draw_act(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Act {
-    let who = draw_who(plan, rng);
+fn draw_action(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Action {
+    let who = draw_target(plan, rng);
     let lasts = pick_ms(rng, 100, 6_000);
     match family {
-        "block-link" => Act::Cut {
-            who,
-            from: [Side::Others, Side::Others, Side::Everybody, Side::Clients]
+        "block-link" => Action::Isolate {
+            target: who,
+            from: [Peers::Others, Peers::Others, Peers::All, Peers::Clients]
                 [pick(rng, 0, 3) as usize],
-            way: [Way::Both, Way::Both, Way::Out, Way::In][pick(rng, 0, 3) as usize],
+            direction: [
+                Direction::Both,
+                Direction::Both,
+                Direction::Out,
+                Direction::In,
+            ][pick(rng, 0, 3) as usize],
             lasts,
         },
         "split" => {
             let size = pick(rng, 1, u64::from(plan.brokers) - 1);
             let first = pick(rng, 0, u64::from(plan.brokers) - 1);
-            let member = |nth| Who::Node(((first + nth) % u64::from(plan.brokers)) as u8 + 1);
-            Act::Split {
+            let member = |nth| Target::Node(((first + nth) % u64::from(plan.brokers)) as u8 + 1);
+            Action::Split {
                 group: (0..size).map(member).collect(),
                 lasts,
             }
         }
-        "bridge" => Act::Bridge { who, lasts },
-        "links" if chance(rng, 400) => Act::Hang { who, lasts },
-        "links" => Act::SlowLinks {
-            who,
-            from: Side::Others,
-            way: Way::Both,
+        "bridge" => Action::Bridge { target: who, lasts },
+        "links" if chance(rng, 400) => Action::Hang { target: who, lasts },
+        "links" => Action::SlowLinks {
+            target: who,
+            from: Peers::Others,
+            direction: Direction::Both,
             times: pick(rng, 5, 300),
             lasts,
         },
-        "messages" => Act::Messages(draw_message(who, rng)),
-        "roll" => Act::Roll {
+        "messages" => Action::Messages(draw_message(who, rng)),
+        "roll" => Action::Roll {
             down: pick_ms(rng, 10, 500),
         },
-        family => Act::Machine {
-            who,
+        family => Action::Machine {
+            target: who,
             fault: match draw_fault(family, rng) {
                 // Make some pauses exceed the session timeout, so that they cause a failover.
                 Fault::Pause { lasts } if chance(rng, 500) => Fault::Pause {
-                    lasts: lasts / 4 + plan.pace.session,
+                    lasts: lasts / 4 + plan.timeouts.session,
                 },
                 fault => fault,
             },
@@ -209,18 +215,18 @@ fn draw_act(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Act {
     }
 }
 
-pub(super) fn draw_who(plan: &Plan, rng: &mut ChaCha8Rng) -> Who {
-    let place = plan.nth_place(pick(rng, 0, 1_000));
+pub(super) fn draw_target(plan: &Plan, rng: &mut ChaCha8Rng) -> Target {
+    let place = plan.nth_partition(pick(rng, 0, 1_000));
     match pick(rng, 0, 9) {
-        0..3 => Who::Node(pick(rng, 1, u64::from(plan.brokers)) as u8),
-        3..6 => Who::Leader(place),
-        6 => Who::OldLeader(place),
-        7 => Who::Follower(place),
-        _ => Who::Controller,
+        0..3 => Target::Node(pick(rng, 1, u64::from(plan.brokers)) as u8),
+        3..6 => Target::Leader(place),
+        6 => Target::OldLeader(place),
+        7 => Target::Follower(place),
+        _ => Target::Controller,
     }
 }
 
-fn draw_message(who: Who, rng: &mut ChaCha8Rng) -> Message {
+fn draw_message(who: Target, rng: &mut ChaCha8Rng) -> MessageRule {
     let names = [
         "heartbeat",
         "heartbeat-ack",
@@ -234,13 +240,13 @@ fn draw_message(who: Who, rng: &mut ChaCha8Rng) -> Message {
         "forward",
     ];
     let name = names[pick(rng, 0, names.len() as u64 - 1) as usize];
-    let late = Astray::Late(pick_ms(rng, 50, 2_000));
-    Message {
-        post: Post::Peer(kind(name).expect("every name here is a kind")),
+    let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
+    MessageRule {
+        kind: MessageKind::Peer(kind(name).expect("every name here is a kind")),
         from: chance(rng, 500).then_some(who),
         after: pick(rng, 0, 20) as u32,
         count: [1, 1, 3, 20][pick(rng, 0, 3) as usize],
-        fate: [late, late, Astray::Lost, Astray::Twice][pick(rng, 0, 3) as usize],
+        fault: [late, late, MessageFault::Drop, MessageFault::Duplicate][pick(rng, 0, 3) as usize],
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{Tear, Trap, chance};
+use highwater_sim_disk::{CrashPoint, Tear, chance};
 use rand_chacha::ChaCha8Rng;
 
 use super::{pick, pick_ms};
-use crate::corruption::{Damage, Files};
+use crate::corruption::{Corruption, Files};
 
 /// A fault of one machine.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub enum Fault {
     /// The machine loses power right after the next disk operation that matches `trap`.
     PowerAt {
         /// The disk operation to wait for.
-        trap: Trap,
+        trap: CrashPoint,
         /// How long to wait for that operation.
         limit: Duration,
         /// The downtime.
@@ -70,7 +70,7 @@ pub enum Fault {
     /// All connections of the broker are reset.
     Reset,
     /// The next `count` fsyncs fail with ENOSPC, because an append does not reserve its space.
-    FillSyncs {
+    NoSpaceOnSync {
         /// Number of failures.
         count: u32,
     },
@@ -92,14 +92,14 @@ pub enum Fault {
     /// The process is killed, and the index store and the newest checkpoint file are corrupted.
     CorruptKv,
     /// The process is killed, and an old sealed segment is corrupted before it restarts.
-    Damage {
+    CorruptSegment {
         /// The kind of corruption.
-        how: Damage,
+        how: Corruption,
         /// The downtime.
         down: Duration,
     },
     /// The process is killed, and some files get an unreadable sector before it restarts.
-    Spoil {
+    UnreadableFiles {
         /// The affected files.
         what: Files,
         /// The downtime.
@@ -133,13 +133,13 @@ pub enum Fault {
     },
     /// The process is shut down cleanly, and the oldest segment of each log is deleted before it
     /// restarts. Other replicas hold all its data.
-    LoseFront {
+    LoseLogHead {
         /// The downtime.
         down: Duration,
     },
     /// The process is shut down cleanly, and the directories of two partitions are swapped. Other
     /// replicas hold all its data.
-    SwapFolders {
+    SwapDirs {
         /// The downtime.
         down: Duration,
     },
@@ -154,21 +154,22 @@ pub enum Fault {
 
 impl Fault {
     /// Whether the fault loses the disk's content, which other replicas must therefore hold.
-    pub fn takes_disk(&self) -> bool {
-        let takes_quorum = matches!(self, Self::Spoil { what, .. } if *what == Files::Quorum);
+    pub fn loses_disk(&self) -> bool {
+        let takes_quorum =
+            matches!(self, Self::UnreadableFiles { what, .. } if *what == Files::Quorum);
         takes_quorum || matches!(self, Self::Wipe { .. } | Self::OldDisk { .. })
     }
 
     /// Whether the fault may corrupt or lose fsynced data.
-    pub fn harms_disk(&self) -> bool {
+    pub fn affects_durable_data(&self) -> bool {
         let harms = matches!(
             self,
-            Self::Damage { .. }
-                | Self::Spoil { .. }
-                | Self::LoseFront { .. }
-                | Self::SwapFolders { .. }
+            Self::CorruptSegment { .. }
+                | Self::UnreadableFiles { .. }
+                | Self::LoseLogHead { .. }
+                | Self::SwapDirs { .. }
         );
-        harms || self.takes_disk()
+        harms || self.loses_disk()
     }
 
     /// Whether the fault is instantaneous and leaves the process running.
@@ -176,7 +177,7 @@ impl Fault {
         matches!(
             self,
             Self::FailSyncs { .. }
-                | Self::FillSyncs { .. }
+                | Self::NoSpaceOnSync { .. }
                 | Self::FailDirSyncs { .. }
                 | Self::FailAppends { .. }
                 | Self::FailReads { .. }
@@ -197,34 +198,35 @@ impl Fault {
             Self::Full { .. } => "full-disk",
             Self::FullPower { .. } => "full-disk-power-loss",
             Self::Reset => "reset",
-            Self::FillSyncs { .. } => "disk-full-sync",
+            Self::NoSpaceOnSync { .. } => "disk-full-sync",
             Self::FailDirSyncs { .. } => "failed-dir-sync",
             Self::FailAppends { .. } => "failed-append",
             Self::FailReads { .. } => "failed-read",
-            Self::Spoil {
+            Self::UnreadableFiles {
                 what: Files::Index, ..
             } => "unreadable-index",
-            Self::Spoil { .. } => "unreadable-quorum",
+            Self::UnreadableFiles { .. } => "unreadable-quorum",
             Self::CorruptKv => "corrupt-index",
-            Self::Damage {
-                how: Damage::Bit, ..
+            Self::CorruptSegment {
+                how: Corruption::Bit,
+                ..
             } => "bit-rot",
-            Self::Damage {
-                how: Damage::Misplaced,
+            Self::CorruptSegment {
+                how: Corruption::Misplaced,
                 ..
             } => "misdirected-write",
-            Self::Damage {
-                how: Damage::Unreadable,
+            Self::CorruptSegment {
+                how: Corruption::Unreadable,
                 ..
             } => "unreadable-segment",
-            Self::Damage { .. } => "stale-read",
+            Self::CorruptSegment { .. } => "stale-read",
             Self::Stop { .. } => "clean-stop",
             Self::Pause { .. } => "pause",
             Self::Suspend { .. } => "suspend",
             Self::ClockStep { .. } => "clock-step",
             Self::Wipe { .. } => "empty-disk",
-            Self::LoseFront { .. } => "lost-log-head",
-            Self::SwapFolders { .. } => "swapped-directories",
+            Self::LoseLogHead { .. } => "lost-log-head",
+            Self::SwapDirs { .. } => "swapped-directories",
             Self::OldDisk { .. } => "stale-disk",
         }
     }
@@ -232,7 +234,7 @@ impl Fault {
 
 /// A fault of a single-node run, with its delay.
 #[derive(Clone, Debug)]
-pub struct Strike {
+pub struct SequentialFault {
     /// The time since the previous fault ended.
     pub after: Duration,
     /// The fault to inject.
@@ -287,8 +289,8 @@ pub(super) fn draw_fault(family: &str, rng: &mut ChaCha8Rng) -> Fault {
             by_ms: [-3_000_000, -700, 700, 3_000_000][pick(rng, 0, 3) as usize],
         },
         "wipe" => Fault::Wipe { down },
-        "corruption" => Fault::Damage {
-            how: [Damage::Bit, Damage::Misplaced][pick(rng, 0, 1) as usize],
+        "corruption" => Fault::CorruptSegment {
+            how: [Corruption::Bit, Corruption::Misplaced][pick(rng, 0, 1) as usize],
             down,
         },
         other => unreachable!("unknown fault family {other}"),

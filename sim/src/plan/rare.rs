@@ -6,11 +6,12 @@ use std::time::Duration;
 use highwater_sim_disk::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
-use super::cluster::draw_who;
+use super::cluster::draw_target;
 use super::{
-    Act, Astray, Fault, Message, Plan, Post, REQUESTS, Side, Step, Strike, Way, Who, pick, pick_ms,
+    Action, Direction, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan, REQUESTS,
+    SequentialFault, Step, Target, pick, pick_ms,
 };
-use crate::corruption::{Damage, Files};
+use crate::corruption::{Corruption, Files};
 
 /// A kind of rare fault.
 struct Rare {
@@ -19,20 +20,20 @@ struct Rare {
     /// The share of seeds that get this fault, in permille.
     permille: u32,
     /// Whether the fault also applies to single-node runs.
-    lone: bool,
+    single_node: bool,
     draw: fn(&Plan, &mut ChaCha8Rng) -> Fault,
 }
 
 const fn rare(
     name: &'static str,
     permille: u32,
-    lone: bool,
+    single_node: bool,
     draw: fn(&Plan, &mut ChaCha8Rng) -> Fault,
 ) -> Rare {
     Rare {
         name,
         permille,
-        lone,
+        single_node,
         draw,
     }
 }
@@ -40,7 +41,7 @@ const fn rare(
 const RARE: [Rare; 9] = [
     rare("rare.suspend", 80, true, suspend),
     rare("rare.wall-clock", 60, false, step_clock),
-    rare("rare.full-sync", 60, true, |_, rng| Fault::FillSyncs {
+    rare("rare.full-sync", 60, true, |_, rng| Fault::NoSpaceOnSync {
         count: pick(rng, 1, 3) as u32,
     }),
     rare("rare.dir-sync", 60, true, |_, rng| Fault::FailDirSyncs {
@@ -49,21 +50,27 @@ const RARE: [Rare; 9] = [
     rare("rare.append", 60, true, |_, rng| Fault::FailAppends {
         count: pick(rng, 1, 3) as u32,
     }),
-    rare("rare.unreadable", 60, false, |_, rng| Fault::Damage {
-        how: Damage::Unreadable,
+    rare("rare.unreadable", 60, false, |_, rng| {
+        Fault::CorruptSegment {
+            how: Corruption::Unreadable,
+            down: pick_ms(rng, 10, 1_000),
+        }
+    }),
+    rare("rare.stale", 60, false, |_, rng| Fault::CorruptSegment {
+        how: Corruption::Stale,
         down: pick_ms(rng, 10, 1_000),
     }),
-    rare("rare.stale", 60, false, |_, rng| Fault::Damage {
-        how: Damage::Stale,
-        down: pick_ms(rng, 10, 1_000),
+    rare("rare.unreadable-index", 40, true, |_, rng| {
+        Fault::UnreadableFiles {
+            what: Files::Index,
+            down: pick_ms(rng, 10, 1_000),
+        }
     }),
-    rare("rare.unreadable-index", 40, true, |_, rng| Fault::Spoil {
-        what: Files::Index,
-        down: pick_ms(rng, 10, 1_000),
-    }),
-    rare("rare.unreadable-quorum", 30, false, |_, rng| Fault::Spoil {
-        what: Files::Quorum,
-        down: pick_ms(rng, 10, 1_000),
+    rare("rare.unreadable-quorum", 30, false, |_, rng| {
+        Fault::UnreadableFiles {
+            what: Files::Quorum,
+            down: pick_ms(rng, 10, 1_000),
+        }
     }),
 ];
 
@@ -73,26 +80,30 @@ const TIMES_MAX: u64 = 3;
 impl Plan {
     /// Adds rare faults to the plan, each with a low probability.
     pub(super) fn add_rare(&mut self) {
-        let is_lone = self.brokers == 1;
-        for rare in RARE.iter().filter(|rare| rare.lone || !is_lone) {
+        let is_single_node = self.brokers == 1;
+        for rare in RARE
+            .iter()
+            .filter(|rare| rare.single_node || !is_single_node)
+        {
             let rng = &mut stream(self.seed, rare.name);
             if !chance(rng, rare.permille) {
                 continue;
             }
             for _ in 0..pick(rng, 1, TIMES_MAX) {
-                let (at, who) = (pick_ms(rng, 500, 12_000), draw_who(self, rng));
+                let (at, who) = (pick_ms(rng, 500, 12_000), draw_target(self, rng));
                 let fault = (rare.draw)(self, rng);
-                if is_lone {
-                    let place = pick(rng, 0, self.strikes.len() as u64) as usize;
+                if is_single_node {
+                    let place = pick(rng, 0, self.sequential_faults.len() as u64) as usize;
                     let after = at / 10;
-                    self.strikes.insert(place, Strike { after, fault });
+                    self.sequential_faults
+                        .insert(place, SequentialFault { after, fault });
                 } else {
-                    let act = Act::Machine { who, fault };
-                    self.steps.push(Step { at, act });
+                    let act = Action::Machine { target: who, fault };
+                    self.steps.push(Step { at, action: act });
                 }
             }
         }
-        if !is_lone {
+        if !is_single_node {
             self.add_rare_net();
             // After a suspend, the old controller briefly believes that it is still the leader and
             // returns stale topic metadata.
@@ -107,9 +118,9 @@ impl Plan {
         let rng = &mut stream(self.seed, "rare.client-messages");
         if chance(rng, 80) {
             for _ in 0..pick(rng, 1, 5) {
-                let act = Act::Messages(client_message(self, rng));
+                let act = Action::Messages(client_message(self, rng));
                 let at = pick_ms(rng, 200, 10_000);
-                self.steps.push(Step { at, act });
+                self.steps.push(Step { at, action: act });
             }
         }
         let rng = &mut stream(self.seed, "rare.swizzle");
@@ -118,15 +129,15 @@ impl Plan {
         }
         let rng = &mut stream(self.seed, "rare.slow-one-way");
         if chance(rng, 80) {
-            let act = Act::SlowLinks {
-                who: draw_who(self, rng),
-                from: [Side::Others, Side::Clients, Side::Everybody][pick(rng, 0, 2) as usize],
-                way: [Way::Out, Way::In][pick(rng, 0, 1) as usize],
+            let act = Action::SlowLinks {
+                target: draw_target(self, rng),
+                from: [Peers::Others, Peers::Clients, Peers::All][pick(rng, 0, 2) as usize],
+                direction: [Direction::Out, Direction::In][pick(rng, 0, 1) as usize],
                 times: pick(rng, 5, 300),
                 lasts: pick_ms(rng, 100, 6_000),
             };
             let at = pick_ms(rng, 200, 10_000);
-            self.steps.push(Step { at, act });
+            self.steps.push(Step { at, action: act });
         }
     }
 
@@ -136,13 +147,13 @@ impl Plan {
         let mut at = pick_ms(rng, 1_000, 8_000);
         let first = pick(rng, 0, 100) as u8;
         for nth in 0..self.brokers {
-            let act = Act::Cut {
-                who: Who::Node(1 + (first + nth) % self.brokers),
-                from: Side::Others,
-                way: Way::Both,
+            let act = Action::Isolate {
+                target: Target::Node(1 + (first + nth) % self.brokers),
+                from: Peers::Others,
+                direction: Direction::Both,
                 lasts: pick_ms(rng, 300, 4_000),
             };
-            self.steps.push(Step { at, act });
+            self.steps.push(Step { at, action: act });
             at += pick_ms(rng, 20, 500);
         }
     }
@@ -150,7 +161,7 @@ impl Plan {
     /// Whether the plan suspends a machine.
     pub fn suspends(&self) -> bool {
         self.steps.iter().any(|step| {
-            let Act::Machine { fault, .. } = &step.act else {
+            let Action::Machine { fault, .. } = &step.action else {
                 return false;
             };
             matches!(fault, Fault::Suspend { .. })
@@ -158,9 +169,9 @@ impl Plan {
     }
 
     /// Whether no fault of the plan corrupts or loses fsynced data.
-    pub fn disks_keep(&self) -> bool {
-        let harms = |step: &Step| match &step.act {
-            Act::Machine { fault, .. } => fault.harms_disk(),
+    pub fn preserves_durable_data(&self) -> bool {
+        let harms = |step: &Step| match &step.action {
+            Action::Machine { fault, .. } => fault.affects_durable_data(),
             _ => false,
         };
         !self.steps.iter().any(harms)
@@ -169,8 +180,8 @@ impl Plan {
     /// Whether the plan makes a wall clock jump.
     pub fn steps_clocks(&self) -> bool {
         self.steps.iter().any(|step| {
-            let fault = match &step.act {
-                Act::Machine { fault, .. } => Some(fault),
+            let fault = match &step.action {
+                Action::Machine { fault, .. } => Some(fault),
                 _ => None,
             };
             matches!(fault, Some(Fault::ClockStep { .. }))
@@ -178,32 +189,32 @@ impl Plan {
     }
 }
 
-fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> Message {
+fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> MessageRule {
     let (_, api) = REQUESTS[pick(rng, 0, REQUESTS.len() as u64 - 1) as usize];
     // Half of the faults target the most frequent requests, Produce and Fetch.
     let api = if chance(rng, 500) { api % 2 } else { api };
     let may_double = api != 0 || plan.producers.iter().all(|producer| producer.idempotent);
     let is_answer = chance(rng, 500);
-    let late = Astray::Late(pick_ms(rng, 50, 2_000));
+    let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
     let again = match may_double && !is_answer {
-        true => Astray::Twice,
-        false => Astray::Lost,
+        true => MessageFault::Duplicate,
+        false => MessageFault::Drop,
     };
-    Message {
-        post: match is_answer {
-            true => Post::Answer(api),
-            false => Post::Request(api),
+    MessageRule {
+        kind: match is_answer {
+            true => MessageKind::Response(api),
+            false => MessageKind::Request(api),
         },
-        from: chance(rng, 500).then(|| draw_who(plan, rng)),
+        from: chance(rng, 500).then(|| draw_target(plan, rng)),
         after: pick(rng, 0, 50) as u32,
         count: [1, 1, 3, 10][pick(rng, 0, 3) as usize],
-        fate: [late, Astray::Lost, Astray::Lost, again][pick(rng, 0, 3) as usize],
+        fault: [late, MessageFault::Drop, MessageFault::Drop, again][pick(rng, 0, 3) as usize],
     }
 }
 
 /// Draws a suspend that is usually, but not always, longer than the session timeout.
 fn suspend(plan: &Plan, rng: &mut ChaCha8Rng) -> Fault {
-    let lasts = plan.pace.session / 2 + pick_ms(rng, 100, 5_000);
+    let lasts = plan.timeouts.session / 2 + pick_ms(rng, 100, 5_000);
     Fault::Suspend { lasts }
 }
 

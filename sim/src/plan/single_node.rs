@@ -9,7 +9,9 @@ use kafka_protocol::records::Compression;
 use rand_chacha::ChaCha8Rng;
 
 use super::fault::{UNITS, draw_fault};
-use super::{Durability, Pace, Plan, ProducerPlan, Strike, TopicPlan, draw_clock, pick, pick_ms};
+use super::{
+    Durability, Plan, ProducerPlan, SequentialFault, Timeouts, TopicPlan, draw_clock, pick, pick_ms,
+};
 use crate::runtime::Buggify;
 use crate::workload::CODECS;
 
@@ -20,7 +22,7 @@ const FAMILIES: [&str; 10] = [
 
 impl Plan {
     /// Generates the plan of a single-node run.
-    pub(super) fn draw_lone(seed: u64) -> Self {
+    pub(super) fn draw_single_node(seed: u64) -> Self {
         let rng = &mut stream(seed, "plan");
         let all_on = chance(rng, 300);
         let topics = (0..pick(rng, 1, 2)).map(|_| TopicPlan::draw(rng)).collect();
@@ -30,11 +32,11 @@ impl Plan {
         let mut on = |permille: u32| all_on || chance(rng, permille);
         let families: Vec<&'static str> = FAMILIES.iter().copied().filter(|_| on(500)).collect();
         let (slow_net, short_reads, unlikely) = (on(300), on(500), on(300));
-        let strikes = draw_strikes(&families, rng);
+        let strikes = draw_sequential_faults(&families, rng);
         Self {
             seed,
             brokers: 1,
-            pace: Pace {
+            timeouts: Timeouts {
                 session: Duration::from_millis(1_500),
                 heartbeat: Duration::from_millis(300),
                 lag_max: Duration::from_secs(10),
@@ -47,12 +49,12 @@ impl Plan {
             members: [0, 0, 2, 3][pick(rng, 0, 3) as usize],
             recreate: chance(rng, 300),
             churn: chance(rng, 500),
-            moves: false,
-            rules: false,
+            reassigns: false,
+            alters_min_isr: false,
             forwards: false,
             racks: false,
-            strikes,
-            minority_goes: false,
+            sequential_faults: strikes,
+            minority_fails: false,
             any_segment: false,
             safety: pick_ms(rng, 4_000, 25_000),
             sync_mean: pick_ms(rng, 1, 20),
@@ -78,7 +80,7 @@ impl Plan {
             sessions: chance(rng, 600),
             flush: pick_ms(rng, 50, 5_000),
             checkpoint: pick_ms(rng, 100, 5_000),
-            standstill_max: None,
+            unavailability_max: None,
             mutant: None,
             tail_bytes: [0, 10_000, 1 << 20][pick(rng, 0, 2) as usize],
         }
@@ -96,7 +98,7 @@ impl TopicPlan {
             segment_bytes: 1 << pick(rng, 12, 18),
             retention_ms: chance(rng, 150).then(|| pick(rng, 500, 15_000)),
             retention_bytes: chance(rng, 150).then(|| pick(rng, 0, 60_000)),
-            trims: chance(rng, 250),
+            deletes_records: chance(rng, 250),
             replicas: 1,
             min_in_sync: 1,
             unclean: false,
@@ -126,7 +128,7 @@ impl ProducerPlan {
     }
 }
 
-fn draw_strikes(families: &[&'static str], rng: &mut ChaCha8Rng) -> Vec<Strike> {
+fn draw_sequential_faults(families: &[&'static str], rng: &mut ChaCha8Rng) -> Vec<SequentialFault> {
     if families.is_empty() {
         return Vec::new();
     }
@@ -134,7 +136,7 @@ fn draw_strikes(families: &[&'static str], rng: &mut ChaCha8Rng) -> Vec<Strike> 
     let one = |_| {
         let family = families[pick(rng, 0, families.len() as u64 - 1) as usize];
         let fault = draw_fault(family, rng);
-        Strike {
+        SequentialFault {
             after: pick_ms(rng, 20, 3_000),
             fault,
         }

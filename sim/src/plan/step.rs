@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Fault;
-use crate::history::Place;
+use crate::history::TopicPartition;
 
 /// A scheduled cluster fault.
 #[derive(Clone, Debug)]
@@ -12,40 +12,40 @@ pub struct Step {
     /// The injection time, relative to the start of the workload.
     pub at: Duration,
     /// The fault to inject.
-    pub act: Act,
+    pub action: Action,
 }
 
 /// The broker that a fault targets, resolved at injection time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Who {
+pub enum Target {
     /// The broker with this number.
     Node(u8),
     /// The partition's leader.
-    Leader(Place),
+    Leader(TopicPartition),
     /// The partition's previous leader.
-    OldLeader(Place),
+    OldLeader(TopicPartition),
     /// A follower in the partition's ISR.
-    Follower(Place),
+    Follower(TopicPartition),
     /// The leader of the metadata quorum.
     Controller,
 }
 
 /// The remote ends of the links that a network fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum Peers {
     /// All other brokers.
     Others,
     /// The clients.
     Clients,
     /// All other brokers and the clients.
-    Everybody,
+    All,
     /// One broker.
-    One(Who),
+    One(Target),
 }
 
 /// The direction of a link fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     /// Both directions.
     Both,
     /// Traffic that the target sends.
@@ -56,29 +56,29 @@ pub enum Way {
 
 /// A cluster fault.
 #[derive(Clone, Debug)]
-pub enum Act {
+pub enum Action {
     /// A fault of one machine.
     Machine {
         /// The target broker.
-        who: Who,
+        target: Target,
         /// The fault.
         fault: Fault,
     },
     /// A broker is isolated: its links are blocked.
-    Cut {
+    Isolate {
         /// The target broker.
-        who: Who,
+        target: Target,
         /// The other ends of the links.
-        from: Side,
+        from: Peers,
         /// The affected direction.
-        way: Way,
+        direction: Direction,
         /// The duration of the fault.
         lasts: Duration,
     },
     /// A network partition separates `group` from all other brokers.
     Split {
         /// The brokers on one side.
-        group: Vec<Who>,
+        group: Vec<Target>,
         /// The duration of the fault.
         lasts: Duration,
     },
@@ -86,18 +86,18 @@ pub enum Act {
     /// not each other.
     Bridge {
         /// The broker that both halves reach.
-        who: Who,
+        target: Target,
         /// The duration of the fault.
         lasts: Duration,
     },
     /// A broker's links are slow.
     SlowLinks {
         /// The target broker.
-        who: Who,
+        target: Target,
         /// The other ends of the links.
-        from: Side,
+        from: Peers,
         /// The affected direction.
-        way: Way,
+        direction: Direction,
         /// The latency multiplier.
         times: u64,
         /// The duration of the fault.
@@ -106,12 +106,12 @@ pub enum Act {
     /// New connections to a broker hang. Established connections keep working.
     Hang {
         /// The target broker.
-        who: Who,
+        target: Target,
         /// The duration of the fault.
         lasts: Duration,
     },
     /// Individual messages are delayed, dropped or duplicated.
-    Messages(Message),
+    Messages(MessageRule),
     /// A rolling restart of all brokers.
     Roll {
         /// The downtime of each broker.
@@ -121,7 +121,7 @@ pub enum Act {
     /// clean shutdown, and starts before the others.
     ColdStart {
         /// The broker with the old copy.
-        who: Who,
+        target: Target,
         /// How long the broker kept running after the copy was taken.
         age: Duration,
         /// The interval between broker startups.
@@ -131,67 +131,73 @@ pub enum Act {
     /// before the others.
     Blackout {
         /// The broker with that disk.
-        who: Who,
+        target: Target,
         /// The age of the snapshot, taken from the running broker, that the disk is restored from.
         /// With `None`, a bit is flipped after the checkpoint of each log instead.
         snapshot: Option<Duration>,
-        /// As in [`Act::ColdStart`].
+        /// As in [`Action::ColdStart`].
         ahead: Duration,
     },
 }
 
 /// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Post {
+pub enum MessageKind {
     /// A message between brokers, by the number of its kind in `docs/format/peer.md`.
     Peer(u8),
     /// A client's request with this API key.
     Request(i16),
     /// The response to a client's request with this API key.
-    Answer(i16),
+    Response(i16),
 }
 
 /// A rule that selects messages and applies a fault to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Message {
+pub struct MessageRule {
     /// The kind of message to match.
-    pub post: Post,
+    pub kind: MessageKind,
     /// The sending broker or, for client messages, the broker that receives the request or sends
     /// the response. `None` matches any broker.
-    pub from: Option<Who>,
+    pub from: Option<Target>,
     /// Number of matching messages that are delivered normally first.
     pub after: u32,
     /// Number of messages that the fault applies to.
     pub count: u32,
     /// The fault to apply.
-    pub fate: Astray,
+    pub fault: MessageFault,
 }
 
 /// A fault of a single message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Astray {
+pub enum MessageFault {
     /// The message is delayed. Later messages queue up after it, unless it is a peer reply.
-    Late(Duration),
+    Delay(Duration),
     /// The message is dropped. On a client connection this also resets the connection.
-    Lost,
+    Drop,
     /// The message is delivered twice.
-    Twice,
+    Duplicate,
 }
 
-impl Act {
+impl Action {
     /// The fault's name in reports.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Machine { fault, .. } => fault.kind(),
-            Self::Cut { way: Way::Both, .. } => "blocked-link",
-            Self::Cut { .. } => "one-way-blocked-link",
+            Self::Isolate {
+                direction: Direction::Both,
+                ..
+            } => "blocked-link",
+            Self::Isolate { .. } => "one-way-blocked-link",
             Self::Split { .. } => "split",
             Self::Bridge { .. } => "bridge",
-            Self::SlowLinks { way: Way::Both, .. } => "slow-links",
+            Self::SlowLinks {
+                direction: Direction::Both,
+                ..
+            } => "slow-links",
             Self::SlowLinks { .. } => "slow-one-way",
             Self::Hang { .. } => "hanging-connects",
-            Self::Messages(Message {
-                post: Post::Peer(_),
+            Self::Messages(MessageRule {
+                kind: MessageKind::Peer(_),
                 ..
             }) => "message-faults",
             Self::Messages(_) => "client-message-faults",

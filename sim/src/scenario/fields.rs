@@ -7,27 +7,27 @@ use toml::{Table, Value};
 
 /// A TOML table and the keys that the parser has looked up. Any other key is unknown.
 pub(super) struct Fields<'a> {
-    place: &'static str,
+    table_name: &'static str,
     table: &'a Table,
-    asked: RefCell<Vec<&'static str>>,
+    known_keys: RefCell<Vec<&'static str>>,
 }
 
 impl<'a> Fields<'a> {
     pub fn new(place: &'static str, table: &'a Table) -> Self {
         Self {
-            place,
+            table_name: place,
             table,
-            asked: RefCell::default(),
+            known_keys: RefCell::default(),
         }
     }
 
     fn value(&self, key: &'static str) -> Option<&'a Value> {
-        self.asked.borrow_mut().push(key);
+        self.known_keys.borrow_mut().push(key);
         self.table.get(key)
     }
 
-    fn wrong(&self, key: &str, expected: &str) -> String {
-        format!("{key} in {} must be {expected}", self.place)
+    fn type_error(&self, key: &str, expected: &str) -> String {
+        format!("{key} in {} must be {expected}", self.table_name)
     }
 
     pub fn text(&self, key: &'static str) -> Result<Option<String>, String> {
@@ -36,7 +36,7 @@ impl<'a> Fields<'a> {
             Some(Value::String(text)) => Ok(Some(text.clone())),
             // A broker may be given as a plain integer.
             Some(Value::Integer(number)) => Ok(Some(number.to_string())),
-            Some(_) => Err(self.wrong(key, "a string")),
+            Some(_) => Err(self.type_error(key, "a string")),
         }
     }
 
@@ -44,7 +44,7 @@ impl<'a> Fields<'a> {
         let Some(value) = self.value(key) else {
             return Ok(Vec::new());
         };
-        let wrong = || self.wrong(key, "a list of strings");
+        let wrong = || self.type_error(key, "a list of strings");
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
             Value::Integer(number) => Ok(number.to_string()),
@@ -65,14 +65,14 @@ impl<'a> Fields<'a> {
         let number = value.as_integer().and_then(|number| number.try_into().ok());
         number
             .map(Some)
-            .ok_or_else(|| self.wrong(key, "a non-negative integer"))
+            .ok_or_else(|| self.type_error(key, "a non-negative integer"))
     }
 
     pub fn flag(&self, key: &'static str) -> Result<Option<bool>, String> {
         match self.value(key) {
             None => Ok(None),
             Some(Value::Boolean(flag)) => Ok(Some(*flag)),
-            Some(_) => Err(self.wrong(key, "true or false")),
+            Some(_) => Err(self.type_error(key, "true or false")),
         }
     }
 
@@ -89,14 +89,14 @@ impl<'a> Fields<'a> {
             .ok()
             .and_then(|s| Duration::try_from_secs_f64(s).ok());
         time.map(Some)
-            .ok_or_else(|| self.wrong(key, "a duration such as \"250ms\" or \"2.5s\""))
+            .ok_or_else(|| self.type_error(key, "a duration such as \"250ms\" or \"2.5s\""))
     }
 
     pub fn table(&self, key: &'static str) -> Result<Option<Self>, String> {
         match self.value(key) {
             None => Ok(None),
             Some(Value::Table(table)) => Ok(Some(Self::new(key, table))),
-            Some(_) => Err(self.wrong(key, "a table")),
+            Some(_) => Err(self.type_error(key, "a table")),
         }
     }
 
@@ -104,7 +104,7 @@ impl<'a> Fields<'a> {
         let Some(value) = self.value(key) else {
             return Ok(Vec::new());
         };
-        let wrong = || self.wrong(key, "a list of tables");
+        let wrong = || self.type_error(key, "a list of tables");
         let table = |value: &'a Value| value.as_table().map(|table| Self::new(key, table));
         let tables = value.as_array().ok_or_else(wrong)?.iter().map(table);
         tables.collect::<Option<_>>().ok_or_else(wrong)
@@ -112,13 +112,13 @@ impl<'a> Fields<'a> {
 
     /// Rejects keys that the parser did not look up.
     pub fn done(&self) -> Result<(), String> {
-        let asked = self.asked.borrow();
+        let asked = self.known_keys.borrow();
         let mut unasked = self
             .table
             .keys()
             .filter(|key| !asked.contains(&key.as_str()));
         match unasked.next() {
-            Some(key) => Err(unknown(self.place, key, &asked)),
+            Some(key) => Err(unknown(self.table_name, key, &asked)),
             None => Ok(()),
         }
     }

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{Tear, Trap};
+use highwater_sim_disk::{CrashPoint, Tear};
 
 use super::fields::{Fields, unknown};
-use super::{TEAR, place};
-use crate::corruption::{Damage, Files};
-use crate::plan::{Act, Astray, Fault, KINDS, Message, Post, REQUESTS, Side, Step, Way, Who, kind};
+use super::{TEAR, parse_partition};
+use crate::corruption::{Corruption, Files};
+use crate::plan::{
+    Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
+    Target, kind,
+};
 
 /// The valid values of `do`.
-const DEEDS: [&str; 38] = [
+const ACTIONS: [&str; 38] = [
     "kill",
     "power-loss",
     "power-loss-at",
@@ -60,76 +63,76 @@ const DISK_STEPS: [&str; 8] = [
 pub(super) fn step(fields: &Fields<'_>) -> Result<Step, String> {
     let at = fields.time("t")?.ok_or("a step needs the key \"t\"")?;
     let deed = fields.text("do")?.ok_or("a step needs the key \"do\"")?;
-    let act = act(fields, &deed)?;
+    let act = parse_action(fields, &deed)?;
     fields.done()?;
-    Ok(Step { at, act })
+    Ok(Step { at, action: act })
 }
 
-fn act(fields: &Fields<'_>, deed: &str) -> Result<Act, String> {
+fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
     let lasts = |default: u64| {
         let time = fields.time("for")?;
         Ok::<Duration, String>(time.unwrap_or(Duration::from_millis(default)))
     };
     Ok(match deed {
-        "block-link" => Act::Cut {
-            who: who(fields, "a")?,
-            from: side(
+        "block-link" => Action::Isolate {
+            target: target_field(fields, "a")?,
+            from: parse_peers(
                 &fields
                     .text("b")?
                     .ok_or("this fault needs both ends of the link, a and b")?,
             )?,
-            way: match fields.flag("oneway")? {
-                Some(true) => Way::Out,
-                _ => Way::Both,
+            direction: match fields.flag("oneway")? {
+                Some(true) => Direction::Out,
+                _ => Direction::Both,
             },
             lasts: lasts(2_000)?,
         },
-        "isolate" => Act::Cut {
-            who: who(fields, "node")?,
-            from: side(&fields.text("from")?.unwrap_or_else(|| "others".to_owned()))?,
-            way: way(fields)?,
+        "isolate" => Action::Isolate {
+            target: target_field(fields, "node")?,
+            from: parse_peers(&fields.text("from")?.unwrap_or_else(|| "others".to_owned()))?,
+            direction: parse_direction(fields)?,
             lasts: lasts(2_000)?,
         },
-        "split" => Act::Split {
+        "split" => Action::Split {
             group: fields
                 .texts("group")?
                 .iter()
-                .map(|text| one(text))
+                .map(|text| parse_target(text))
                 .collect::<Result<_, _>>()?,
             lasts: lasts(2_000)?,
         },
-        "bridge" => Act::Bridge {
-            who: who(fields, "node")?,
+        "bridge" => Action::Bridge {
+            target: target_field(fields, "node")?,
             lasts: lasts(2_000)?,
         },
-        "slow-links" => Act::SlowLinks {
-            who: who(fields, "node")?,
-            from: side(&fields.text("from")?.unwrap_or_else(|| "others".to_owned()))?,
-            way: way(fields)?,
+        "slow-links" => Action::SlowLinks {
+            target: target_field(fields, "node")?,
+            from: parse_peers(&fields.text("from")?.unwrap_or_else(|| "others".to_owned()))?,
+            direction: parse_direction(fields)?,
             times: fields.number("times")?.unwrap_or(50),
             lasts: lasts(2_000)?,
         },
-        "hang" => Act::Hang {
-            who: who(fields, "node")?,
+        "hang" => Action::Hang {
+            target: target_field(fields, "node")?,
             lasts: lasts(2_000)?,
         },
-        "message" => Act::Messages(message(fields)?),
-        "rolling-restart" => Act::Roll {
+        "message" => Action::Messages(message(fields)?),
+        "rolling-restart" => Action::Roll {
             down: fields.time("down")?.unwrap_or(Duration::from_millis(100)),
         },
-        "cold-start" => Act::ColdStart {
-            who: who(fields, "node")?,
+        "cold-start" => Action::ColdStart {
+            target: target_field(fields, "node")?,
             age: fields.time("age")?.unwrap_or(Duration::from_secs(2)),
             ahead: fields.time("ahead")?.unwrap_or(Duration::from_secs(1)),
         },
-        "blackout" => Act::Blackout {
-            who: who(fields, "node")?,
+        "blackout" => Action::Blackout {
+            target: target_field(fields, "node")?,
             snapshot: fields.time("snapshot")?,
             ahead: fields.time("ahead")?.unwrap_or(Duration::from_secs(1)),
         },
-        machine => Act::Machine {
+        machine => Action::Machine {
             fault: fault(fields, machine)?,
-            who: who(fields, "node")?,
+            target: target_field(fields, "node")?,
         },
     })
 }
@@ -156,7 +159,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             tear: tear()?,
         },
         "power-loss-at" => Fault::PowerAt {
-            trap: Trap {
+            trap: CrashPoint {
                 op: disk_step(&fields.text("step")?.ok_or("power-loss-at needs a step")?)?,
                 file: fields.text("file")?.unwrap_or_default(),
             },
@@ -170,10 +173,10 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         "wipe" => Fault::Wipe {
             down: time("down", 300)?,
         },
-        "lose-log-head" => Fault::LoseFront {
+        "lose-log-head" => Fault::LoseLogHead {
             down: time("down", 300)?,
         },
-        "swap-directories" => Fault::SwapFolders {
+        "swap-directories" => Fault::SwapDirs {
             down: time("down", 300)?,
         },
         "stale-disk" => Fault::OldDisk {
@@ -195,7 +198,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         }
         "fail-syncs" => Fault::FailSyncs { count: count(1)? },
         "fail-reads" => Fault::FailReads { count: count(1)? },
-        "fail-syncs-disk-full" => Fault::FillSyncs { count: count(1)? },
+        "fail-syncs-disk-full" => Fault::NoSpaceOnSync { count: count(1)? },
         "fail-dir-syncs" => Fault::FailDirSyncs { count: count(1)? },
         "fail-appends" => Fault::FailAppends { count: count(1)? },
         "stall" => Fault::Stall {
@@ -215,16 +218,18 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             tear: tear()?,
         },
         "corrupt-index" => Fault::CorruptKv,
-        "bit-rot" | "misdirect-write" | "unreadable-segment" | "stale-read" => Fault::Damage {
-            how: match deed {
-                "bit-rot" => Damage::Bit,
-                "misdirect-write" => Damage::Misplaced,
-                "stale-read" => Damage::Stale,
-                _ => Damage::Unreadable,
-            },
-            down: time("down", 300)?,
-        },
-        "unreadable-index" | "unreadable-quorum" => Fault::Spoil {
+        "bit-rot" | "misdirect-write" | "unreadable-segment" | "stale-read" => {
+            Fault::CorruptSegment {
+                how: match deed {
+                    "bit-rot" => Corruption::Bit,
+                    "misdirect-write" => Corruption::Misplaced,
+                    "stale-read" => Corruption::Stale,
+                    _ => Corruption::Unreadable,
+                },
+                down: time("down", 300)?,
+            }
+        }
+        "unreadable-index" | "unreadable-quorum" => Fault::UnreadableFiles {
             what: match deed {
                 "unreadable-index" => Files::Index,
                 _ => Files::Quorum,
@@ -232,58 +237,58 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             down: time("down", 300)?,
         },
         "reset" => Fault::Reset,
-        other => return Err(unknown("do", other, &DEEDS)),
+        other => return Err(unknown("do", other, &ACTIONS)),
     })
 }
 
-fn message(fields: &Fields<'_>) -> Result<Message, String> {
+fn message(fields: &Fields<'_>) -> Result<MessageRule, String> {
     let meant = fields
         .table("match")?
         .ok_or("a message fault needs a match table")?;
-    let post = post(&meant)?;
+    let post = parse_message_kind(&meant)?;
     let from = meant.text("from")?;
-    let from = from.map(|text| one(&text)).transpose()?;
+    let from = from.map(|text| parse_target(&text)).transpose()?;
     let after = meant.number("after")?.unwrap_or(0) as u32;
     let count = meant.number("count")?.unwrap_or(1) as u32;
     meant.done()?;
     let late = fields.time("delay")?;
     let (lost, twice) = (fields.flag("lost")?, fields.flag("duplicate")?);
     let fate = match (late, lost, twice) {
-        (Some(late), None, None) => Astray::Late(late),
-        (None, Some(true), None) => Astray::Lost,
-        (None, None, Some(true)) => Astray::Twice,
+        (Some(late), None, None) => MessageFault::Delay(late),
+        (None, Some(true), None) => MessageFault::Drop,
+        (None, None, Some(true)) => MessageFault::Duplicate,
         _ => return Err("a message fault needs exactly one of delay, lost, duplicate".to_owned()),
     };
-    if fate == Astray::Twice && matches!(post, Post::Answer(_)) {
+    if fate == MessageFault::Duplicate && matches!(post, MessageKind::Response(_)) {
         return Err("a response to a client cannot be duplicated".to_owned());
     }
-    Ok(Message {
-        post,
+    Ok(MessageRule {
+        kind: post,
         from,
         after,
         count,
-        fate,
+        fault: fate,
     })
 }
 
 /// Parses the message kind of a `match` table: `kind` for a peer message, or `api` for a client
 /// request or its response.
-fn post(meant: &Fields<'_>) -> Result<Post, String> {
+fn parse_message_kind(meant: &Fields<'_>) -> Result<MessageKind, String> {
     let (name, api) = (meant.text("kind")?, meant.text("api")?);
     let is_answer = meant.flag("response")?.unwrap_or(false);
     match (name, api) {
         (Some(name), None) if !is_answer => {
             let names = KINDS.map(|(name, _)| name);
             let kind = kind(&name).ok_or_else(|| unknown("kind", &name, &names))?;
-            Ok(Post::Peer(kind))
+            Ok(MessageKind::Peer(kind))
         }
         (None, Some(api)) => {
             let found = REQUESTS.iter().find(|(name, _)| *name == api);
             let names = REQUESTS.map(|(name, _)| name);
             let (_, key) = found.ok_or_else(|| unknown("api", &api, &names))?;
             Ok(match is_answer {
-                true => Post::Answer(*key),
-                false => Post::Request(*key),
+                true => MessageKind::Response(*key),
+                false => MessageKind::Request(*key),
             })
         }
         _ => Err("a match needs either kind, or api and optionally response = true".to_owned()),
@@ -297,47 +302,47 @@ fn disk_step(name: &str) -> Result<String, String> {
     }
 }
 
-fn way(fields: &Fields<'_>) -> Result<Way, String> {
+fn parse_direction(fields: &Fields<'_>) -> Result<Direction, String> {
     match fields.text("direction")?.as_deref() {
-        None | Some("both") => Ok(Way::Both),
-        Some("out") => Ok(Way::Out),
-        Some("in") => Ok(Way::In),
+        None | Some("both") => Ok(Direction::Both),
+        Some("out") => Ok(Direction::Out),
+        Some("in") => Ok(Direction::In),
         Some(other) => Err(unknown("direction", other, &["both", "out", "in"])),
     }
 }
 
-fn who(fields: &Fields<'_>, key: &'static str) -> Result<Who, String> {
+fn target_field(fields: &Fields<'_>, key: &'static str) -> Result<Target, String> {
     let text = fields.text(key)?;
-    one(&text.ok_or_else(|| format!("the key {key:?} must name the target broker"))?)
+    parse_target(&text.ok_or_else(|| format!("the key {key:?} must name the target broker"))?)
 }
 
 /// Parses a target: a broker number, or a role that is resolved at injection time.
-fn one(text: &str) -> Result<Who, String> {
+fn parse_target(text: &str) -> Result<Target, String> {
     if text == "controller" {
-        return Ok(Who::Controller);
+        return Ok(Target::Controller);
     }
     if let Ok(number) = text.parse() {
-        return Ok(Who::Node(number));
+        return Ok(Target::Node(number));
     }
     let known = ["leader", "old-leader", "follower", "controller"];
     let role = text.strip_suffix(')').and_then(|text| text.split_once('('));
     let Some((role, partition)) = role else {
         return Err(unknown("a broker", text, &known));
     };
-    let place = place(partition)?;
+    let place = parse_partition(partition)?;
     match role {
-        "leader" => Ok(Who::Leader(place)),
-        "old-leader" => Ok(Who::OldLeader(place)),
-        "follower" => Ok(Who::Follower(place)),
+        "leader" => Ok(Target::Leader(place)),
+        "old-leader" => Ok(Target::OldLeader(place)),
+        "follower" => Ok(Target::Follower(place)),
         other => Err(unknown("a broker", other, &known)),
     }
 }
 
-fn side(text: &str) -> Result<Side, String> {
+fn parse_peers(text: &str) -> Result<Peers, String> {
     match text {
-        "others" => Ok(Side::Others),
-        "clients" => Ok(Side::Clients),
-        "all" => Ok(Side::Everybody),
-        text => one(text).map(Side::One),
+        "others" => Ok(Peers::Others),
+        "clients" => Ok(Peers::Clients),
+        "all" => Ok(Peers::All),
+        text => parse_target(text).map(Peers::One),
     }
 }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use highwater_partition::Offsets;
 use highwater_types::Offset;
 
-use super::{PLACE, key};
+use super::{PARTITION, key};
 use crate::watch::{Cursor, read_batches};
 use crate::workload::Workload;
 
@@ -28,14 +28,14 @@ struct Record {
 impl Replica {
     /// Reads the replica on `node`. Returns `None` if that broker is down or does not host it.
     pub(super) fn read(workload: &Workload, node: u8) -> Option<Self> {
-        let machine = workload.world.node(node);
+        let machine = workload.cluster.node(node);
         let catalog = machine.broker()?.catalog();
         let partition = catalog.with_key(key(workload)?)?;
         let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
         let (synced, end) = partition.with_log(|log| (log.synced(), log.end().0));
-        let (disk, folder) = (machine.disk(), partition.name().to_string());
+        let (disk, dir) = (machine.disk(), partition.name().to_string());
         let (cursor, mut records) = (&mut Cursor::default(), Vec::new());
-        read_batches(&disk, &folder, &segments, cursor, end, |batch, stored| {
+        read_batches(&disk, &dir, &segments, cursor, end, |batch, stored| {
             let frames = stored.frames().map_while(Result::ok);
             records.extend(frames.map(|frame| Record {
                 offset: frame.offset,
@@ -46,7 +46,7 @@ impl Replica {
         Some(Self {
             offsets: partition.offsets(),
             synced,
-            is_in_sync: workload.world.is_in_sync(node, PLACE),
+            is_in_sync: workload.cluster.is_in_sync(node, PARTITION),
             records,
         })
     }

@@ -13,26 +13,26 @@ pub struct Applied {
     /// The broker's number.
     pub node: u8,
     /// The broker's incarnation.
-    pub start: u64,
+    pub incarnation: u64,
     /// The index of the last applied entry.
     pub index: u64,
 }
 
 /// Every observed metadata state by applied index, with the broker on which it was first seen.
 #[derive(Default)]
-pub struct Canon {
+pub struct MetadataHistory {
     states: BTreeMap<u64, (u8, Arc<MetadataState>)>,
     /// Each broker's applied index at the previous check.
     last: BTreeMap<u8, Applied>,
 }
 
-impl Canon {
+impl MetadataHistory {
     /// Compares the state of a broker with those seen before.
     ///
     /// # Errors
     /// Another broker had a different state at the same index, or this broker's applied index
     /// decreased without a restart.
-    pub fn look(
+    pub fn check(
         &mut self,
         now: Applied,
         state: impl FnOnce() -> Arc<MetadataState>,
@@ -41,8 +41,12 @@ impl Canon {
         if before == Some(now) {
             return Ok(());
         }
-        let Applied { node, start, index } = now;
-        if before.is_some_and(|before| before.start == start && before.index > index) {
+        let Applied {
+            node,
+            incarnation: start,
+            index,
+        } = now;
+        if before.is_some_and(|before| before.incarnation == start && before.index > index) {
             return Err(Failure::safety(
                 "metadata monotonicity: the applied index never decreases within an incarnation",
                 format!("{now:?} after {before:?}"),
@@ -91,24 +95,28 @@ mod tests {
 
     #[test]
     fn divergent_metadata_is_detected_on_a_lagging_broker() {
-        let at = |node, start, index| Applied { node, start, index };
-        let mut canon = Canon::default();
-        assert_eq!(canon.look(at(1, 1, 4), || state("a")), Ok(()));
-        assert_eq!(canon.look(at(1, 1, 5), || state("b")), Ok(()));
-        assert_eq!(canon.look(at(2, 1, 4), || state("a")), Ok(()));
-        assert!(canon.look(at(3, 1, 4), || state("b")).is_err());
+        let at = |node, start, index| Applied {
+            node,
+            incarnation: start,
+            index,
+        };
+        let mut canon = MetadataHistory::default();
+        assert_eq!(canon.check(at(1, 1, 4), || state("a")), Ok(()));
+        assert_eq!(canon.check(at(1, 1, 5), || state("b")), Ok(()));
+        assert_eq!(canon.check(at(2, 1, 4), || state("a")), Ok(()));
+        assert!(canon.check(at(3, 1, 4), || state("b")).is_err());
     }
 
     #[test]
     fn the_applied_index_may_decrease_only_across_incarnations() {
         let at = |start, index| Applied {
             node: 1,
-            start,
+            incarnation: start,
             index,
         };
-        let mut canon = Canon::default();
-        assert_eq!(canon.look(at(1, 5), || state("b")), Ok(()));
-        assert_eq!(canon.look(at(2, 4), || state("a")), Ok(()));
-        assert!(canon.look(at(2, 3), || state("0")).is_err());
+        let mut canon = MetadataHistory::default();
+        assert_eq!(canon.check(at(1, 5), || state("b")), Ok(()));
+        assert_eq!(canon.check(at(2, 4), || state("a")), Ok(()));
+        assert!(canon.check(at(2, 3), || state("0")).is_err());
     }
 }

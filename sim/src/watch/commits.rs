@@ -25,7 +25,7 @@ impl Commits {
     ///
     /// # Errors
     /// A committed batch differs from the one observed earlier at that offset.
-    pub fn look(&mut self, replica: &Replica<'_>) -> Result<Vec<Batch>, Failure> {
+    pub fn check(&mut self, replica: &Replica<'_>) -> Result<Vec<Batch>, Failure> {
         let (node, key) = (replica.node.number(), replica.key);
         let start = replica.node.disk().incarnation();
         let cursor = self.cursors.entry((node, key)).or_default();
@@ -34,17 +34,17 @@ impl Commits {
             *cursor = (start, Cursor::default());
         }
         let cursor = &mut cursor.1;
-        cursor.offset = cursor.offset.max(replica.stand.start);
-        if cursor.offset >= replica.stand.high_watermark {
+        cursor.offset = cursor.offset.max(replica.offsets.start);
+        if cursor.offset >= replica.offsets.high_watermark {
             return Ok(Vec::new());
         }
         let known = self.known.entry(key).or_default();
         let mut conflict = None;
         let segments: Vec<_> = replica.partition.with_log(|log| log.segments().collect());
-        let (disk, folder) = (replica.node.disk(), replica.partition.name().to_string());
-        let to = replica.stand.high_watermark;
+        let (disk, dir) = (replica.node.disk(), replica.partition.name().to_string());
+        let to = replica.offsets.high_watermark;
         let mut batches = Vec::new();
-        read_batches(&disk, &folder, &segments, cursor, to, |batch, _| {
+        read_batches(&disk, &dir, &segments, cursor, to, |batch, _| {
             batches.push(batch);
             // The first known batch that ends after this one starts must be the same batch.
             let other = known.range(batch.base + 1..).next();
@@ -61,7 +61,7 @@ impl Commits {
         };
         Err(Failure::safety(
             "log matching: a committed offset has the same epoch and content on every replica",
-            format!("{folder}: broker {node} has {batch:?}, broker {whose} had {other:?}"),
+            format!("{dir}: broker {node} has {batch:?}, broker {whose} had {other:?}"),
         ))
     }
 

@@ -14,7 +14,7 @@ use crate::world::id_of;
 /// The leader does not wait for a member of the ISR.
 pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure> {
     let (topic, partition) = replica.key;
-    let Some(led) = &replica.led else {
+    let Some(led) = &replica.leader else {
         return Ok(());
     };
     let topic = truth.topic_by_id(topic);
@@ -25,7 +25,7 @@ pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure
         |state: &&PartitionState| state.leader == Some(me) && state.leader_epoch == replica.epoch;
     let state = state.filter(is_current);
     let Some((state, member)) =
-        state.and_then(|state| Some((state, left_out(&state.in_sync, &led.counts)?)))
+        state.and_then(|state| Some((state, left_out(&state.in_sync, &led.maximal_isr)?)))
     else {
         return Ok(());
     };

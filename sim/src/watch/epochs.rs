@@ -20,7 +20,7 @@ pub struct Epochs {
     /// By replica: the broker's incarnation and the leader epoch that it knew.
     known: BTreeMap<(u8, Key), (u64, LeaderEpoch)>,
     /// By partition: its leader epoch and its partition epoch in metadata.
-    said: BTreeMap<Key, (LeaderEpoch, u32)>,
+    in_metadata: BTreeMap<Key, (LeaderEpoch, u32)>,
     /// By replica: the last committed batch.
     written: BTreeMap<(u8, Key), Batch>,
 }
@@ -30,7 +30,7 @@ impl Epochs {
     ///
     /// # Errors
     /// The replica knew a newer epoch before, and its broker did not restart since.
-    pub fn look(&mut self, replica: &Replica<'_>) -> Result<(), Failure> {
+    pub fn check_replica(&mut self, replica: &Replica<'_>) -> Result<(), Failure> {
         let (node, start) = (replica.node.number(), replica.node.disk().incarnation());
         let (key, now) = (replica.key, replica.epoch);
         match self.known.insert((node, key), (start, now)) {
@@ -46,7 +46,11 @@ impl Epochs {
     ///
     /// # Errors
     /// A batch has an older epoch than its predecessor, or does not match the log's epoch cache.
-    pub fn wrote(&mut self, replica: &Replica<'_>, batches: &[Batch]) -> Result<(), Failure> {
+    pub fn check_batches(
+        &mut self,
+        replica: &Replica<'_>,
+        batches: &[Batch],
+    ) -> Result<(), Failure> {
         for batch in batches {
             // Look up the last offset: the first records may be deleted, and the epoch cache begins
             // at the log start offset.
@@ -67,11 +71,11 @@ impl Epochs {
     ///
     /// # Errors
     /// A leader epoch or partition epoch decreased.
-    pub fn said(&mut self, truth: &MetadataState) -> Result<(), Failure> {
+    pub fn check_metadata(&mut self, truth: &MetadataState) -> Result<(), Failure> {
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let now = (state.leader_epoch, state.partition_epoch);
-                let before = self.said.insert((topic.id, partition), now);
+                let before = self.in_metadata.insert((topic.id, partition), now);
                 if before.is_some_and(|before| now.0 < before.0 || now.1 < before.1) {
                     return Err(Failure::safety(
                         "epoch monotonicity: the epochs in the metadata never decrease",
@@ -157,9 +161,15 @@ mod tests {
             truth
         };
         let mut epochs = Epochs::default();
-        assert_eq!(epochs.said(&said(1, 4)), Ok(()));
-        assert_eq!(epochs.said(&said(2, 5)), Ok(()));
-        assert!(epochs.said(&said(1, 6)).is_err(), "lower leader epoch");
-        assert!(epochs.said(&said(1, 5)).is_err(), "lower partition epoch");
+        assert_eq!(epochs.check_metadata(&said(1, 4)), Ok(()));
+        assert_eq!(epochs.check_metadata(&said(2, 5)), Ok(()));
+        assert!(
+            epochs.check_metadata(&said(1, 6)).is_err(),
+            "lower leader epoch"
+        );
+        assert!(
+            epochs.check_metadata(&said(1, 5)).is_err(),
+            "lower partition epoch"
+        );
     }
 }

@@ -8,13 +8,13 @@ use highwater_types::{BrokerId, TopicId};
 
 use super::Replica;
 use super::commits::Commits;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 use crate::plan::Durability;
 use crate::workload::Workload;
 
 /// The progress of one replica.
 #[derive(Clone, Copy)]
-struct Reached {
+struct ReplicaProgress {
     incarnation: u64,
     end: u64,
     synced: u64,
@@ -25,35 +25,35 @@ struct Reached {
     /// Whether the replica considers itself the leader.
     leads: bool,
     /// The round in which the replica was last observed. A broker that is down is not observed.
-    look: u64,
+    round: u64,
 }
 
 /// The progress of every replica.
 #[derive(Default)]
 pub struct InSync {
-    reached: BTreeMap<(u8, TopicId, u32), Reached>,
-    look: u64,
+    progress: BTreeMap<(u8, TopicId, u32), ReplicaProgress>,
+    round: u64,
 }
 
 impl InSync {
     /// Records the progress of `replica`.
-    pub fn look(&mut self, replica: &Replica<'_>) {
+    pub fn observe(&mut self, replica: &Replica<'_>) {
         let (topic, partition) = replica.key;
         let incarnation = replica.node.disk().incarnation();
         let place = (replica.node.number(), topic, partition);
-        let before = self.reached.get(&place);
+        let before = self.progress.get(&place);
         let was_proven =
             before.is_some_and(|before| before.is_proven && before.incarnation == incarnation);
-        let now = Reached {
+        let now = ReplicaProgress {
             incarnation,
-            end: replica.stand.end,
+            end: replica.offsets.end,
             synced: replica.synced,
-            is_proven: replica.is_online && (was_proven || replica.synced == replica.stand.end),
+            is_proven: replica.is_online && (was_proven || replica.synced == replica.offsets.end),
             is_online: replica.is_online,
-            leads: replica.led.is_some(),
-            look: self.look,
+            leads: replica.leader.is_some(),
+            round: self.round,
         };
-        self.reached.insert(place, now);
+        self.progress.insert(place, now);
     }
 
     /// Compares all replicas with the newest metadata.
@@ -66,13 +66,13 @@ impl InSync {
         truth: &MetadataState,
         commits: &Commits,
     ) -> Result<(), Failure> {
-        let look = self.look;
-        self.look += 1;
-        workload.wait_for_the_ailing();
+        let look = self.round;
+        self.round += 1;
+        workload.extend_sync_failure_windows();
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
-                let place = Place::named(&topic.name, partition);
-                let is_lossy = |place: Place| !super::is_judged(workload, place);
+                let place = TopicPartition::named(&topic.name, partition);
+                let is_lossy = |place: TopicPartition| !super::must_be_durable(workload, place);
                 if place.is_some_and(is_lossy) {
                     continue;
                 }
@@ -81,14 +81,15 @@ impl InSync {
                 let committed = commits.end((topic.id, partition));
                 for member in state.in_sync.iter().chain(&state.eligible) {
                     let known = truth.broker(*member).map(|known| known.incarnation);
-                    let reached = self.reached.get(&(member.0 as u8, topic.id, partition));
-                    let is_current =
-                        |one: &&Reached| Some(one.incarnation) == known && one.look == look;
+                    let reached = self.progress.get(&(member.0 as u8, topic.id, partition));
+                    let is_current = |one: &&ReplicaProgress| {
+                        Some(one.incarnation) == known && one.round == look
+                    };
                     let Some(reached) = reached.filter(is_current) else {
                         continue;
                     };
                     let has_resigned = state.leader == Some(*member) && !reached.leads;
-                    if from_memory && (has_resigned || workload.is_ailing(member.0 as u8)) {
+                    if from_memory && (has_resigned || workload.has_failing_syncs(member.0 as u8)) {
                         // The replica reports its data loss as soon as there is a controller. Until
                         // then it counts as one of the tolerated failures.
                         continue;
@@ -96,7 +97,7 @@ impl InSync {
                     let lacks_sync =
                         !from_memory && reached.is_proven && reached.synced < committed;
                     if reached.is_online && (reached.end < committed || lacks_sync) {
-                        let Reached { end, synced, .. } = *reached;
+                        let ReplicaProgress { end, synced, .. } = *reached;
                         let BrokerId(member) = *member;
                         return Err(Failure::safety(
                             "ISR completeness: ISR and ELR members hold all committed records",

@@ -10,7 +10,7 @@ use crate::history::Failure;
 use crate::workload::Workload;
 
 /// The observed leader of one epoch.
-struct Leadership {
+struct EpochLeader {
     node: u8,
     /// The broker's incarnation. A restarted broker must never lead in the same epoch.
     incarnation: u64,
@@ -19,31 +19,31 @@ struct Leadership {
 
 /// The leader of every observed epoch, by topic, partition and epoch.
 #[derive(Default)]
-pub struct Leaders(BTreeMap<(TopicId, u32, u32), Leadership>);
+pub struct Leaders(BTreeMap<(TopicId, u32, u32), EpochLeader>);
 
 impl Leaders {
     /// Checks `replica` if it is the leader.
     ///
     /// # Errors
     /// One of the invariants in the module documentation is violated.
-    pub fn look(&mut self, workload: &Workload, replica: &Replica<'_>) -> Result<(), Failure> {
-        let Some(led) = &replica.led else {
+    pub fn check(&mut self, workload: &Workload, replica: &Replica<'_>) -> Result<(), Failure> {
+        let Some(led) = &replica.leader else {
             return Ok(());
         };
-        let high_watermark = replica.stand.high_watermark;
+        let high_watermark = replica.offsets.high_watermark;
         let (node, incarnation) = (replica.node.number(), replica.node.disk().incarnation());
-        if let Some(place) = replica.place {
-            workload.world.saw_leader(place, node);
+        if let Some(place) = replica.topic_partition {
+            workload.cluster.record_leader(place, node);
             let mut history = workload.history.borrow_mut();
-            history.leads_from(place, replica.epoch.0, led.began_at as i64);
-            history.confirms(place, replica.epoch.0, high_watermark as i64);
+            history.record_epoch_start(place, replica.epoch.0, led.epoch_start as i64);
+            history.record_committed(place, replica.epoch.0, high_watermark as i64);
         }
         let (topic, partition) = replica.key;
         let (name, epoch) = (replica.partition.name(), replica.epoch);
         let known = self
             .0
             .entry((topic, partition, epoch.0))
-            .or_insert(Leadership {
+            .or_insert(EpochLeader {
                 node,
                 incarnation,
                 high_watermark: 0,

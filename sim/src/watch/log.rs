@@ -41,7 +41,7 @@ pub struct Batch {
 /// an unreadable batch; the next call resumes there.
 pub fn read_batches(
     disk: &SimDisk,
-    folder: &str,
+    dir: &str,
     segments: &[SegmentInfo],
     cursor: &mut Cursor,
     to: u64,
@@ -60,7 +60,7 @@ pub fn read_batches(
             (cursor.segment, cursor.position) = (Some(segment.no.0), SegmentHeader::LEN as u64);
         }
         let before = cursor.offset;
-        let path = format!("{folder}/{}.msg", segment.no);
+        let path = format!("{dir}/{}.msg", segment.no);
         // A file may be longer than its segment if the log was truncated.
         let to = to.min(segment.end.0);
         disk.peek(&path, |bytes| read_segment(bytes, cursor, to, &mut take));

@@ -5,7 +5,7 @@ use crate::history::Failure;
 
 /// A snapshot of a replica's offsets. The fields must be in non-decreasing order.
 #[derive(Clone, Copy, Debug)]
-pub struct Stand {
+pub struct OffsetSnapshot {
     /// The log start offset according to the log.
     pub log_start: u64,
     /// The first offset that is served.
@@ -18,8 +18,8 @@ pub struct Stand {
     pub end: u64,
 }
 
-impl Stand {
-    fn rises(self) -> bool {
+impl OffsetSnapshot {
+    fn is_ordered(self) -> bool {
         let Self {
             log_start,
             start,
@@ -36,13 +36,13 @@ impl Stand {
 /// # Errors
 /// The replica's offsets are out of order.
 pub fn check(replica: &Replica<'_>) -> Result<(), Failure> {
-    if replica.stand.rises() {
+    if replica.offsets.is_ordered() {
         return Ok(());
     }
     let (name, node) = (replica.partition.name(), replica.node.number());
     Err(Failure::safety(
         "offset ordering: log start offset <= high watermark <= log end offset",
-        format!("{name} on broker {node}: {:?}", replica.stand),
+        format!("{name} on broker {node}: {:?}", replica.offsets),
     ))
 }
 
@@ -52,26 +52,26 @@ mod tests {
 
     #[test]
     fn watermarks_outside_the_log_are_detected() {
-        let stand = Stand {
+        let stand = OffsetSnapshot {
             log_start: 3,
             start: 3,
             last_stable: 7,
             high_watermark: 7,
             end: 9,
         };
-        assert!(stand.rises());
-        let past_the_end = Stand { end: 6, ..stand };
-        let before_the_start = Stand {
+        assert!(stand.is_ordered());
+        let past_the_end = OffsetSnapshot { end: 6, ..stand };
+        let before_the_start = OffsetSnapshot {
             last_stable: 2,
             high_watermark: 2,
             ..stand
         };
-        let start_was_not_followed = Stand {
+        let start_was_not_followed = OffsetSnapshot {
             log_start: 4,
             ..stand
         };
         for broken in [past_the_end, before_the_start, start_was_not_followed] {
-            assert!(!broken.rises(), "{broken:?}");
+            assert!(!broken.is_ordered(), "{broken:?}");
         }
     }
 }

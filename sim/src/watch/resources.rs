@@ -30,11 +30,11 @@ impl Limits {
     /// Computes the limits for the clients and topics of `plan`.
     pub fn of(plan: &Plan) -> Self {
         let clients = plan.producers.len() + usize::from(plan.consumers + plan.members) + 10;
-        let partitions = plan.places().count() + 20;
+        let partitions = plan.partitions().count() + 20;
         // A delayed produce stays at its partition even after the producer has closed the
         // connection.
         let windows = plan.producers.iter().map(|one| one.window);
-        let batches = windows.sum::<usize>() * plan.places().count();
+        let batches = windows.sum::<usize>() * plan.partitions().count();
         Self {
             usage: Usage {
                 connections: 8 * clients,

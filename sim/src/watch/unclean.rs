@@ -12,22 +12,22 @@ use crate::workload::Workload;
 ///
 /// # Errors
 /// Neither the topic's settings nor a fault justifies an unclean election.
-pub fn look(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
-    for place in workload.places() {
+pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
+    for place in workload.partitions() {
         let topic = truth.topic(&place.topic_name());
         let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
         let Some(state) = state.filter(|state| state.unclean > LeaderEpoch(0)) else {
             continue;
         };
         let is_allowed = workload.plan.topics[usize::from(place.topic)].unclean
-            || workload.history.borrow().doubted.contains(&place);
+            || workload.history.borrow().unverifiable.contains(&place);
         if !is_allowed && !workload.may_lose(place) {
             return Err(Failure::safety(
                 "no unclean election: a leader has all committed records unless the topic opts out",
                 format!("{place}: {state:?}"),
             ));
         }
-        workload.history.borrow_mut().declared.insert(place);
+        workload.history.borrow_mut().declared_unclean.insert(place);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicNa
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
@@ -27,7 +27,7 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 /// A liveness failure if they are not created within 30 seconds.
 pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(), Failure> {
     let began = exec::now();
-    let mut route = Route::new(workload, "admin");
+    let mut route = Router::new(workload, "admin");
     for (number, plan) in workload.plan.topics.iter().enumerate() {
         let name = format!("t{number}");
         let durability = match plan.durability {
@@ -51,8 +51,8 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
             let told = create(&mut route, &name, shape, &configs).await;
             match told {
                 Ok(0 | TOPIC_ALREADY_EXISTS) => break,
-                Ok(code) => workload.tell("admin", format!("cannot create {name}: {code}")),
-                Err(ref error) => workload.note("admin", error),
+                Ok(code) => workload.log("admin", format!("cannot create {name}: {code}")),
+                Err(ref error) => workload.log_error("admin", error),
             }
             if exec::now() - began > Duration::from_secs(30) {
                 let what = format!("{name}, last response {told:?}");
@@ -70,7 +70,7 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
 /// Creates and deletes topics until the faults are over.
 pub(super) async fn churn(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "churn");
-    let mut route = Route::new(&workload, "churn");
+    let mut route = Router::new(&workload, "churn");
     while workload.phase.get() == Phase::Faults {
         let name = format!("c{}", rng.next_u64() % 3);
         let change = match rng.next_u64() % 2 {
@@ -78,7 +78,7 @@ pub(super) async fn churn(workload: Rc<Workload>) {
             _ => TopicChange::Delete,
         };
         if let Err(error) = apply(&workload, &mut route, &name, change).await {
-            workload.note("admin", &error);
+            workload.log_error("admin", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }
         exec::sleep(Duration::from_millis(rng.next_u64() % 500)).await;
@@ -87,7 +87,7 @@ pub(super) async fn churn(workload: Rc<Workload>) {
 
 async fn apply(
     workload: &Workload,
-    route: &mut Route,
+    route: &mut Router,
     name: &str,
     change: TopicChange,
 ) -> Result<(), ClientError> {
@@ -105,7 +105,7 @@ async fn apply(
         }
         TopicChange::Delete => (delete(route, name).await?, UNKNOWN_TOPIC_OR_PARTITION),
     };
-    workload.tell("admin", format!("{change:?} {name}, error {code}"));
+    workload.log("admin", format!("{change:?} {name}, error {code}"));
     if code == 0 || code == already {
         let mut history = workload.history.borrow_mut();
         let all = history.topics.get_mut(name).expect("inserted above");
@@ -122,7 +122,7 @@ async fn apply(
 
 /// Creates a topic; returns the error code.
 pub(super) async fn create(
-    route: &mut Route,
+    route: &mut Router,
     name: &str,
     (partitions, replicas): (i32, i16),
     configs: &[(&'static str, String)],
@@ -140,19 +140,19 @@ pub(super) async fn create(
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(5_000);
-    let response = route.ask(6, &request).await?;
+    let response = route.call_any(6, &request).await?;
     let topic = response.topics.first();
     let left_out = || ClientError::Malformed("CreateTopics response omits the topic".to_owned());
     topic.map(|topic| topic.error_code).ok_or_else(left_out)
 }
 
 /// Deletes a topic; returns the error code.
-pub(super) async fn delete(route: &mut Route, name: &str) -> Result<i16, ClientError> {
+pub(super) async fn delete(route: &mut Router, name: &str) -> Result<i16, ClientError> {
     let name = TopicName(StrBytes::from_string(name.to_owned()));
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![name])
         .with_timeout_ms(5_000);
-    let response = route.ask(5, &request).await?;
+    let response = route.call_any(5, &request).await?;
     let topic = response.responses.first();
     let left_out = || ClientError::Malformed("DeleteTopics response omits the topic".to_owned());
     topic.map(|topic| topic.error_code).ok_or_else(left_out)

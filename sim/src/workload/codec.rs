@@ -17,7 +17,7 @@ pub(crate) const CODECS: [Compression; 5] = [
 ///
 /// # Errors
 /// The codec's error.
-pub(crate) fn pack(raw: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
+pub(crate) fn compress(raw: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
     match codec {
         Compression::None => Ok(raw.to_vec()),
         Compression::Gzip => {
@@ -41,7 +41,7 @@ pub(crate) fn pack(raw: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
 ///
 /// # Errors
 /// The codec's error.
-pub(crate) fn unpack(packed: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
+pub(crate) fn decompress(packed: &[u8], codec: Compression) -> Result<Vec<u8>, Error> {
     let mut raw = Vec::new();
     match codec {
         Compression::None => raw.extend_from_slice(packed),

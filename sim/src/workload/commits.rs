@@ -12,11 +12,11 @@ use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest,
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, Place};
+use crate::history::{Failure, Outcome, TopicPartition};
 use crate::mutant::Mutant;
 
 /// The group's name.
@@ -25,14 +25,14 @@ pub(super) const GROUP: &str = "simple";
 /// Commits increasing offsets until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "commits");
-    let places = workload.places();
-    let mut route = Route::new(&workload, "commits");
+    let places = workload.partitions();
+    let mut route = Router::new(&workload, "commits");
     let mut next = 0;
     while workload.phase.get() == Phase::Faults {
         let place = places[(rng.next_u64() % places.len() as u64) as usize];
         next += 1;
         if let Err(error) = commit(&workload, &mut route, place, next).await {
-            workload.note("commits", &error);
+            workload.log_error("commits", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }
         exec::sleep(Duration::from_millis(rng.next_u64() % 200)).await;
@@ -41,8 +41,8 @@ pub(super) async fn run(workload: Rc<Workload>) {
 
 async fn commit(
     workload: &Workload,
-    route: &mut Route,
-    place: Place,
+    route: &mut Router,
+    place: TopicPartition,
     offset: i64,
 ) -> Result<(), ClientError> {
     let key = (GROUP.to_owned(), place);
@@ -58,7 +58,7 @@ async fn commit(
         history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
         return Ok(());
     }
-    let response = route.ask_coordinator(GROUP, 8, &request).await?;
+    let response = route.call_coordinator(GROUP, 8, &request).await?;
     let code = response
         .topics
         .first()
@@ -68,8 +68,8 @@ async fn commit(
             "OffsetCommit response omits the partition".to_owned(),
         ));
     };
-    workload.tell("commits", format!("{place} := {offset}, error {code}"));
-    route.coordinator_refused(GROUP, code);
+    workload.log("commits", format!("{place} := {offset}, error {code}"));
+    route.on_coordinator_error(GROUP, code);
     if code == 0 {
         let mut history = workload.history.borrow_mut();
         history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
@@ -86,7 +86,7 @@ async fn commit(
 /// Builds an OffsetCommit request without a member id or generation.
 pub(super) fn commit_request(
     group: &'static str,
-    place: Place,
+    place: TopicPartition,
     offset: i64,
 ) -> OffsetCommitRequest {
     let part = OffsetCommitRequestPartition::default()
@@ -110,9 +110,9 @@ pub(super) fn commit_request(
 /// # Errors
 /// See [`ClientError`].
 pub(super) async fn committed(
-    route: &mut Route,
+    route: &mut Router,
     group: &'static str,
-    place: Place,
+    place: TopicPartition,
 ) -> Result<Option<i64>, ClientError> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(TopicName(StrBytes::from_string(place.topic_name())))
@@ -120,16 +120,16 @@ pub(super) async fn committed(
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str(group)))
         .with_topics(Some(vec![topic]));
-    let response = route.ask_coordinator(group, 6, &request).await?;
+    let response = route.call_coordinator(group, 6, &request).await?;
     let part = response
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
     let code = part.map_or(0, |part| part.error_code);
     let code = code.max(response.error_code);
-    route.coordinator_refused(group, code);
+    route.on_coordinator_error(group, code);
     if code != 0 {
-        route.tell(format!("OffsetFetch of {group} for {place}: error {code}"));
+        route.log(format!("OffsetFetch of {group} for {place}: error {code}"));
     }
     match part {
         Some(part) if response.error_code == 0 && part.error_code == 0 => {

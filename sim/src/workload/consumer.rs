@@ -14,22 +14,22 @@ use rand_chacha::rand_core::RngCore;
 use super::delete_records::{acknowledged_end, log_start};
 use super::fence;
 use super::records::decode;
-use super::route::{Leader, Route};
+use super::route::{Leader, Router};
 use super::session::FetchSession;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 
 /// How long a consumer uses a preferred read replica before it returns to the leader.
-const NEAR_LIMIT: Duration = Duration::from_secs(3);
+const READ_REPLICA_TTL: Duration = Duration::from_secs(3);
 
 /// A consumer's position in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     next: i64,
     /// The preferred read replica, and when the leader returned it (KIP-392).
-    near: Option<(u8, Duration)>,
+    read_replica: Option<(u8, Duration)>,
     /// The broker that the last fetch was sent to.
     source: u8,
     /// The leader epoch in which the fields below were observed. A new leader may report lower
@@ -42,8 +42,8 @@ struct Cursor {
 
 /// One partition of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
-    pub place: Place,
+pub(super) struct FetchPosition {
+    pub topic_partition: TopicPartition,
     pub offset: i64,
     /// The current leader epoch to send; -1 for none.
     pub epoch: i32,
@@ -52,15 +52,15 @@ pub(super) struct Asked {
 /// One consumer.
 pub(super) struct Consumer {
     workload: Rc<Workload>,
-    route: Route,
+    route: Router,
     name: String,
     rng: ChaCha8Rng,
-    cursors: BTreeMap<Place, Cursor>,
+    cursors: BTreeMap<TopicPartition, Cursor>,
     bytes_max: i32,
     /// The fetch session with each broker; `None` if the consumer does not use sessions.
     sessions: Option<BTreeMap<u8, FetchSession>>,
     /// Partitions whose leader returned OFFSET_OUT_OF_RANGE.
-    out_of_range: Vec<Place>,
+    out_of_range: Vec<TopicPartition>,
     /// The consumer's rack. Each broker is in a rack of its own.
     rack: Option<String>,
 }
@@ -70,7 +70,7 @@ impl Consumer {
         let name = format!("cons{number}");
         let mut rng = stream(workload.plan.seed, &name);
         let cursors = workload
-            .places()
+            .partitions()
             .into_iter()
             .map(|place| (place, Cursor::default()))
             .collect();
@@ -80,7 +80,7 @@ impl Consumer {
         let rack = 1 + rack % u64::from(workload.plan.brokers);
         let rack = workload.plan.racks.then(|| format!("rack{rack}"));
         Self {
-            route: Route::new(&workload, &name),
+            route: Router::new(&workload, &name),
             workload,
             name,
             rng,
@@ -116,7 +116,7 @@ impl Consumer {
     }
 
     /// Whether all acknowledged records of `place` were read, or may legitimately be lost.
-    fn has_read(&self, place: Place) -> bool {
+    fn has_read(&self, place: TopicPartition) -> bool {
         self.workload.may_lose(place)
             || self.cursors[&place].next >= acknowledged_end(&self.workload, place)
     }
@@ -125,11 +125,11 @@ impl Consumer {
     /// no error.
     async fn round(&mut self) -> bool {
         let version = self.workload.plan.fetch_version;
-        let (mut asked, mut went_well) = self.wanted().await;
+        let (mut asked, mut went_well) = self.plan_fetches().await;
         // Send all requests before awaiting the first response.
         let mut open = Vec::new();
         while let Some((broker, parts)) = asked.pop_first() {
-            let wait_ms = if self.workload.world.is_lone() {
+            let wait_ms = if self.workload.cluster.is_single_node() {
                 300
             } else {
                 100
@@ -143,10 +143,10 @@ impl Consumer {
             };
             let request =
                 request.with_rack_id(StrBytes::from_string(self.rack.clone().unwrap_or_default()));
-            let over = fence::over(&self.workload, broker, &parts);
+            let over = fence::stale_partitions(&self.workload, broker, &parts);
             match self.route.send(broker, version, &request).await {
                 Ok(correlation) => open.push((broker, correlation, parts, over)),
-                Err(error) => went_well = self.lost(broker, &error),
+                Err(error) => went_well = self.on_disconnect(broker, &error),
             }
         }
         for (broker, correlation, parts, over) in open {
@@ -156,23 +156,23 @@ impl Consumer {
             let taken = match answer.await {
                 Ok(response) => {
                     fence::check(&self.workload, broker, &over, &response);
-                    self.take(broker, &parts, &response).await
+                    self.handle_response(broker, &parts, &response).await
                 }
                 Err(error) => Err(error),
             };
             match taken {
                 Ok(good) => went_well &= good,
-                Err(error) => went_well = self.lost(broker, &error),
+                Err(error) => went_well = self.on_disconnect(broker, &error),
             }
         }
-        went_well &= self.begin_anew().await;
+        went_well &= self.reset_offsets().await;
         went_well
     }
 
     /// Returns the partitions to fetch, by broker, and whether every partition has a known leader.
-    async fn wanted(&mut self) -> (BTreeMap<u8, Vec<Asked>>, bool) {
-        let (mut asked, mut went_well) = (BTreeMap::<u8, Vec<Asked>>::new(), true);
-        let places: Vec<Place> = self.cursors.keys().copied().collect();
+    async fn plan_fetches(&mut self) -> (BTreeMap<u8, Vec<FetchPosition>>, bool) {
+        let (mut asked, mut went_well) = (BTreeMap::<u8, Vec<FetchPosition>>::new(), true);
+        let places: Vec<TopicPartition> = self.cursors.keys().copied().collect();
         for place in places {
             let left_out = !chance(&mut self.rng, 800);
             let left_out = match self.workload.phase.get() {
@@ -191,23 +191,23 @@ impl Consumer {
                         .get_mut(&place)
                         .expect("every partition has a cursor");
                     let is_faulty = matches!(self.workload.phase.get(), Phase::Faults);
-                    let stays = |at: Duration| is_faulty && exec::now() < at + NEAR_LIMIT;
-                    cursor.near = cursor.near.filter(|(_, at)| stays(*at));
-                    let broker = cursor.near.map_or(broker, |(near, _)| near);
+                    let stays = |at: Duration| is_faulty && exec::now() < at + READ_REPLICA_TTL;
+                    cursor.read_replica = cursor.read_replica.filter(|(_, at)| stays(*at));
+                    let broker = cursor.read_replica.map_or(broker, |(near, _)| near);
                     if (cursor.epoch, cursor.source) != (epoch, broker) {
                         (cursor.epoch, cursor.source) = (epoch, broker);
                         cursor.high_watermark = 0;
                         cursor.log_start = (0, exec::now());
                     }
                     let offset = cursor.next;
-                    asked.entry(broker).or_default().push(Asked {
-                        place,
+                    asked.entry(broker).or_default().push(FetchPosition {
+                        topic_partition: place,
                         offset,
                         epoch,
                     });
                 }
                 Err(error) => {
-                    self.workload.note(&self.name, &error);
+                    self.workload.log_error(&self.name, &error);
                     went_well = false;
                 }
             }
@@ -216,33 +216,33 @@ impl Consumer {
     }
 
     /// Handles a lost connection to `broker`. Always returns false, the result of the round.
-    fn lost(&mut self, broker: u8, error: &ClientError) -> bool {
-        self.workload.note(&self.name, error);
+    fn on_disconnect(&mut self, broker: u8, error: &ClientError) -> bool {
+        self.workload.log_error(&self.name, error);
         if let Some(sessions) = &mut self.sessions {
             sessions.remove(&broker);
         }
         for cursor in self.cursors.values_mut() {
-            cursor.near = cursor.near.filter(|(near, _)| *near != broker);
+            cursor.read_replica = cursor.read_replica.filter(|(near, _)| *near != broker);
         }
         false
     }
 
     /// Handles a Fetch response. Returns whether no partition had an error.
-    async fn take(
+    async fn handle_response(
         &mut self,
         broker: u8,
-        asked: &[Asked],
+        asked: &[FetchPosition],
         response: &FetchResponse,
     ) -> Result<bool, ClientError> {
         if let Some(session) = self.sessions.as_mut().and_then(|all| all.get_mut(&broker)) {
             match response.error_code {
-                0 => session.answered(response.session_id),
+                0 => session.on_response(response.session_id),
                 code => {
                     // FETCH_SESSION_ID_NOT_FOUND or INVALID_FETCH_SESSION_EPOCH: start a new
                     // session.
                     session.reset();
                     let what = format!("fetch session rejected: error {code}");
-                    self.workload.tell(&self.name, what.clone());
+                    self.workload.log(&self.name, what.clone());
                     if ![70, 71].contains(&code) && !is_retriable(code) {
                         let property = "error codes: Fetch returns only expected errors";
                         self.workload.fail(Failure::safety(property, what));
@@ -254,7 +254,7 @@ impl Consumer {
         let mut went_well = true;
         for topic in &response.responses {
             for part in &topic.partitions {
-                let place = asked.iter().map(|part| part.place).find(|place| {
+                let place = asked.iter().map(|part| part.topic_partition).find(|place| {
                     topic.topic.as_str() == place.topic_name()
                         && part.partition_index == place.partition
                 });
@@ -271,17 +271,17 @@ impl Consumer {
                     .expect("every partition has a cursor");
                 if part.error_code == 1 {
                     // OFFSET_OUT_OF_RANGE is authoritative only if it comes from the leader.
-                    if cursor.near.take().is_none() {
+                    if cursor.read_replica.take().is_none() {
                         self.out_of_range.push(place);
                     }
                     continue;
                 }
                 if let Ok(near) = u8::try_from(part.preferred_read_replica.0) {
                     self.workload.marks.add("workload.preferred-replica");
-                    cursor.near = Some((near, exec::now()));
+                    cursor.read_replica = Some((near, exec::now()));
                 }
                 if part.error_code != 0 {
-                    self.refused(place, part.error_code);
+                    self.on_partition_error(place, part.error_code);
                     went_well = false;
                     continue;
                 }
@@ -291,12 +291,12 @@ impl Consumer {
                         "broker {broker}: {place} high watermark fell to {}",
                         part.high_watermark
                     );
-                    self.workload.tell(&self.name, what);
+                    self.workload.log(&self.name, what);
                 }
-                self.got(place, part.high_watermark, records)?;
+                self.handle_records(place, part.high_watermark, records)?;
                 // Versions before 5 have no log start offset.
                 if part.log_start_offset >= 0 {
-                    self.starts_at(place, part.log_start_offset);
+                    self.check_log_start(place, part.log_start_offset);
                 }
             }
         }
@@ -306,14 +306,14 @@ impl Consumer {
     /// Resets out-of-range positions to the log start offset. Must run after all Fetch responses
     /// were received, because it may use a connection on which one is pending. Returns whether
     /// there was no error.
-    async fn begin_anew(&mut self) -> bool {
+    async fn reset_offsets(&mut self) -> bool {
         let mut went_well = true;
         for place in std::mem::take(&mut self.out_of_range) {
             match log_start(&mut self.route, place).await {
                 Ok(Some(start)) => self.on_out_of_range(place, start),
                 Ok(None) => went_well = false,
                 Err(error) => {
-                    self.workload.note(&self.name, &error);
+                    self.workload.log_error(&self.name, &error);
                     went_well = false;
                 }
             }
@@ -321,15 +321,15 @@ impl Consumer {
         went_well
     }
 
-    fn refused(&mut self, place: Place, code: i16) {
-        self.route.refused(place, code);
+    fn on_partition_error(&mut self, place: TopicPartition, code: i16) {
+        self.route.on_partition_error(place, code);
         let cursor = self
             .cursors
             .get_mut(&place)
             .expect("every partition has a cursor");
-        cursor.near = None;
+        cursor.read_replica = None;
         let cursor = *cursor;
-        self.workload.tell(
+        self.workload.log(
             &self.name,
             format!("fetch of {place} at {} rejected: error {code}", cursor.next),
         );
@@ -345,14 +345,14 @@ impl Consumer {
     }
 
     /// Handles OFFSET_OUT_OF_RANGE, given the leader's log start offset `start`.
-    fn on_out_of_range(&mut self, place: Place, start: i64) {
+    fn on_out_of_range(&mut self, place: TopicPartition, start: i64) {
         let name = &self.name;
         let cursor = self
             .cursors
             .get_mut(&place)
             .expect("every partition has a cursor");
         let what = format!("{name}, {place}: offset {}, log start {start}", cursor.next);
-        self.workload.tell(name, format!("out of range: {what}"));
+        self.workload.log(name, format!("out of range: {what}"));
         self.workload.marks.add("workload.consumer-out-of-range");
         if !self.workload.is_durable(place) {
             // A fault may have lost records that this consumer has read: restart from the log
@@ -365,7 +365,7 @@ impl Consumer {
         let expires = topic.retention_ms.is_some() || topic.retention_bytes.is_some();
         // Records that no DeleteRecords request covers must still exist.
         let may_start = expires || start <= self.workload.history.borrow().start_max(place);
-        if !self.workload.shortens(place) || start <= cursor.next || !may_start {
+        if !self.workload.may_advance_log_start(place) || start <= cursor.next || !may_start {
             let property = "readability: a committed offset stays readable until it is deleted";
             self.workload.fail(Failure::safety(property, what));
         }
@@ -373,7 +373,7 @@ impl Consumer {
     }
 
     /// Checks the log start offset of a Fetch response.
-    fn starts_at(&mut self, place: Place, start: i64) {
+    fn check_log_start(&mut self, place: TopicPartition, start: i64) {
         let cursor = self
             .cursors
             .get_mut(&place)
@@ -390,9 +390,9 @@ impl Consumer {
         }
     }
 
-    fn got(
+    fn handle_records(
         &mut self,
-        place: Place,
+        place: TopicPartition,
         high_watermark: i64,
         records: bytes::Bytes,
     ) -> Result<(), ClientError> {
@@ -404,9 +404,10 @@ impl Consumer {
         let name = &self.name;
         // Before version 9 a Fetch has no leader epoch, so a newer leader may respond, whose high
         // watermark is lower at first.
-        let is_fenced = self.workload.world.is_lone() || self.workload.plan.fetch_version >= 9;
+        let is_fenced =
+            self.workload.cluster.is_single_node() || self.workload.plan.fetch_version >= 9;
         // A restarted follower also has a lower high watermark until it hears from its leader.
-        let world = &self.workload.world;
+        let world = &self.workload.cluster;
         let leads = world.leads(cursor.source, &place.topic_name(), place.partition);
         let is_told = is_fenced && leads;
         if durable && is_told && high_watermark < cursor.high_watermark {
@@ -422,7 +423,7 @@ impl Consumer {
         cursor.high_watermark = high_watermark;
         if let (true, Ok(epoch)) = (is_fenced, u32::try_from(cursor.epoch)) {
             let mut history = self.workload.history.borrow_mut();
-            history.confirms(place, epoch, high_watermark);
+            history.record_committed(place, epoch, high_watermark);
         }
         let reads = decode(records).map_err(|why| {
             ClientError::Malformed(format!("{place} at offset {}: {why}", cursor.next))
@@ -444,22 +445,28 @@ impl Consumer {
             }
             cursor.next = read.offset + 1;
             count += 1;
-            self.workload.history.borrow_mut().saw(place, durable, read);
+            self.workload
+                .history
+                .borrow_mut()
+                .record_read(place, durable, read);
         }
         if count > 0 {
             let next = cursor.next;
             let what = format!("read {place} {count} to {next}, high watermark {high_watermark}");
-            self.workload.tell(&self.name, what);
+            self.workload.log(&self.name, what);
         }
         Ok(())
     }
 }
 
 /// Builds a sessionless Fetch request.
-pub(super) fn fetch_request(parts: &[Asked], bytes_max: i32, wait_ms: i32) -> FetchRequest {
-    let mut topics: BTreeMap<u16, Vec<Asked>> = BTreeMap::new();
+pub(super) fn fetch_request(parts: &[FetchPosition], bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    let mut topics: BTreeMap<u16, Vec<FetchPosition>> = BTreeMap::new();
     for part in parts {
-        topics.entry(part.place.topic).or_default().push(*part);
+        topics
+            .entry(part.topic_partition.topic)
+            .or_default()
+            .push(*part);
     }
     let topics = topics
         .into_iter()
@@ -468,15 +475,20 @@ pub(super) fn fetch_request(parts: &[Asked], bytes_max: i32, wait_ms: i32) -> Fe
 }
 
 /// Builds a sessionless Fetch request for one partition of `topic`.
-pub(super) fn fetch_topic(topic: &str, part: Asked, bytes_max: i32, wait_ms: i32) -> FetchRequest {
+pub(super) fn fetch_topic(
+    topic: &str,
+    part: FetchPosition,
+    bytes_max: i32,
+    wait_ms: i32,
+) -> FetchRequest {
     let topic = topic_to_fetch(topic, &[part], bytes_max);
     of_topics(vec![topic], bytes_max, wait_ms)
 }
 
-fn topic_to_fetch(topic: &str, parts: &[Asked], bytes_max: i32) -> FetchTopic {
+fn topic_to_fetch(topic: &str, parts: &[FetchPosition], bytes_max: i32) -> FetchTopic {
     let parts = parts.iter().map(|part| {
         FetchPartition::default()
-            .with_partition(part.place.partition)
+            .with_partition(part.topic_partition.partition)
             .with_current_leader_epoch(part.epoch)
             .with_fetch_offset(part.offset)
             .with_log_start_offset(-1)

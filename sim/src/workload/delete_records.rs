@@ -12,18 +12,18 @@ use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
 use super::lookup::{EARLIEST, list_offset};
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, Place};
+use crate::history::{Failure, Outcome, TopicPartition};
 
 /// Deletes records until the faults are over.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "trim");
-    let mut places = workload.places();
-    places.retain(|place| workload.plan.topics[usize::from(place.topic)].trims);
-    let mut route = Route::new(&workload, "trim");
+    let mut places = workload.partitions();
+    places.retain(|place| workload.plan.topics[usize::from(place.topic)].deletes_records);
+    let mut route = Router::new(&workload, "trim");
     while workload.phase.get() == Phase::Faults {
         exec::sleep(Duration::from_millis(rng.next_u64() % 1_500)).await;
         let place = places[(rng.next_u64() % places.len() as u64) as usize];
@@ -32,33 +32,37 @@ pub(super) async fn run(workload: Rc<Workload>) {
             true => -1,
             false => (rng.next_u64() % (end as u64 + 1)) as i64,
         };
-        if let Err(error) = trim(&workload, &mut route, place, to).await {
-            workload.note("trim", &error);
+        if let Err(error) = delete_records(&workload, &mut route, place, to).await {
+            workload.log_error("trim", &error);
             exec::sleep(Duration::from_millis(50)).await;
         }
     }
 }
 
 /// The offset after the last acknowledged record, a lower bound of the high watermark.
-pub(super) fn acknowledged_end(workload: &Workload, place: Place) -> i64 {
+pub(super) fn acknowledged_end(workload: &Workload, place: TopicPartition) -> i64 {
     let history = workload.history.borrow();
     let sent = history.sent.get(&place).into_iter().flatten();
     // An acks=1 record may never be committed.
-    let is_lone = workload.world.is_lone();
-    let acked = sent.filter(|sent| sent.outcome != Outcome::Unknown && (sent.acks_all || is_lone));
+    let is_single_node = workload.cluster.is_single_node();
+    let acked =
+        sent.filter(|sent| sent.outcome != Outcome::Unknown && (sent.acks_all || is_single_node));
     acked
         .filter_map(|sent| sent.offset)
         .max()
         .map_or(0, |last| last + 1)
 }
 
-async fn trim(
+async fn delete_records(
     workload: &Workload,
-    route: &mut Route,
-    place: Place,
+    route: &mut Router,
+    place: TopicPartition,
     to: i64,
 ) -> Result<(), ClientError> {
-    workload.history.borrow_mut().may_start_at(place, to);
+    workload
+        .history
+        .borrow_mut()
+        .record_delete_request(place, to);
     let part = DeleteRecordsPartition::default()
         .with_partition_index(place.partition)
         .with_offset(to);
@@ -68,7 +72,7 @@ async fn trim(
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(5_000);
-    let (broker, response) = route.ask_leader(place, 2, &request).await?;
+    let (broker, response) = route.call_leader(place, 2, &request).await?;
     let part = response
         .topics
         .first()
@@ -76,14 +80,14 @@ async fn trim(
     let left_out = || ClientError::Malformed(format!("DeleteRecords response omits {place}"));
     let part = part.ok_or_else(left_out)?;
     let (code, low) = (part.error_code, part.low_watermark);
-    workload.tell(
+    workload.log(
         "trim",
         format!("{place} to {to}: low watermark {low}, error {code}"),
     );
-    route.refused(place, code);
+    route.on_partition_error(place, code);
     // A deposed leader, or one that lost data, may lack acknowledged records.
     let is_leader = workload
-        .world
+        .cluster
         .leads(broker, &place.topic_name(), place.partition);
     let may_be_behind = !is_leader || workload.may_lose(place);
     if code == 0 {
@@ -94,7 +98,7 @@ async fn trim(
             ));
         }
         let mut history = workload.history.borrow_mut();
-        history.starts_at(place, low);
+        history.record_log_start(place, low);
         if to < 0 {
             history.deleted_all_up_to(place, low);
         }
@@ -111,10 +115,13 @@ async fn trim(
 ///
 /// # Errors
 /// See [`ClientError`].
-pub(super) async fn log_start(route: &mut Route, place: Place) -> Result<Option<i64>, ClientError> {
+pub(super) async fn log_start(
+    route: &mut Router,
+    place: TopicPartition,
+) -> Result<Option<i64>, ClientError> {
     let (_, code, start) = list_offset(route, place, EARLIEST).await?;
     if code != 0 {
-        route.tell(format!("ListOffsets (earliest) for {place}: error {code}"));
+        route.log(format!("ListOffsets (earliest) for {place}: error {code}"));
     }
     Ok((code == 0).then_some(start))
 }

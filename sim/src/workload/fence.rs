@@ -4,33 +4,50 @@
 use kafka_protocol::messages::FetchResponse;
 
 use super::Workload;
-use super::consumer::Asked;
-use crate::history::{Failure, Place};
+use super::consumer::FetchPosition;
+use crate::history::{Failure, TopicPartition};
 
 /// Returns the partitions of `asked` for which `broker` knows a newer leader epoch, before the
 /// request is sent. The broker must reject them: it forgets an epoch only on a restart, which
 /// closes the connection.
-pub(super) fn over(workload: &Workload, broker: u8, asked: &[Asked]) -> Vec<Place> {
+pub(super) fn stale_partitions(
+    workload: &Workload,
+    broker: u8,
+    asked: &[FetchPosition],
+) -> Vec<TopicPartition> {
     let names_epoch = workload.plan.fetch_version >= 9;
-    let Some(broker) = workload.world.node(broker).broker().filter(|_| names_epoch) else {
+    let Some(broker) = workload
+        .cluster
+        .node(broker)
+        .broker()
+        .filter(|_| names_epoch)
+    else {
         return Vec::new();
     };
     let catalog = broker.catalog();
-    let is_over = |asked: &&Asked| {
-        let topic = catalog.named(&asked.place.topic_name());
-        let partition =
-            topic.and_then(|topic| catalog.with_key((topic.id, asked.place.partition as u32)));
+    let is_over = |asked: &&FetchPosition| {
+        let topic = catalog.named(&asked.topic_partition.topic_name());
+        let partition = topic
+            .and_then(|topic| catalog.with_key((topic.id, asked.topic_partition.partition as u32)));
         partition.is_some_and(|partition| i64::from(partition.epoch().0) > i64::from(asked.epoch))
     };
     let named = asked.iter().filter(|asked| asked.epoch >= 0);
-    named.filter(is_over).map(|asked| asked.place).collect()
+    named
+        .filter(is_over)
+        .map(|asked| asked.topic_partition)
+        .collect()
 }
 
 /// Fails the run if the broker served one of the stale partitions `over`.
-pub(super) fn check(workload: &Workload, broker: u8, over: &[Place], response: &FetchResponse) {
+pub(super) fn check(
+    workload: &Workload,
+    broker: u8,
+    over: &[TopicPartition],
+    response: &FetchResponse,
+) {
     for topic in &response.responses {
         for part in &topic.partitions {
-            let is_meant = |place: &&Place| {
+            let is_meant = |place: &&TopicPartition| {
                 topic.topic.as_str() == place.topic_name()
                     && part.partition_index == place.partition
             };

@@ -7,14 +7,14 @@ use std::time::Duration;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 
 use super::commits::committed;
-use super::consumer::{Asked, fetch_request};
+use super::consumer::{FetchPosition, fetch_request};
 use super::delete_records::log_start;
 use super::records::decode;
-use super::route::Route;
+use super::route::Router;
 use super::{Workload, commits, group};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Place, Read};
+use crate::history::{Failure, ReadRecord, TopicPartition};
 
 /// Timeout for reading the final state.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -25,18 +25,18 @@ pub struct FinalLog {
     /// The log start offset.
     pub log_start: i64,
     /// Every record below the high watermark, in order of reading.
-    pub records: Vec<Read>,
+    pub records: Vec<ReadRecord>,
     /// The high watermark.
     pub high_watermark: i64,
 }
 
 /// The final state of the cluster, as clients see it.
 #[derive(Clone, Debug, Default)]
-pub struct Finals {
+pub struct FinalState {
     /// Every partition of the plan.
-    pub logs: BTreeMap<Place, FinalLog>,
+    pub logs: BTreeMap<TopicPartition, FinalLog>,
     /// Committed offsets of each group; -1 when there is none.
-    pub commits: BTreeMap<(String, Place), i64>,
+    pub commits: BTreeMap<(String, TopicPartition), i64>,
     /// The names of all topics.
     pub topics: BTreeSet<String>,
     /// When the read finished, in milliseconds of virtual time.
@@ -47,17 +47,17 @@ pub struct Finals {
 ///
 /// # Errors
 /// A liveness failure with the last error.
-pub(super) async fn read(workload: &Rc<Workload>) -> Result<Finals, Failure> {
+pub(super) async fn read(workload: &Rc<Workload>) -> Result<FinalState, Failure> {
     let began = exec::now();
-    let mut finals = Finals::default();
-    let mut route = Route::new(workload, "reader");
+    let mut finals = FinalState::default();
+    let mut route = Router::new(workload, "reader");
     loop {
         let done = attempt(workload, &mut route, &mut finals).await;
         let Err(error) = done else {
             finals.read_at_ms = exec::now().as_millis() as i64;
             return Ok(finals);
         };
-        workload.note("reader", &error);
+        workload.log_error("reader", &error);
         if exec::now() - began > LIMIT {
             let what = format!("after {LIMIT:?} without faults: {error:?}");
             return Err(Failure::liveness(
@@ -71,21 +71,21 @@ pub(super) async fn read(workload: &Rc<Workload>) -> Result<Finals, Failure> {
 
 async fn attempt(
     workload: &Workload,
-    route: &mut Route,
-    finals: &mut Finals,
+    route: &mut Router,
+    finals: &mut FinalState,
 ) -> Result<(), ClientError> {
-    if !workload.world.follows_metadata() {
+    if !workload.cluster.is_metadata_propagated() {
         return Err(ClientError::TimedOut);
     }
     let metadata = MetadataRequest::default().with_topics(None);
-    let response = route.ask(9, &metadata).await?;
+    let response = route.call_any(9, &metadata).await?;
     let name = |topic: Option<TopicName>| topic.map(|name| name.as_str().to_owned());
     finals.topics = response
         .topics
         .into_iter()
         .filter_map(|topic| name(topic.name))
         .collect();
-    for place in workload.places() {
+    for place in workload.partitions() {
         read_log(
             workload,
             route,
@@ -101,7 +101,7 @@ async fn attempt(
                 .insert((commits::GROUP.to_owned(), place), committed);
         }
         if workload.plan.members > 0 {
-            let looked = group::look(workload, route, place).await?;
+            let looked = group::fetch_offset(workload, route, place).await?;
             looked.ok_or(ClientError::TimedOut)?;
         }
     }
@@ -110,8 +110,8 @@ async fn attempt(
 
 async fn read_log(
     workload: &Workload,
-    route: &mut Route,
-    place: Place,
+    route: &mut Router,
+    place: TopicPartition,
     log: &mut FinalLog,
 ) -> Result<(), ClientError> {
     if log.records.is_empty() {
@@ -123,14 +123,14 @@ async fn read_log(
             .records
             .last()
             .map_or(log.log_start, |record| record.offset + 1);
-        let asked = Asked {
-            place,
+        let asked = FetchPosition {
+            topic_partition: place,
             offset: next,
             epoch: -1,
         };
         let request = fetch_request(&[asked], 1 << 20, 100);
         let version = workload.plan.fetch_version;
-        let (_, response) = route.ask_leader(place, version, &request).await?;
+        let (_, response) = route.call_leader(place, version, &request).await?;
         let part = response
             .responses
             .first()
@@ -139,12 +139,12 @@ async fn read_log(
             part.ok_or_else(|| ClientError::Malformed(format!("Fetch response omits {place}")))?;
         if part.error_code != 0 {
             let code = part.error_code;
-            route.refused(place, code);
-            if code == 1 && workload.shortens(place) {
+            route.on_partition_error(place, code);
+            if code == 1 && workload.may_advance_log_start(place) {
                 // The log start offset advanced meanwhile: start over.
                 *log = FinalLog::default();
             }
-            workload.tell("reader", format!("{place} at offset {next}: error {code}"));
+            workload.log("reader", format!("{place} at offset {next}: error {code}"));
             return Err(ClientError::TimedOut);
         }
         log.high_watermark = part.high_watermark;
@@ -161,7 +161,7 @@ async fn read_log(
             return Ok(());
         }
         if log.records.len() == before {
-            workload.tell("reader", format!("{place}: no records at offset {next}"));
+            workload.log("reader", format!("{place}: no records at offset {next}"));
             return Err(ClientError::TimedOut);
         }
     }

@@ -18,11 +18,11 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::commits::{commit_request, committed};
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, GroupCommit, GroupRead, Outcome, Place};
+use crate::history::{Failure, GroupCommit, GroupRead, Outcome, TopicPartition};
 
 /// The group's name.
 pub(super) const GROUP: &str = "team";
@@ -38,7 +38,7 @@ const MEMBER_ID_REQUIRED: i16 = 79;
 /// One member.
 pub(super) struct Member {
     workload: Rc<Workload>,
-    route: Route,
+    route: Router,
     name: String,
     rng: ChaCha8Rng,
     /// The member id that the coordinator assigned; empty while not a member.
@@ -46,9 +46,9 @@ pub(super) struct Member {
 }
 
 /// A member's assignment in one generation.
-struct Share {
+struct Assignment {
     generation: i32,
-    places: Vec<Place>,
+    partitions: Vec<TopicPartition>,
 }
 
 impl Member {
@@ -56,7 +56,7 @@ impl Member {
         let name = format!("memb{number}");
         let rng = stream(workload.plan.seed, &name);
         Self {
-            route: Route::new(&workload, &name),
+            route: Router::new(&workload, &name),
             workload,
             name,
             rng,
@@ -68,7 +68,7 @@ impl Member {
     pub async fn run(mut self) {
         while self.is_working() {
             if let Err(error) = self.generation().await {
-                self.workload.note(&self.name, &error);
+                self.workload.log_error(&self.name, &error);
                 self.pause(200).await;
             }
         }
@@ -122,9 +122,9 @@ impl Member {
             .with_member_id(self.id.clone())
             .with_protocol_type(StrBytes::from_static_str("consumer"))
             .with_protocols(vec![protocol]);
-        let joined = self.route.ask_coordinator(GROUP, 5, &request).await?;
+        let joined = self.route.call_coordinator(GROUP, 5, &request).await?;
         let (code, generation) = (joined.error_code, joined.generation_id);
-        self.workload.tell(
+        self.workload.log(
             &self.name,
             format!("joined generation {generation}, error {code}"),
         );
@@ -134,16 +134,19 @@ impl Member {
                 return Ok(Some(joined));
             }
             MEMBER_ID_REQUIRED => self.id = joined.member_id,
-            code => self.refused("JoinGroup", code),
+            code => self.on_error("JoinGroup", code),
         }
         Ok(None)
     }
 
-    async fn sync(&mut self, joined: &JoinGroupResponse) -> Result<Option<Share>, ClientError> {
+    async fn sync(
+        &mut self,
+        joined: &JoinGroupResponse,
+    ) -> Result<Option<Assignment>, ClientError> {
         let generation = joined.generation_id;
         let number = self.workload.history.borrow_mut().group.next_number();
         let share = |at: usize, id: &StrBytes| {
-            let places = self.workload.places().into_iter().enumerate();
+            let places = self.workload.partitions().into_iter().enumerate();
             let own = places.filter(|(nth, _)| nth % joined.members.len() == at);
             let own: Vec<String> = own.map(|(_, place)| place.to_string()).collect();
             SyncGroupRequestAssignment::default()
@@ -156,13 +159,13 @@ impl Member {
             .with_generation_id(generation)
             .with_member_id(self.id.clone())
             .with_assignments(members.map(|(at, one)| share(at, &one.member_id)).collect());
-        let synced = self.route.ask_coordinator(GROUP, 3, &request).await?;
+        let synced = self.route.call_coordinator(GROUP, 3, &request).await?;
         let code = synced.error_code;
         let text = String::from_utf8_lossy(&synced.assignment).into_owned();
         self.workload
-            .tell(&self.name, format!("synced {text:?}, error {code}"));
+            .log(&self.name, format!("synced {text:?}, error {code}"));
         if code != 0 {
-            self.refused("SyncGroup", code);
+            self.on_error("SyncGroup", code);
             return Ok(None);
         }
         let parts: Vec<&str> = text.split('|').collect();
@@ -188,38 +191,40 @@ impl Member {
                 format!("generation {generation}: assignments {other} and {leader}"),
             ));
         }
-        let places = self.workload.places().into_iter();
-        let is_own = |place: &Place| parts[3].split(',').any(|own| own == place.to_string());
-        Ok(Some(Share {
+        let places = self.workload.partitions().into_iter();
+        let is_own =
+            |place: &TopicPartition| parts[3].split(',').any(|own| own == place.to_string());
+        Ok(Some(Assignment {
             generation,
-            places: places.filter(is_own).collect(),
+            partitions: places.filter(is_own).collect(),
         }))
     }
 
-    async fn is_current(&mut self, share: &Share) -> Result<bool, ClientError> {
+    async fn is_current(&mut self, share: &Assignment) -> Result<bool, ClientError> {
         let request = HeartbeatRequest::default()
             .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
             .with_generation_id(share.generation)
             .with_member_id(self.id.clone());
         let code = self
             .route
-            .ask_coordinator(GROUP, 3, &request)
+            .call_coordinator(GROUP, 3, &request)
             .await?
             .error_code;
         if code != 0 {
-            self.refused("Heartbeat", code);
+            self.on_error("Heartbeat", code);
         }
         Ok(code == 0)
     }
 
     /// Commits or fetches the offset of one assigned partition.
-    async fn work(&mut self, share: &Share) -> Result<(), ClientError> {
-        if share.places.is_empty() {
+    async fn work(&mut self, share: &Assignment) -> Result<(), ClientError> {
+        if share.partitions.is_empty() {
             return Ok(());
         }
-        let place = share.places[(self.rng.next_u64() % share.places.len() as u64) as usize];
+        let place =
+            share.partitions[(self.rng.next_u64() % share.partitions.len() as u64) as usize];
         if chance(&mut self.rng, 400) {
-            look(&self.workload, &mut self.route, place).await?;
+            fetch_offset(&self.workload, &mut self.route, place).await?;
             return Ok(());
         }
         let (offset, at, newest) = {
@@ -230,7 +235,7 @@ impl Member {
                 offset,
                 sent: exec::now(),
                 outcome: Outcome::Unknown,
-                refused: false,
+                rejected: false,
             });
             let at = commits.len() - 1;
             (offset, at, history.group.newest())
@@ -238,7 +243,7 @@ impl Member {
         let request = commit_request(GROUP, place, offset)
             .with_generation_id_or_member_epoch(share.generation)
             .with_member_id(self.id.clone());
-        let response = self.route.ask_coordinator(GROUP, 7, &request).await?;
+        let response = self.route.call_coordinator(GROUP, 7, &request).await?;
         let part = response
             .topics
             .first()
@@ -247,7 +252,7 @@ impl Member {
             || ClientError::Malformed("OffsetCommit response omits the partition".to_owned());
         let code = part.ok_or_else(left_out)?.error_code;
         let what = format!("{place} := {offset} in {}, error {code}", share.generation);
-        self.workload.tell(&self.name, what.clone());
+        self.workload.log(&self.name, what.clone());
         {
             let mut history = self.workload.history.borrow_mut();
             let commits = history
@@ -258,14 +263,14 @@ impl Member {
             match code {
                 0 => commits[at].outcome = Outcome::Acked(exec::now()),
                 ILLEGAL_GENERATION | UNKNOWN_MEMBER_ID | REBALANCE_IN_PROGRESS => {
-                    commits[at].refused = true;
+                    commits[at].rejected = true;
                     self.workload.marks.add("workload.group-commit-fenced");
                 }
                 _ => {}
             }
         }
         if code != 0 {
-            self.refused("OffsetCommit", code);
+            self.on_error("OffsetCommit", code);
         } else if newest > share.generation {
             self.workload.fail(Failure::safety(
                 "generation fencing: a commit from a stale generation is rejected",
@@ -283,17 +288,16 @@ impl Member {
         self.id = StrBytes::default();
         let code = self
             .route
-            .ask_coordinator(GROUP, 3, &request)
+            .call_coordinator(GROUP, 3, &request)
             .await?
             .error_code;
-        self.workload
-            .tell(&self.name, format!("left, error {code}"));
+        self.workload.log(&self.name, format!("left, error {code}"));
         self.pause(1_000).await;
         Ok(())
     }
 
-    fn refused(&mut self, what: &str, code: i16) {
-        self.route.coordinator_refused(GROUP, code);
+    fn on_error(&mut self, what: &str, code: i16) {
+        self.route.on_coordinator_error(GROUP, code);
         match code {
             UNKNOWN_MEMBER_ID => self.id = StrBytes::default(),
             ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS => {}
@@ -311,16 +315,16 @@ impl Member {
 ///
 /// # Errors
 /// See [`ClientError`].
-pub(super) async fn look(
+pub(super) async fn fetch_offset(
     workload: &Workload,
-    route: &mut Route,
-    place: Place,
+    route: &mut Router,
+    place: TopicPartition,
 ) -> Result<Option<i64>, ClientError> {
     let began = exec::now();
     let Some(offset) = committed(route, GROUP, place).await? else {
         return Ok(None);
     };
-    if !route.has_true_coordinator(GROUP) {
+    if !route.has_current_coordinator(GROUP) {
         // A deposed coordinator may return a stale offset.
         return Ok(Some(offset));
     }
@@ -329,7 +333,7 @@ pub(super) async fn look(
         began,
         ended: exec::now(),
     };
-    workload.tell("group", format!("committed offset of {place} is {offset}"));
+    workload.log("group", format!("committed offset of {place} is {offset}"));
     let mut history = workload.history.borrow_mut();
     history.group.reads.entry(place).or_default().push(read);
     Ok(Some(offset))

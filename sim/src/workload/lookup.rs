@@ -11,11 +11,11 @@ use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 
 /// The special ListOffsets timestamp that selects the log start offset.
 pub(super) const EARLIEST: i64 = -2;
@@ -23,11 +23,11 @@ pub(super) const EARLIEST: i64 = -2;
 /// Performs lookups until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "lookup");
-    let mut route = Route::new(&workload, "lookup");
+    let mut route = Router::new(&workload, "lookup");
     while workload.phase.get() == Phase::Faults {
         exec::sleep(Duration::from_millis(50 + rng.next_u64() % 700)).await;
         if let Err(error) = round(&workload, &mut route, &mut rng).await {
-            workload.note("lookup", &error);
+            workload.log_error("lookup", &error);
             exec::sleep(Duration::from_millis(200)).await;
         }
     }
@@ -36,10 +36,10 @@ pub(super) async fn run(workload: Rc<Workload>) {
 /// Looks up the timestamp of a random consumed record and checks the result.
 async fn round(
     workload: &Workload,
-    route: &mut Route,
+    route: &mut Router,
     rng: &mut ChaCha8Rng,
 ) -> Result<(), ClientError> {
-    let places = workload.places();
+    let places = workload.partitions();
     let place = places[(rng.next_u64() % places.len() as u64) as usize];
     let known = {
         let history = workload.history.borrow();
@@ -62,13 +62,13 @@ async fn round(
     }
     // A deposed leader does not know the newest records.
     let is_leader = workload
-        .world
+        .cluster
         .leads(broker, &place.topic_name(), place.partition);
     if !is_leader || !workload.is_durable(place) {
         return Ok(());
     }
     // Ignore records that have been deleted since.
-    let Some(start) = workload.world.log_start(broker, place) else {
+    let Some(start) = workload.cluster.log_start(broker, place) else {
         return Ok(());
     };
     let history = workload.history.borrow();
@@ -99,8 +99,8 @@ async fn round(
 /// # Errors
 /// See [`ClientError`].
 pub(super) async fn list_offset(
-    route: &mut Route,
-    place: Place,
+    route: &mut Router,
+    place: TopicPartition,
     timestamp: i64,
 ) -> Result<(u8, i16, i64), ClientError> {
     let part = ListOffsetsPartition::default()
@@ -113,13 +113,13 @@ pub(super) async fn list_offset(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    let (broker, response) = route.ask_leader(place, 5, &request).await?;
+    let (broker, response) = route.call_leader(place, 5, &request).await?;
     let part = response
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
     let left_out = || ClientError::Malformed(format!("ListOffsets response omits {place}"));
     let part = part.ok_or_else(left_out)?;
-    route.refused(place, part.error_code);
+    route.on_partition_error(place, part.error_code);
     Ok((broker, part.error_code, part.offset))
 }

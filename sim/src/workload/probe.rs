@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Workload;
-use super::single::{Asks, Single};
+use super::single::{Acks, SingleProducer};
 use crate::exec;
 use crate::history::Failure;
 
@@ -21,17 +21,17 @@ const PRODUCER: u16 = 999;
 /// A liveness failure that names the partition.
 pub(super) async fn run(workload: &Rc<Workload>) -> Result<(), Failure> {
     let until = exec::now() + LIMIT;
-    let mut producer = Single::new(workload, "probe", PRODUCER);
+    let mut producer = SingleProducer::new(workload, "probe", PRODUCER);
     let mut number = 0;
-    for place in workload.places() {
+    for place in workload.partitions() {
         loop {
             let value = format!("probe {number} of {place}");
-            let told = producer.write(place, None, Asks::All, value).await;
+            let told = producer.write(place, None, Acks::All, value).await;
             number += 1;
             if told == Ok(0) {
                 break;
             }
-            workload.tell("probe", format!("{place}: {told:?}"));
+            workload.log("probe", format!("{place}: {told:?}"));
             if exec::now() >= until {
                 let what = format!("{place}: {told:?} after {LIMIT:?}");
                 let property = "availability: every partition accepts writes after the faults end";

@@ -14,12 +14,12 @@ use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::records::{Stamp, encode};
-use super::route::Route;
+use super::records::{ProducerSequence, encode};
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, Place, Sent};
+use crate::history::{Failure, Outcome, SentRecord, TopicPartition};
 use crate::mutant::Mutant;
 use crate::node::Node;
 use crate::plan::ProducerPlan;
@@ -30,7 +30,7 @@ const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
 /// A broker deduplicates only the last five batches of a producer, so a producer sends at most
 /// five, counted from its oldest unacknowledged batch (kafka rule 73).
-const REMEMBERED: u64 = 5;
+const DEDUP_WINDOW: u64 = 5;
 
 /// A batch that is not acknowledged yet.
 struct Batch {
@@ -41,49 +41,49 @@ struct Batch {
     /// Number of batches created before this one.
     nth: u64,
     /// The broker to which the batch is in flight.
-    under_way: Option<u8>,
+    in_flight_to: Option<u8>,
 }
 
 /// An in-flight Produce request.
-struct Asked {
+struct InFlightRequest {
     broker: u8,
     correlation: i32,
     /// The request's batches, each identified by the history index of its first record.
-    batches: Vec<(Place, usize)>,
+    batches: Vec<(TopicPartition, usize)>,
 }
 
 /// A producer's state for one partition.
 #[derive(Default)]
-struct Lane {
+struct PartitionQueue {
     next_number: u64,
     next_sequence: i32,
     /// Number of batches created so far.
-    made: u64,
+    batch_count: u64,
     /// The end offset of the contiguous prefix of acknowledged records, if known.
     acknowledged: Option<i64>,
     /// A later batch was acknowledged before the first one.
-    overtaken: bool,
+    acked_out_of_order: bool,
     batches: VecDeque<Batch>,
 }
 
 /// One producer.
 pub(super) struct Producer {
     workload: Rc<Workload>,
-    route: Route,
+    route: Router,
     name: String,
     number: u16,
     plan: ProducerPlan,
     rng: ChaCha8Rng,
     /// The producer id and epoch from InitProducerId, kept across reconnects and broker restarts.
     id: Option<(i64, i16)>,
-    lanes: BTreeMap<Place, Lane>,
+    queues: BTreeMap<TopicPartition, PartitionQueue>,
 }
 
 impl Producer {
     pub fn new(workload: Rc<Workload>, number: u16, plan: ProducerPlan) -> Self {
         let name = format!("prod{number}");
         let mut rng = stream(workload.plan.seed, &name);
-        let all = workload.places();
+        let all = workload.partitions();
         let first = all[(rng.next_u64() % all.len() as u64) as usize];
         // All topics of a producer have the same durability. Otherwise data loss in one topic would
         // make the producer reset its id in another topic that lost nothing.
@@ -93,17 +93,17 @@ impl Producer {
         places.retain(|place| *place == first || chance(&mut rng, 700));
         let lanes = places
             .into_iter()
-            .map(|place| (place, Lane::default()))
+            .map(|place| (place, PartitionQueue::default()))
             .collect();
         Self {
-            route: Route::new(&workload, &name),
+            route: Router::new(&workload, &name),
             workload,
             name,
             number,
             plan,
             rng,
             id: None,
-            lanes,
+            queues: lanes,
         }
     }
 
@@ -121,22 +121,28 @@ impl Producer {
     fn is_done(&self) -> bool {
         match self.workload.phase.get() {
             Phase::Faults => false,
-            Phase::Drain => self.lanes.values().all(|lane| lane.batches.is_empty()),
+            Phase::Drain => self.queues.values().all(|lane| lane.batches.is_empty()),
             Phase::Done => true,
         }
     }
 
     /// Handles a lost connection to `broker`. The outcome of the batches in flight to it is
     /// unknown.
-    fn lost(&mut self, broker: u8, error: &ClientError, asked: &mut VecDeque<Asked>) {
-        self.workload.note(&self.name, error);
+    fn on_disconnect(
+        &mut self,
+        broker: u8,
+        error: &ClientError,
+        asked: &mut VecDeque<InFlightRequest>,
+    ) {
+        self.workload.log_error(&self.name, error);
         asked.retain(|one| one.broker != broker);
-        for lane in self.lanes.values_mut() {
+        for lane in self.queues.values_mut() {
             if !self.plan.idempotent {
-                lane.batches.retain(|batch| batch.under_way != Some(broker));
+                lane.batches
+                    .retain(|batch| batch.in_flight_to != Some(broker));
             }
             for batch in &mut lane.batches {
-                batch.under_way = batch.under_way.filter(|other| *other != broker);
+                batch.in_flight_to = batch.in_flight_to.filter(|other| *other != broker);
             }
         }
     }
@@ -162,13 +168,13 @@ impl Producer {
                 .route
                 .receive::<ProduceRequest>(broker, version, one.correlation);
             let taken = match answer.await {
-                Ok(response) => self.take(&one, &response),
+                Ok(response) => self.handle_response(&one, &response),
                 Err(error) => Err(error),
             };
             match taken {
                 Ok(accepted) => refused |= !accepted,
                 Err(error) => {
-                    self.lost(broker, &error, &mut asked);
+                    self.on_disconnect(broker, &error, &mut asked);
                     refused = true;
                 }
             }
@@ -183,43 +189,43 @@ impl Producer {
 
     /// Sends the next queued batch of each partition to its leader. Returns whether there was no
     /// error.
-    async fn send_next(&mut self, asked: &mut VecDeque<Asked>) -> bool {
-        let mut parts: BTreeMap<u8, Vec<(Place, usize, Bytes)>> = BTreeMap::new();
+    async fn send_next(&mut self, asked: &mut VecDeque<InFlightRequest>) -> bool {
+        let mut parts: BTreeMap<u8, Vec<(TopicPartition, usize, Bytes)>> = BTreeMap::new();
         let mut went_well = true;
-        let places: Vec<Place> = self.lanes.keys().copied().collect();
+        let places: Vec<TopicPartition> = self.queues.keys().copied().collect();
         for place in places {
             if self.workload.phase.get() == Phase::Faults && chance(&mut self.rng, 700) {
                 self.fill(place);
             }
-            let waits = |batch: &Batch| batch.under_way.is_none();
-            let Some(at) = self.lanes[&place].batches.iter().position(waits) else {
+            let waits = |batch: &Batch| batch.in_flight_to.is_none();
+            let Some(at) = self.queues[&place].batches.iter().position(waits) else {
                 continue;
             };
             let broker = match self.route.leader(place).await {
-                _ if self.workload.plan.forwards => self.route.door(),
+                _ if self.workload.plan.forwards => self.route.forwarder(),
                 Ok(leader) => leader.broker,
                 Err(error) => {
-                    self.workload.note(&self.name, &error);
+                    self.workload.log_error(&self.name, &error);
                     went_well = false;
                     continue;
                 }
             };
-            let lane = self.lanes.get_mut(&place).expect("listed");
+            let lane = self.queues.get_mut(&place).expect("listed");
             let batch = &mut lane.batches[at];
-            batch.under_way = Some(broker);
+            batch.in_flight_to = Some(broker);
             let part = (place, batch.index, batch.bytes.clone());
             parts.entry(broker).or_default().push(part);
         }
         for (broker, parts) in parts {
             let request = produce_request(&parts, self.plan.acks_all, self.timeout_ms());
             match self.route.send(broker, self.plan.version, &request).await {
-                Ok(correlation) => asked.push_back(Asked {
+                Ok(correlation) => asked.push_back(InFlightRequest {
                     broker,
                     correlation,
                     batches: parts.iter().map(|part| (part.0, part.1)).collect(),
                 }),
                 Err(error) => {
-                    self.lost(broker, &error, asked);
+                    self.on_disconnect(broker, &error, asked);
                     went_well = false;
                 }
             }
@@ -229,14 +235,18 @@ impl Producer {
 
     /// The `timeout_ms` of Produce requests.
     fn timeout_ms(&self) -> i32 {
-        (self.workload.patience().1 * 5 / 8).as_millis() as i32
+        (self.workload.timeouts().1 * 5 / 8).as_millis() as i32
     }
 
     /// Handles a Produce response. Returns whether every batch was accepted.
-    fn take(&mut self, asked: &Asked, response: &ProduceResponse) -> Result<bool, ClientError> {
+    fn handle_response(
+        &mut self,
+        asked: &InFlightRequest,
+        response: &ProduceResponse,
+    ) -> Result<bool, ClientError> {
         let mut accepted = true;
         for (place, index) in &asked.batches {
-            let batches = &self.lanes[place].batches;
+            let batches = &self.queues[place].batches;
             if batches.iter().all(|batch| batch.index != *index) {
                 continue;
             }
@@ -254,18 +264,21 @@ impl Producer {
             if let Some(why) = &answer.error_message {
                 let broker = asked.broker;
                 let what = format!("error from broker {broker} for {place}: {}", why.as_str());
-                self.workload.tell(&self.name, what);
+                self.workload.log(&self.name, what);
             }
-            accepted &= self.answered(asked.broker, (*place, *index), code, base_offset);
+            accepted &= self.handle_batch_result(asked.broker, (*place, *index), code, base_offset);
         }
         Ok(accepted)
     }
 
     /// Queues a batch of new records for `place`, if the window has room.
-    fn fill(&mut self, place: Place) {
-        let lane = self.lanes.get_mut(&place).expect("the caller listed it");
-        let oldest = lane.batches.front().map_or(lane.made, |batch| batch.nth);
-        let is_remembered = !self.plan.idempotent || lane.made - oldest < REMEMBERED;
+    fn fill(&mut self, place: TopicPartition) {
+        let lane = self.queues.get_mut(&place).expect("the caller listed it");
+        let oldest = lane
+            .batches
+            .front()
+            .map_or(lane.batch_count, |batch| batch.nth);
+        let is_remembered = !self.plan.idempotent || lane.batch_count - oldest < DEDUP_WINDOW;
         if lane.batches.len() >= self.plan.window || !is_remembered {
             return;
         }
@@ -287,7 +300,7 @@ impl Producer {
                 value.len() + padding.min(room / 2),
                 b'a' + (self.rng.next_u64() % 26) as u8,
             );
-            let sent = Sent {
+            let sent = SentRecord {
                 producer: self.number,
                 idempotent: self.plan.idempotent,
                 acks_all: self.plan.acks_all,
@@ -298,7 +311,7 @@ impl Producer {
                 header: chance(&mut self.rng, 200).then(|| Bytes::from_static(b"\xff\x00")),
                 outcome: Outcome::Unknown,
                 offset: None,
-                given_up: false,
+                abandoned: false,
             };
             lane.next_number += 1;
             bytes += sent.value.len() + 100;
@@ -307,13 +320,13 @@ impl Producer {
             records.push(sent);
         }
         let stamp = match self.id {
-            _ if self.workload.plan.mutant == Some(Mutant::NoDedup) => Stamp::NONE,
-            Some((producer_id, producer_epoch)) => Stamp {
+            _ if self.workload.plan.mutant == Some(Mutant::NoDedup) => ProducerSequence::NONE,
+            Some((producer_id, producer_epoch)) => ProducerSequence {
                 producer_id,
                 producer_epoch,
                 sequence: lane.next_sequence,
             },
-            None => Stamp::NONE,
+            None => ProducerSequence::NONE,
         };
         lane.next_sequence += records.len() as i32;
         let bytes = encode(&records, stamp, self.plan.codec);
@@ -321,23 +334,23 @@ impl Producer {
             index,
             count: records.len(),
             bytes,
-            nth: lane.made,
-            under_way: None,
+            nth: lane.batch_count,
+            in_flight_to: None,
         });
-        lane.made += 1;
+        lane.batch_count += 1;
     }
 
     /// Handles the result from `broker` for the batch whose first record is `index`. Returns
     /// whether the batch was accepted.
-    fn answered(
+    fn handle_batch_result(
         &mut self,
         broker: u8,
-        (place, index): (Place, usize),
+        (place, index): (TopicPartition, usize),
         code: i16,
         base_offset: i64,
     ) -> bool {
-        self.route.refused(place, code);
-        let lane = self.lanes.get_mut(&place).expect("the batch came from it");
+        self.route.on_partition_error(place, code);
+        let lane = self.queues.get_mut(&place).expect("the batch came from it");
         let at = lane.batches.iter().position(|batch| batch.index == index);
         let at = at.expect("a batch gets one response per round");
         let count = lane.batches[at].count;
@@ -352,18 +365,18 @@ impl Producer {
             drop(history);
             if self.plan.acks_all && base_offset >= 0 {
                 let end = base_offset + count as i64;
-                self.workload.acknowledges(broker, place, end);
+                self.workload.record_ack(broker, place, end);
             }
             lane.batches.remove(at);
-            lane.overtaken = at > 0;
+            lane.acked_out_of_order = at > 0;
             if at == 0 {
                 lane.acknowledged = (base_offset >= 0).then_some(base_offset + count as i64);
             }
             let what = format!("acked {place} {index}+{count} at {base_offset} code {code}");
-            self.workload.tell(&self.name, what);
+            self.workload.log(&self.name, what);
             return true;
         }
-        self.workload.tell(
+        self.workload.log(
             &self.name,
             format!("rejected {place} {index}+{count}: error {code}"),
         );
@@ -377,28 +390,28 @@ impl Producer {
                 // A replica that replicated from the log start offset has no state for producers
                 // whose records were deleted. As the leader it may accept a later batch first,
                 // which makes this one out of order (KIP-360).
-                let log_start = self.workload.world.log_start(broker, place);
+                let log_start = self.workload.cluster.log_start(broker, place);
                 let is_there = |end: i64| log_start.is_some_and(|start| start < end);
-                let nodes = self.workload.world.nodes();
-                let starts = |node: &Node| self.workload.world.log_start(node.number(), place);
+                let nodes = self.workload.cluster.nodes();
+                let starts = |node: &Node| self.workload.cluster.log_start(node.number(), place);
                 let is_shorter = nodes.iter().filter_map(starts).any(|start| start > 0);
-                let is_forgotten = (lane.batches.len() > 1 || lane.overtaken)
+                let is_forgotten = (lane.batches.len() > 1 || lane.acked_out_of_order)
                     && is_shorter
-                    && !self.workload.world.is_lone()
-                    && self.workload.shortens(place)
+                    && !self.workload.cluster.is_single_node()
+                    && self.workload.may_advance_log_start(place)
                     && !lane.acknowledged.is_some_and(is_there);
                 // After a suspend, a broker considers itself the leader until its next heartbeat.
                 let is_old = self.workload.plan.suspends()
                     && !self
                         .workload
-                        .world
+                        .cluster
                         .leads(broker, &place.topic_name(), place.partition);
                 let may_lose = self.workload.may_lose(place);
                 if may_lose || is_forgotten || is_old {
                     if !may_lose {
                         self.workload.marks.add("workload.producer-forgotten");
                     }
-                    self.begin_anew();
+                    self.reset_producer_id();
                     return false;
                 }
                 let failure = Failure::safety(
@@ -415,7 +428,7 @@ impl Producer {
             self.workload.fail(failure);
         }
         if self.plan.idempotent {
-            lane.batches[at].under_way = None;
+            lane.batches[at].in_flight_to = None;
         } else {
             lane.batches.remove(at);
         }
@@ -424,14 +437,14 @@ impl Producer {
 
     /// Abandons the queued batches and drops the producer id, so that a new one is requested.
     /// Called when the broker has legitimately lost acknowledged records or this producer's state.
-    fn begin_anew(&mut self) {
+    fn reset_producer_id(&mut self) {
         self.workload
-            .tell(&self.name, "resets its producer id".to_owned());
+            .log(&self.name, "resets its producer id".to_owned());
         self.id = None;
         let mut history = self.workload.history.borrow_mut();
-        for (place, lane) in &mut self.lanes {
+        for (place, lane) in &mut self.queues {
             for batch in lane.batches.drain(..) {
-                history.give_up(*place, batch.index..batch.index + batch.count);
+                history.abandon(*place, batch.index..batch.index + batch.count);
             }
             (lane.next_sequence, lane.acknowledged) = (0, None);
         }
@@ -443,7 +456,7 @@ impl Producer {
             .with_transaction_timeout_ms(i32::MAX)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let what = match self.route.ask(4, &request).await {
+        let what = match self.route.call_any(4, &request).await {
             Ok(response) if response.error_code == NONE => {
                 let id = response.producer_id.0;
                 self.id = Some((id, response.producer_epoch));
@@ -454,22 +467,22 @@ impl Producer {
                     self.workload.fail(Failure::safety(property, what));
                 }
                 self.workload
-                    .tell(&self.name, format!("got producer id {id}"));
+                    .log(&self.name, format!("got producer id {id}"));
                 return;
             }
             Ok(response) => format!("InitProducerId failed: error {}", response.error_code),
             Err(error) => {
-                self.workload.note(&self.name, &error);
+                self.workload.log_error(&self.name, &error);
                 "InitProducerId failed".to_owned()
             }
         };
-        self.workload.tell(&self.name, what);
+        self.workload.log(&self.name, what);
         self.pause(Duration::from_millis(200)).await;
     }
 }
 
 fn produce_request(
-    parts: &[(Place, usize, Bytes)],
+    parts: &[(TopicPartition, usize, Bytes)],
     acks_all: bool,
     timeout_ms: i32,
 ) -> ProduceRequest {
@@ -482,7 +495,7 @@ fn produce_request(
     }
     let topics = topics.into_iter().map(|(topic, data)| {
         let name = TopicName(StrBytes::from_string(
-            Place {
+            TopicPartition {
                 topic,
                 partition: 0,
             }

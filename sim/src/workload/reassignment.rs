@@ -12,11 +12,11 @@ use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Place};
+use crate::history::{Failure, TopicPartition};
 use crate::plan::Durability;
 
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
@@ -24,9 +24,9 @@ const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 /// Reassigns partitions until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "moves");
-    let mut route = Route::new(&workload, "moves");
-    let places = workload.places();
-    while workload.phase.get() == Phase::Faults && !workload.settles.get() {
+    let mut route = Router::new(&workload, "moves");
+    let places = workload.partitions();
+    while workload.phase.get() == Phase::Faults && !workload.reassignments_stopped.get() {
         exec::sleep(Duration::from_millis(rng.next_u64() % 1_200)).await;
         let place = places[(rng.next_u64() % places.len() as u64) as usize];
         let target = match chance(&mut rng, 300) {
@@ -34,7 +34,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
             false => Some(target(&workload, place, &mut rng)),
         };
         if let Err(error) = reassign(&workload, &mut route, place, target).await {
-            workload.note("moves", &error);
+            workload.log_error("moves", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -42,14 +42,14 @@ pub(super) async fn run(workload: Rc<Workload>) {
 
 /// Draws a target replica set for `place`, large enough that no fault of the plan loses its
 /// records.
-fn target(workload: &Workload, place: Place, rng: &mut ChaCha8Rng) -> Vec<i32> {
+fn target(workload: &Workload, place: TopicPartition, rng: &mut ChaCha8Rng) -> Vec<i32> {
     let topic = &workload.plan.topics[usize::from(place.topic)];
     let mut brokers: Vec<i32> = (1..=i32::from(workload.plan.brokers)).collect();
     for at in (1..brokers.len()).rev() {
         brokers.swap(at, (rng.next_u64() % (at as u64 + 1)) as usize);
     }
     // One replica is enough if no fault affects fsynced data.
-    let is_safe = topic.durability == Durability::Fsync && workload.plan.disks_keep();
+    let is_safe = topic.durability == Durability::Fsync && workload.plan.preserves_durable_data();
     let least = match is_safe {
         true => 1,
         false => usize::from(topic.min_in_sync.max(2)).min(brokers.len()),
@@ -61,8 +61,8 @@ fn target(workload: &Workload, place: Place, rng: &mut ChaCha8Rng) -> Vec<i32> {
 
 async fn reassign(
     workload: &Workload,
-    route: &mut Route,
-    place: Place,
+    route: &mut Router,
+    place: TopicPartition,
     target: Option<Vec<i32>>,
 ) -> Result<(), ClientError> {
     let replicas = target.clone();
@@ -76,13 +76,13 @@ async fn reassign(
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(5_000)
         .with_topics(vec![topic]);
-    let response = route.ask(0, &request).await?;
+    let response = route.call_any(0, &request).await?;
     let part = response
         .responses
         .first()
         .and_then(|topic| topic.partitions.first());
     let code = part.map_or(response.error_code, |part| part.error_code);
-    workload.tell("moves", format!("{place} to {target:?}: error {code}"));
+    workload.log("moves", format!("{place} to {target:?}: error {code}"));
     let fits =
         code == 0 || is_retriable(code) || code == NO_REASSIGNMENT_IN_PROGRESS && target.is_none();
     if code == 0 {

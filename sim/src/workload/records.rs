@@ -7,18 +7,18 @@ use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 
-use super::codec::{pack, unpack};
-use crate::history::{Read, Sent};
+use super::codec::{compress, decompress};
+use crate::history::{ReadRecord, SentRecord};
 
 /// The producer id, producer epoch and base sequence of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct ProducerSequence {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub sequence: i32,
 }
 
-impl Stamp {
+impl ProducerSequence {
     /// The values for a non-idempotent producer.
     pub const NONE: Self = Self {
         producer_id: -1,
@@ -28,7 +28,11 @@ impl Stamp {
 }
 
 /// Encodes `records` as one batch.
-pub(crate) fn encode(records: &[Sent], stamp: Stamp, compression: Compression) -> Bytes {
+pub(crate) fn encode(
+    records: &[SentRecord],
+    stamp: ProducerSequence,
+    compression: Compression,
+) -> Bytes {
     let records: Vec<Record> = records
         .iter()
         .enumerate()
@@ -62,7 +66,7 @@ pub(crate) fn encode(records: &[Sent], stamp: Stamp, compression: Compression) -
         compression,
     };
     let packer = |raw: &mut BytesMut, out: &mut BytesMut, codec| {
-        out.put_slice(&pack(raw, codec)?);
+        out.put_slice(&compress(raw, codec)?);
         Ok(())
     };
     RecordBatchEncoder::encode_with_custom_compression(
@@ -79,11 +83,11 @@ pub(crate) fn encode(records: &[Sent], stamp: Stamp, compression: Compression) -
 ///
 /// # Errors
 /// The decoder's error, for example a CRC mismatch.
-pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<Read>, String> {
+pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<ReadRecord>, String> {
     let mut reads = Vec::new();
     while let Some(len) = batch_len(&batches) {
         let mut batch = batches.split_to(len);
-        let unpacker = |packed: &mut Bytes, codec| Ok(Bytes::from(unpack(packed, codec)?));
+        let unpacker = |packed: &mut Bytes, codec| Ok(Bytes::from(decompress(packed, codec)?));
         let set = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(unpacker))
             .map_err(|error| format!("{error:#}"))?;
         for record in set.records {
@@ -95,7 +99,7 @@ pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<Read>, String> {
                 timestamp,
                 ..
             } = record;
-            reads.push(Read {
+            reads.push(ReadRecord {
                 offset,
                 key,
                 value,

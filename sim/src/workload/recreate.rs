@@ -16,13 +16,13 @@ use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;
 
 use super::admin::{create, delete};
-use super::consumer::{Asked, fetch_topic};
-use super::records::{Stamp, decode, encode};
-use super::route::Route;
+use super::consumer::{FetchPosition, fetch_topic};
+use super::records::{ProducerSequence, decode, encode};
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, Place, Sent};
+use crate::history::{Failure, Outcome, SentRecord, TopicPartition};
 
 /// The topic's name.
 const TOPIC: &str = "again";
@@ -32,12 +32,12 @@ const TOPIC: &str = "again";
 pub struct Recreated {
     /// When a response confirmed that the topic exists; `None` while it is being created or
     /// deleted, or does not exist.
-    pub stands_since: Option<Duration>,
+    pub exists_since: Option<Duration>,
     /// When the first CreateTopics request for the current topic was sent.
-    pub made_from: Duration,
+    pub create_sent_at: Duration,
     /// Set when a request to a cluster got no response. It may reach the controller at any time, so
     /// all further checks are disabled.
-    pub is_doubtful: bool,
+    pub is_indeterminate: bool,
     /// Acknowledged values, each with its send time and its acknowledgement time.
     pub acked: Vec<(Vec<u8>, Duration, Duration)>,
 }
@@ -45,38 +45,38 @@ pub struct Recreated {
 /// Repeatedly creates the topic, waits, checks its records and deletes it, until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "recreate");
-    let mut route = Route::new(&workload, "again");
+    let mut route = Router::new(&workload, "again");
     let mut first = true;
     while workload.phase.get() == Phase::Faults {
-        workload.recreated.borrow_mut().made_from = exec::now();
+        workload.recreated.borrow_mut().create_sent_at = exec::now();
         if !until_done(&workload, &mut route, true).await {
             return;
         }
         if !std::mem::take(&mut first) {
             workload.marks.add("workload.topic-recreated");
         }
-        workload.recreated.borrow_mut().stands_since = Some(exec::now());
+        workload.recreated.borrow_mut().exists_since = Some(exec::now());
         exec::sleep(Duration::from_millis(rng.next_u64() % 4_000)).await;
         if chance(&mut rng, 700) {
-            look(&workload, &mut route).await;
+            verify(&workload, &mut route).await;
         }
         if workload.phase.get() != Phase::Faults {
             break;
         }
-        workload.recreated.borrow_mut().stands_since = None;
+        workload.recreated.borrow_mut().exists_since = None;
         if !until_done(&workload, &mut route, false).await {
             return;
         }
         exec::sleep(Duration::from_millis(rng.next_u64() % 300)).await;
     }
-    if workload.recreated.borrow().stands_since.is_some() {
-        look(&workload, &mut route).await;
+    if workload.recreated.borrow().exists_since.is_some() {
+        verify(&workload, &mut route).await;
     }
 }
 
 /// Creates (`make`) or deletes the topic, retrying until a response confirms it. Returns false if
 /// the run ends first.
-async fn until_done(workload: &Workload, route: &mut Route, make: bool) -> bool {
+async fn until_done(workload: &Workload, route: &mut Router, make: bool) -> bool {
     while workload.phase.get() != Phase::Done {
         let told = match make {
             true => create(route, TOPIC, (1, workload.replication()), &[]).await,
@@ -88,12 +88,12 @@ async fn until_done(workload: &Workload, route: &mut Route, make: bool) -> bool 
             Ok(0) => return true,
             Ok(36) if make => return true,
             Ok(3) if !make => return true,
-            Ok(code) => workload.tell("again", format!("create={make}: error {code}")),
+            Ok(code) => workload.log("again", format!("create={make}: error {code}")),
             Err(ref error) => {
-                workload.note("again", error);
+                workload.log_error("again", error);
                 let was_sent = !matches!(error, ClientError::Net(NetError::Refused));
-                workload.recreated.borrow_mut().is_doubtful |=
-                    was_sent && !workload.world.is_lone();
+                workload.recreated.borrow_mut().is_indeterminate |=
+                    was_sent && !workload.cluster.is_single_node();
             }
         }
         exec::sleep(Duration::from_millis(100)).await;
@@ -104,21 +104,21 @@ async fn until_done(workload: &Workload, route: &mut Route, make: bool) -> bool 
 /// Produces numbered records to the topic, without retries, until the faults end.
 pub(super) async fn produce(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "recreate.produce");
-    let mut route = Route::new(&workload, "rprod");
+    let mut route = Router::new(&workload, "rprod");
     let mut number = 0;
     while workload.phase.get() == Phase::Faults {
         number += 1;
         if let Err(error) = send(&workload, &mut route, number).await {
-            workload.note("rprod", &error);
+            workload.log_error("rprod", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }
         exec::sleep(Duration::from_millis(rng.next_u64() % 200)).await;
     }
 }
 
-async fn send(workload: &Workload, route: &mut Route, number: u64) -> Result<(), ClientError> {
+async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<(), ClientError> {
     let value = format!("record {number}").into_bytes();
-    let record = Sent {
+    let record = SentRecord {
         producer: 0,
         idempotent: false,
         acks_all: true,
@@ -129,9 +129,9 @@ async fn send(workload: &Workload, route: &mut Route, number: u64) -> Result<(),
         header: None,
         outcome: Outcome::Unknown,
         offset: None,
-        given_up: false,
+        abandoned: false,
     };
-    let bytes = encode(&[record], Stamp::NONE, Compression::None);
+    let bytes = encode(&[record], ProducerSequence::NONE, Compression::None);
     let data = PartitionProduceData::default()
         .with_index(0)
         .with_records(Some(bytes));
@@ -143,19 +143,21 @@ async fn send(workload: &Workload, route: &mut Route, number: u64) -> Result<(),
         .with_timeout_ms(5_000)
         .with_topic_data(vec![topic]);
     let sent = exec::now();
-    let (broker, response) = route.ask_leader(Place::AGAIN, 9, &request).await?;
+    let (broker, response) = route
+        .call_leader(TopicPartition::RECREATED, 9, &request)
+        .await?;
     let part = response
         .responses
         .first()
         .and_then(|topic| topic.partition_responses.first());
     let left_out = || ClientError::Malformed("Produce response omits the topic".to_owned());
     let code = part.ok_or_else(left_out)?.error_code;
-    workload.tell("rprod", format!("record {number}, error {code}"));
-    route.refused(Place::AGAIN, code);
+    workload.log("rprod", format!("record {number}, error {code}"));
+    route.on_partition_error(TopicPartition::RECREATED, code);
     if code == 0 {
         // An isolated broker may still lead the deleted topic, in which case the record is deleted
         // with it.
-        if workload.world.leads(broker, TOPIC, 0) {
+        if workload.cluster.leads(broker, TOPIC, 0) {
             let acked = (value, sent, exec::now());
             workload.recreated.borrow_mut().acked.push(acked);
         }
@@ -168,8 +170,8 @@ async fn send(workload: &Workload, route: &mut Route, number: u64) -> Result<(),
 }
 
 /// Reads the topic and compares its records with those that were acknowledged.
-async fn look(workload: &Workload, route: &mut Route) {
-    if workload.recreated.borrow().is_doubtful {
+async fn verify(workload: &Workload, route: &mut Router) {
+    if workload.recreated.borrow().is_indeterminate {
         return;
     }
     let until = exec::now() + Duration::from_secs(40);
@@ -181,12 +183,12 @@ async fn look(workload: &Workload, route: &mut Route) {
                 if wrong.is_none() {
                     return;
                 }
-                if workload.world.is_lone() {
+                if workload.cluster.is_single_node() {
                     break;
                 }
             }
             Ok(None) => {}
-            Err(error) => workload.note("again", &error),
+            Err(error) => workload.log_error("again", &error),
         }
         if workload.phase.get() == Phase::Faults {
             // During the faults, continue with the next topic rather than wait for a broker that is
@@ -201,30 +203,35 @@ async fn look(workload: &Workload, route: &mut Route) {
         workload.fail(Failure::safety(property, wrong));
     } else if workload.phase.get() != Phase::Done {
         let property = "availability: a recreated topic is readable after the faults end";
-        let state = workload.world.partition(TOPIC, 0);
+        let state = workload.cluster.partition(TOPIC, 0);
         workload.fail(Failure::liveness(property, format!("{TOPIC}: {state:?}")));
     }
 }
 
 /// Returns the time at which reading began and all values, or `None` if a fetch is rejected.
-async fn read_all(route: &mut Route) -> Result<Option<(Duration, Vec<Vec<u8>>)>, ClientError> {
+async fn read_all(route: &mut Router) -> Result<Option<(Duration, Vec<Vec<u8>>)>, ClientError> {
     let began = exec::now();
     let mut values = Vec::new();
     let mut next = 0;
     loop {
-        let asked = Asked {
-            place: Place::AGAIN,
+        let asked = FetchPosition {
+            topic_partition: TopicPartition::RECREATED,
             offset: next,
             epoch: -1,
         };
         let request = fetch_topic(TOPIC, asked, 1 << 20, 50);
-        let (_, response) = route.ask_leader(Place::AGAIN, 10, &request).await?;
+        let (_, response) = route
+            .call_leader(TopicPartition::RECREATED, 10, &request)
+            .await?;
         let part = response
             .responses
             .first()
             .and_then(|topic| topic.partitions.first());
         let Some(part) = part.filter(|part| part.error_code == 0) else {
-            route.refused(Place::AGAIN, part.map_or(0, |part| part.error_code));
+            route.on_partition_error(
+                TopicPartition::RECREATED,
+                part.map_or(0, |part| part.error_code),
+            );
             return Ok(None);
         };
         let reads = decode(part.records.clone().unwrap_or_default())
@@ -245,8 +252,10 @@ async fn read_all(route: &mut Route) -> Result<Option<(Duration, Vec<Vec<u8>>)>,
 /// Describes a lost or resurrected record among `values`, if there is one.
 fn compare(workload: &Workload, began: Duration, values: &[Vec<u8>]) -> Option<String> {
     let recreated = workload.recreated.borrow();
-    let since = recreated.stands_since.filter(|_| !recreated.is_doubtful)?;
-    workload.tell("again", format!("holds {} records", values.len()));
+    let since = recreated
+        .exists_since
+        .filter(|_| !recreated.is_indeterminate)?;
+    workload.log("again", format!("holds {} records", values.len()));
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     let lost = recreated
         .acked
@@ -255,12 +264,12 @@ fn compare(workload: &Workload, began: Duration, values: &[Vec<u8>]) -> Option<S
     let old = recreated
         .acked
         .iter()
-        .find(|(value, _, acked)| *acked < recreated.made_from && values.contains(value));
+        .find(|(value, _, acked)| *acked < recreated.create_sent_at && values.contains(value));
     let wrong = match (lost, old) {
         (Some(lost), _) => format!("{} is lost: {lost:?}", text(&lost.0)),
         (_, Some(old)) => format!("{} reappeared: {old:?}", text(&old.0)),
         (None, None) => return None,
     };
-    let made = (recreated.made_from, since);
+    let made = (recreated.create_sent_at, since);
     Some(format!("{wrong}, the topic was created during {made:?}"))
 }

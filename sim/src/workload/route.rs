@@ -17,14 +17,14 @@ use rand_chacha::rand_core::RngCore;
 use super::Workload;
 use crate::client::{Client, ClientError};
 use crate::exec;
-use crate::history::Place;
+use crate::history::TopicPartition;
 use crate::process::PORT;
 
 /// The name and partition count of the offsets topic.
 const OFFSETS_TOPIC: (&str, u32) = ("__consumer_offsets", 2);
 
 /// The minimum interval between metadata refreshes.
-const ASK_PAUSE: Duration = Duration::from_millis(40);
+const METADATA_BACKOFF: Duration = Duration::from_millis(40);
 
 /// A partition's leader, as a client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,60 +35,64 @@ pub(super) struct Leader {
 }
 
 /// One client's connections and metadata cache.
-pub(super) struct Route {
+pub(super) struct Router {
     workload: Rc<Workload>,
     name: String,
     rng: ChaCha8Rng,
     clients: BTreeMap<u8, Client>,
     /// Separate connections for Metadata and FindCoordinator, because those in `clients` may have
     /// requests in flight.
-    guides: BTreeMap<u8, Client>,
-    leaders: BTreeMap<Place, Leader>,
+    metadata_clients: BTreeMap<u8, Client>,
+    leaders: BTreeMap<TopicPartition, Leader>,
     /// The newest leader epoch that the client has learned.
-    epochs: BTreeMap<Place, i32>,
+    epochs: BTreeMap<TopicPartition, i32>,
     coordinators: BTreeMap<&'static str, u8>,
-    asked_at: Duration,
+    refreshed_at: Duration,
     /// The broker that receives all writes and forwards them to the leaders.
-    door: Option<u8>,
+    forwarder: Option<u8>,
 }
 
-impl Route {
+impl Router {
     pub fn new(workload: &Rc<Workload>, name: &str) -> Self {
         Self {
             workload: Rc::clone(workload),
             name: name.to_owned(),
             rng: stream(workload.plan.seed, &format!("route.{name}")),
             clients: BTreeMap::new(),
-            guides: BTreeMap::new(),
+            metadata_clients: BTreeMap::new(),
             leaders: BTreeMap::new(),
             epochs: BTreeMap::new(),
             coordinators: BTreeMap::new(),
-            asked_at: Duration::ZERO,
-            door: None,
+            refreshed_at: Duration::ZERO,
+            forwarder: None,
         }
     }
 
     /// Returns the leader of `place`, refreshing the metadata if it is unknown.
     ///
     /// # Errors
-    /// [`ClientError::Nobody`] if there is no known leader, or the error of the Metadata request.
-    pub async fn leader(&mut self, place: Place) -> Result<Leader, ClientError> {
-        if self.workload.world.is_lone() {
+    /// [`ClientError::NoLeader`] if there is no known leader, or the error of the Metadata request.
+    pub async fn leader(&mut self, place: TopicPartition) -> Result<Leader, ClientError> {
+        if self.workload.cluster.is_single_node() {
             return Ok(Leader {
                 broker: 1,
                 epoch: -1,
             });
         }
-        if !self.leaders.contains_key(&place) && exec::now() >= self.asked_at + ASK_PAUSE {
-            self.ask_for_leaders(place).await?;
-            self.asked_at = exec::now();
+        if !self.leaders.contains_key(&place) && exec::now() >= self.refreshed_at + METADATA_BACKOFF
+        {
+            self.refresh_metadata(place).await?;
+            self.refreshed_at = exec::now();
         }
-        self.leaders.get(&place).copied().ok_or(ClientError::Nobody)
+        self.leaders
+            .get(&place)
+            .copied()
+            .ok_or(ClientError::NoLeader)
     }
 
-    async fn ask_for_leaders(&mut self, wanted: Place) -> Result<(), ClientError> {
-        let mut places = self.workload.places();
-        if wanted == Place::AGAIN {
+    async fn refresh_metadata(&mut self, wanted: TopicPartition) -> Result<(), ClientError> {
+        let mut places = self.workload.partitions();
+        if wanted == TopicPartition::RECREATED {
             places = vec![wanted];
         }
         let mut names: Vec<String> = places.iter().map(|place| place.topic_name()).collect();
@@ -100,10 +104,10 @@ impl Route {
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let response = self.ask_guide(9, &request).await?;
+        let response = self.call_metadata_broker(9, &request).await?;
         for topic in &response.topics {
             for part in &topic.partitions {
-                let is_meant = |place: &&Place| {
+                let is_meant = |place: &&TopicPartition| {
                     let name = topic.name.as_ref().map(|name| name.as_str());
                     place.partition == part.partition_index && name == Some(&*place.topic_name())
                 };
@@ -112,7 +116,7 @@ impl Route {
                 };
                 let known = self.epochs.entry(place).or_insert(-1);
                 // The epochs of a recreated topic start over.
-                let is_old = part.leader_epoch < *known && place != Place::AGAIN;
+                let is_old = part.leader_epoch < *known && place != TopicPartition::RECREATED;
                 let Ok(leader) = u8::try_from(part.leader_id.0) else {
                     continue;
                 };
@@ -129,74 +133,77 @@ impl Route {
         }
         if !self.leaders.contains_key(&wanted) {
             // This broker does not know the leader: try another one next time.
-            self.guides.clear();
+            self.metadata_clients.clear();
         }
         Ok(())
     }
 
     /// Sends `request` to any broker over a metadata connection.
-    async fn ask_guide<R: Request>(
+    async fn call_metadata_broker<R: Request>(
         &mut self,
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let broker = self.somebody();
-        let (connects, answers) = self.workload.patience();
-        if !self.guides.contains_key(&broker) {
+        let broker = self.any_broker();
+        let (connects, answers) = self.workload.timeouts();
+        if !self.metadata_clients.contains_key(&broker) {
             let address = format!("10.0.0.{broker}:{PORT}");
             let guide = Client::connect(&self.workload.net, &address, &self.name, connects);
-            self.guides.insert(broker, guide.await?);
+            self.metadata_clients.insert(broker, guide.await?);
         }
-        let guide = self.guides.get_mut(&broker).expect("inserted above");
+        let guide = self
+            .metadata_clients
+            .get_mut(&broker)
+            .expect("inserted above");
         let answer = guide.call(version, request, answers).await;
         if answer.is_err() {
-            self.guides.remove(&broker);
+            self.metadata_clients.remove(&broker);
         }
         answer
     }
 
     /// Picks a random broker, preferring one that already has a metadata connection.
-    fn somebody(&mut self) -> u8 {
-        let count = self.workload.world.nodes().len() as u64;
+    fn any_broker(&mut self) -> u8 {
+        let count = self.workload.cluster.nodes().len() as u64;
         if count == 1 {
             return 1;
         }
         let draw = self.rng.next_u64();
-        match self.guides.keys().next() {
+        match self.metadata_clients.keys().next() {
             Some(known) if draw % 4 > 0 => *known,
             _ => (draw / 4 % count) as u8 + 1,
         }
     }
 
     /// The broker that forwards this client's writes. It stays the same until it fails.
-    pub fn door(&mut self) -> u8 {
-        let count = self.workload.world.nodes().len() as u64;
+    pub fn forwarder(&mut self) -> u8 {
+        let count = self.workload.cluster.nodes().len() as u64;
         let rng = &mut self.rng;
         *self
-            .door
+            .forwarder
             .get_or_insert_with(|| (rng.next_u64() % count) as u8 + 1)
     }
 
     /// Adds a line from this client to the trace.
-    pub fn tell(&self, what: String) {
-        self.workload.tell(&self.name, what);
+    pub fn log(&self, what: String) {
+        self.workload.log(&self.name, what);
     }
 
     /// Invalidates the cached leader of `place` if the error `code` indicates a leader change.
-    pub fn refused(&mut self, place: Place, code: i16) {
+    pub fn on_partition_error(&mut self, place: TopicPartition, code: i16) {
         // UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER,
         // KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
         if [3, 5, 6, 56, 74, 75].contains(&code) {
             self.leaders.remove(&place);
             // The broker that returned this leader may have stale metadata. Try any broker next, as
             // real clients do.
-            self.guides.clear();
-            self.door = None;
+            self.metadata_clients.clear();
+            self.forwarder = None;
         }
     }
 
     /// Invalidates the cached coordinator of `group` if the error `code` indicates that it moved.
-    pub fn coordinator_refused(&mut self, group: &'static str, code: i16) {
+    pub fn on_coordinator_error(&mut self, group: &'static str, code: i16) {
         // COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
         if [15, 16].contains(&code) {
             self.coordinators.remove(group);
@@ -204,9 +211,9 @@ impl Route {
     }
 
     /// Drops the connection to `broker` and all cache entries that point to it.
-    pub fn lost(&mut self, broker: u8) {
+    pub fn disconnect(&mut self, broker: u8) {
         self.clients.remove(&broker);
-        self.door = self.door.filter(|door| *door != broker);
+        self.forwarder = self.forwarder.filter(|door| *door != broker);
         self.leaders.retain(|_, leader| leader.broker != broker);
         self.coordinators.retain(|_, other| *other != broker);
     }
@@ -214,12 +221,12 @@ impl Route {
     async fn client(&mut self, broker: u8) -> Result<&mut Client, ClientError> {
         if !self.clients.contains_key(&broker) {
             let address = format!("10.0.0.{broker}:{PORT}");
-            let limit = self.workload.patience().0;
+            let limit = self.workload.timeouts().0;
             let client = Client::connect(&self.workload.net, &address, &self.name, limit).await;
             match client {
                 Ok(client) => drop(self.clients.insert(broker, client)),
                 Err(error) => {
-                    self.lost(broker);
+                    self.disconnect(broker);
                     return Err(error);
                 }
             }
@@ -237,11 +244,11 @@ impl Route {
         version: i16,
         request: &R,
     ) -> Result<i32, ClientError> {
-        let limit = self.workload.patience().1;
+        let limit = self.workload.timeouts().1;
         let sent = self.client(broker).await?.send(version, request, limit);
         let sent = sent.await;
         if sent.is_err() {
-            self.lost(broker);
+            self.disconnect(broker);
         }
         sent
     }
@@ -256,11 +263,11 @@ impl Route {
         version: i16,
         correlation: i32,
     ) -> Result<R::Response, ClientError> {
-        let limit = self.workload.patience().1;
-        let client = self.clients.get_mut(&broker).ok_or(ClientError::Ended)?;
+        let limit = self.workload.timeouts().1;
+        let client = self.clients.get_mut(&broker).ok_or(ClientError::Closed)?;
         let answer = client.receive::<R>(version, correlation, limit).await;
         if answer.is_err() {
-            self.lost(broker);
+            self.disconnect(broker);
         }
         answer
     }
@@ -279,12 +286,12 @@ impl Route {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn ask<R: Request>(
+    pub async fn call_any<R: Request>(
         &mut self,
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let broker = self.somebody();
+        let broker = self.any_broker();
         self.call(broker, version, request).await
     }
 
@@ -292,9 +299,9 @@ impl Route {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn ask_leader<R: Request>(
+    pub async fn call_leader<R: Request>(
         &mut self,
-        place: Place,
+        place: TopicPartition,
         version: i16,
         request: &R,
     ) -> Result<(u8, R::Response), ClientError> {
@@ -307,7 +314,7 @@ impl Route {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn ask_coordinator<R: Request>(
+    pub async fn call_coordinator<R: Request>(
         &mut self,
         group: &'static str,
         version: i16,
@@ -315,7 +322,7 @@ impl Route {
     ) -> Result<R::Response, ClientError> {
         let known = self.coordinators.get(group).copied();
         let broker = match known {
-            _ if self.workload.world.is_lone() => 1,
+            _ if self.workload.cluster.is_single_node() => 1,
             Some(broker) => broker,
             None => self.find_coordinator(group).await?,
         };
@@ -324,27 +331,27 @@ impl Route {
 
     async fn find_coordinator(&mut self, group: &'static str) -> Result<u8, ClientError> {
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(group));
-        let found = self.ask_guide(3, &request).await?;
+        let found = self.call_metadata_broker(3, &request).await?;
         match u8::try_from(found.node_id.0) {
             Ok(broker) if found.error_code == 0 => {
                 self.coordinators.insert(group, broker);
                 Ok(broker)
             }
-            _ => Err(ClientError::Nobody),
+            _ => Err(ClientError::NoLeader),
         }
     }
 
     /// Whether the cached coordinator of `group` is current according to the newest metadata. A
     /// deposed coordinator may return stale data.
-    pub fn has_true_coordinator(&self, group: &'static str) -> bool {
+    pub fn has_current_coordinator(&self, group: &'static str) -> bool {
         let hash = group.bytes().fold(0_u32, |hash, byte| {
             hash.wrapping_mul(31).wrapping_add(byte.into())
         });
         let (topic, partitions) = OFFSETS_TOPIC;
         let partition = (hash & 0x7fff_ffff) % partitions;
-        let world = &self.workload.world;
+        let world = &self.workload.cluster;
         let broker = self.coordinators.get(group);
-        world.is_lone()
+        world.is_single_node()
             || broker.is_some_and(|broker| world.leads(*broker, topic, partition as i32))
     }
 }

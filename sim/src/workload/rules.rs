@@ -12,7 +12,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
-use super::route::Route;
+use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
@@ -27,7 +27,7 @@ const TOPIC: i8 = 2;
 /// from the value in the plan.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "rules");
-    let mut route = Route::new(&workload, "rules");
+    let mut route = Router::new(&workload, "rules");
     let topics = workload.plan.topics.iter().zip(0u16..);
     let topics: Vec<_> = topics
         .filter(|(plan, _)| plan.durability == Durability::Fsync)
@@ -44,10 +44,10 @@ pub(super) async fn run(workload: Rc<Workload>) {
 }
 
 /// Sets `min.insync.replicas` of `topic` and returns whether the change was accepted.
-async fn set(workload: &Workload, route: &mut Route, topic: u16, wanted: u8) -> bool {
+async fn set(workload: &Workload, route: &mut Router, topic: u16, wanted: u8) -> bool {
     match alter(route, topic, wanted).await {
         Ok(code) => {
-            workload.tell(
+            workload.log(
                 "rules",
                 format!("t{topic} min.insync.replicas={wanted}: error {code}"),
             );
@@ -64,14 +64,14 @@ async fn set(workload: &Workload, route: &mut Route, topic: u16, wanted: u8) -> 
             code == 0
         }
         Err(error) => {
-            workload.note("rules", &error);
+            workload.log_error("rules", &error);
             exec::sleep(Duration::from_millis(100)).await;
             false
         }
     }
 }
 
-async fn alter(route: &mut Route, topic: u16, wanted: u8) -> Result<i16, ClientError> {
+async fn alter(route: &mut Router, topic: u16, wanted: u8) -> Result<i16, ClientError> {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str("min.insync.replicas"))
         .with_config_operation(0)
@@ -81,6 +81,6 @@ async fn alter(route: &mut Route, topic: u16, wanted: u8) -> Result<i16, ClientE
         .with_resource_name(StrBytes::from_string(format!("t{topic}")))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = route.ask(0, &request).await?;
+    let response = route.call_any(0, &request).await?;
     Ok(response.responses.first().map_or(-1, |one| one.error_code))
 }

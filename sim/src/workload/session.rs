@@ -7,8 +7,8 @@ use kafka_protocol::messages::fetch_request::ForgottenTopic;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::consumer::{Asked, fetch_request};
-use crate::history::Place;
+use super::consumer::{FetchPosition, fetch_request};
+use crate::history::TopicPartition;
 
 /// The client's side of a session.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct FetchSession {
     /// The epoch of the next request; 0 requests a new session.
     epoch: i32,
     /// The partitions that the broker has cached for this session.
-    held: BTreeMap<Place, Asked>,
+    held: BTreeMap<TopicPartition, FetchPosition>,
 }
 
 impl FetchSession {
@@ -28,13 +28,16 @@ impl FetchSession {
     }
 
     /// Builds the incremental request that makes the session fetch exactly `parts`.
-    pub fn request(&mut self, parts: &[Asked], bytes_max: i32, wait: i32) -> FetchRequest {
-        let changed: Vec<Asked> = parts
+    pub fn request(&mut self, parts: &[FetchPosition], bytes_max: i32, wait: i32) -> FetchRequest {
+        let changed: Vec<FetchPosition> = parts
             .iter()
             .copied()
-            .filter(|part| self.held.get(&part.place) != Some(part))
+            .filter(|part| self.held.get(&part.topic_partition) != Some(part))
             .collect();
-        let wanted: BTreeMap<Place, Asked> = parts.iter().map(|part| (part.place, *part)).collect();
+        let wanted: BTreeMap<TopicPartition, FetchPosition> = parts
+            .iter()
+            .map(|part| (part.topic_partition, *part))
+            .collect();
         let mut forgotten: BTreeMap<u16, Vec<i32>> = BTreeMap::new();
         for place in self.held.keys().filter(|place| !wanted.contains_key(place)) {
             forgotten
@@ -56,7 +59,7 @@ impl FetchSession {
 
     /// Advances the session after a response with session `id`; 0 means that the broker created no
     /// session.
-    pub fn answered(&mut self, id: i32) {
+    pub fn on_response(&mut self, id: i32) {
         if id == 0 {
             return self.reset();
         }

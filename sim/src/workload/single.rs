@@ -9,15 +9,15 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::Compression;
 
 use super::Workload;
-use super::records::{Stamp, encode};
-use super::route::Route;
+use super::records::{ProducerSequence, encode};
+use super::route::Router;
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Outcome, Place, Sent};
+use crate::history::{Outcome, SentRecord, TopicPartition};
 
 /// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asks {
+pub(crate) enum Acks {
     /// acks=all: the whole ISR must have the record.
     All,
     /// acks=1: only the leader must have the record.
@@ -25,20 +25,20 @@ pub(crate) enum Asks {
 }
 
 /// A producer of single records.
-pub(crate) struct Single {
+pub(crate) struct SingleProducer {
     workload: Rc<Workload>,
-    route: Route,
+    route: Router,
     /// The number of this producer.
     producer: u16,
     sent: u64,
 }
 
-impl Single {
+impl SingleProducer {
     /// Creates the producer `number` with the client id `name`.
     pub fn new(workload: &Rc<Workload>, name: &str, number: u16) -> Self {
         Self {
             workload: Rc::clone(workload),
-            route: Route::new(workload, name),
+            route: Router::new(workload, name),
             producer: number,
             sent: 0,
         }
@@ -51,15 +51,15 @@ impl Single {
     /// See [`ClientError`]. Whether the record was written is unknown.
     pub async fn write(
         &mut self,
-        place: Place,
+        place: TopicPartition,
         broker: Option<u8>,
-        asks: Asks,
+        asks: Acks,
         value: impl Into<Bytes>,
     ) -> Result<i16, ClientError> {
-        let record = Sent {
+        let record = SentRecord {
             producer: self.producer,
             idempotent: false,
-            acks_all: asks == Asks::All,
+            acks_all: asks == Acks::All,
             number: self.sent,
             key: None,
             value: value.into(),
@@ -67,11 +67,11 @@ impl Single {
             header: None,
             outcome: Outcome::Unknown,
             offset: None,
-            given_up: false,
+            abandoned: false,
         };
         self.sent += 1;
         let one = std::slice::from_ref(&record);
-        let bytes = encode(one, Stamp::NONE, Compression::None);
+        let bytes = encode(one, ProducerSequence::NONE, Compression::None);
         let index = self.workload.history.borrow_mut().send(place, record);
         let data = PartitionProduceData::default()
             .with_index(place.partition)
@@ -80,7 +80,7 @@ impl Single {
             .with_name(TopicName(StrBytes::from_string(place.topic_name())))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
-            .with_acks(if asks == Asks::All { -1 } else { 1 })
+            .with_acks(if asks == Acks::All { -1 } else { 1 })
             .with_timeout_ms(1_000)
             .with_topic_data(vec![topic]);
         let broker = match broker {
@@ -94,7 +94,7 @@ impl Single {
         let part = topic.and_then(|topic| topic.partition_responses.first());
         let left_out = || ClientError::Malformed(format!("Produce response omits {place}"));
         let part = part.ok_or_else(left_out)?;
-        self.route.refused(place, part.error_code);
+        self.route.on_partition_error(place, part.error_code);
         if part.error_code == 0 {
             let mut history = self.workload.history.borrow_mut();
             history.ack(place, index, Some(part.base_offset), exec::now());

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{Either, first, within};
+use highwater_runtime::task::{Either, select_biased, timeout};
 
 use super::World;
 
@@ -31,9 +31,15 @@ pub fn clocks_tasks_and_draws<W: World>(seed: u64) {
         );
 
         let late = runtime.sleep(Duration::from_secs(60));
-        assert_eq!(within(&runtime, Duration::from_millis(5), late).await, None);
+        assert_eq!(
+            timeout(&runtime, Duration::from_millis(5), late).await,
+            None
+        );
         let ready = std::future::ready(7);
-        assert_eq!(first(ready, runtime.sleep(pause)).await, Either::First(7));
+        assert_eq!(
+            select_biased(ready, runtime.sleep(pause)).await,
+            Either::First(7)
+        );
 
         let order = Rc::new(Cell::new(0));
         let seen = Rc::clone(&order);

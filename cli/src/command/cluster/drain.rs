@@ -7,9 +7,9 @@ use clap::Args;
 
 use super::super::failure::{Failure, exit};
 use super::super::output;
-use super::view::{Standing, View};
-use super::{Moved, Moving, check_all, first_of};
-use crate::client::{Client, Election, Owner};
+use super::view::{BrokerState, View};
+use super::{ChangeOptions, PartitionChange, abbreviated_list, check_all};
+use crate::client::{Client, ConfigResource, Election};
 
 pub(super) const DRAIN_EXAMPLES: &str = "\
 Examples:
@@ -34,13 +34,13 @@ replicas are in the ISR. Exit code 5 if some do not join the ISR in time.";
 const SETTING: &str = "broker.drained";
 
 /// The polling interval.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `cluster drain`.
 #[derive(Args)]
 pub struct DrainArgs {
     #[command(flatten)]
-    moving: Moving,
+    moving: ChangeOptions,
     /// The broker id.
     broker: i32,
     /// How long to wait for other brokers to take over leadership.
@@ -52,7 +52,7 @@ pub struct DrainArgs {
 #[derive(Args)]
 pub struct UndrainArgs {
     #[command(flatten)]
-    moving: Moving,
+    moving: ChangeOptions,
     /// The broker id.
     broker: i32,
     /// How long to wait for the broker's replicas to join the ISR.
@@ -66,12 +66,12 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
     let before = view_with(&mut client, id)?;
     let led = before.partitions().filter(|(_, one)| one.leader == id);
     let movable = led.filter(|(_, one)| before.others_can_lead(one, id));
-    let mut moved: Vec<Moved> = movable
-        .map(|(topic, partition)| Moved {
+    let mut moved: Vec<PartitionChange> = movable
+        .map(|(topic, partition)| PartitionChange {
             topic: topic.to_owned(),
             partition: partition.index,
             before: vec![id],
-            after: before.heirs(partition, id).collect(),
+            after: before.leader_candidates(partition, id).collect(),
         })
         .collect();
     if moving.dry_run {
@@ -83,7 +83,7 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
         return moving.print_leaders(&moved, &nothing);
     }
     client.alter_configs(
-        Owner::Broker(id),
+        ConfigResource::Broker(id),
         &[(SETTING.to_owned(), Some("true".to_owned()))],
     )?;
     let (began, limit) = (Instant::now(), Duration::from_secs(args.timeout));
@@ -114,14 +114,14 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
                 ),
             });
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
     };
     let rest = match left.len() {
         0 => "nothing".to_owned(),
         count => format!(
             "only {} with no other live, undrained broker in the ISR: {}",
             output::count(count as u64, "partition"),
-            first_of(&left)
+            abbreviated_list(&left)
         ),
     };
     moving.print_with(&moved, &format!("broker {id} is drained: it leads {rest}"))
@@ -134,8 +134,8 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
     let due = view
         .partitions()
         .filter(|(_, one)| one.replicas.first() == Some(&id) && one.leader != id);
-    let due: Vec<Moved> = due
-        .map(|(topic, partition)| Moved {
+    let due: Vec<PartitionChange> = due
+        .map(|(topic, partition)| PartitionChange {
             topic: topic.to_owned(),
             partition: partition.index,
             before: vec![partition.leader],
@@ -143,7 +143,7 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
         })
         .collect();
     if !moving.dry_run {
-        client.alter_configs(Owner::Broker(id), &[(SETTING.to_owned(), None)])?;
+        client.alter_configs(ConfigResource::Broker(id), &[(SETTING.to_owned(), None)])?;
         if !due.is_empty() {
             catch_up(&mut client, id, args.timeout)?;
             let places = due.iter().map(|one| (one.topic.clone(), one.partition));
@@ -181,16 +181,16 @@ fn catch_up(client: &mut Client, id: i32, seconds: u64) -> Result<(), Failure> {
                 ),
             });
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Fetches the cluster view. Fails unless broker `id` is registered and unfenced.
 fn view_with(client: &mut Client, id: i32) -> Result<View, Failure> {
     let view = View::of(client)?;
-    match view.standing.get(&id) {
-        Some(Standing::Live | Standing::Drained | Standing::OutOfReach) => Ok(view),
-        Some(Standing::Fenced) => Err(Failure::failed(format!(
+    match view.states.get(&id) {
+        Some(BrokerState::Live | BrokerState::Drained | BrokerState::Unreachable) => Ok(view),
+        Some(BrokerState::Fenced) => Err(Failure::failed(format!(
             "broker {id} is fenced and leads no partitions. Check its state with `highwater \
              cluster status`."
         ))),

@@ -8,9 +8,9 @@ use clap::Args;
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::output;
-use super::view::{Standing, View};
-use super::which::{self, Which};
-use super::{Moved, Moving, check_all};
+use super::view::{BrokerState, View};
+use super::which::{self, PartitionSelector};
+use super::{ChangeOptions, PartitionChange, check_all};
 use crate::client::{Client, Cluster, Election, Partition};
 
 pub(super) const EXAMPLES: &str = "\
@@ -27,10 +27,10 @@ ISR or ELR. Acknowledged records that the new leader lacks are lost.";
 #[derive(Args)]
 pub struct ElectArgs {
     #[command(flatten)]
-    moving: Moving,
+    moving: ChangeOptions,
     /// Topics or individual partitions [default: all].
     #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
-    which: Vec<Which>,
+    which: Vec<PartitionSelector>,
     /// Elect an out-of-sync replica if no ISR or ELR member is available.
     #[arg(long, requires = "which")]
     unclean: bool,
@@ -48,7 +48,7 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
         true => partition.leader < 0,
         false => partition.replicas.first() != Some(&partition.leader),
     });
-    let is_all = args.unclean || !leave_out_drained(&mut client, &mut due)?;
+    let is_all = args.unclean || !skip_drained(&mut client, &mut due)?;
     let place = |(topic, partition): (String, Partition)| (topic, partition.index);
     let due: Vec<(String, i32)> = due.into_iter().map(place).collect();
     if !moving.dry_run && !due.is_empty() {
@@ -80,7 +80,7 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
             let there = known.replicas.into_iter();
             there.filter(|id| before.brokers.contains_key(id)).collect()
         };
-        Moved {
+        PartitionChange {
             topic: topic.clone(),
             partition: *index,
             before: leader(&before).map_or_else(Vec::new, led),
@@ -101,15 +101,15 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
 
 /// Removes from `due` the partitions whose preferred replica is on a drained broker, and reports
 /// them on standard error. Returns whether any were removed.
-fn leave_out_drained(
-    client: &mut Client,
-    due: &mut Vec<(String, Partition)>,
-) -> Result<bool, Failure> {
+fn skip_drained(client: &mut Client, due: &mut Vec<(String, Partition)>) -> Result<bool, Failure> {
     if due.is_empty() {
         return Ok(false);
     }
-    let (all, standing) = (due.len(), View::of(client)?.standing);
-    for (id, _) in standing.iter().filter(|(_, is)| **is == Standing::Drained) {
+    let (all, standing) = (due.len(), View::of(client)?.states);
+    for (id, _) in standing
+        .iter()
+        .filter(|(_, is)| **is == BrokerState::Drained)
+    {
         let before = due.len();
         due.retain(|(_, partition)| partition.replicas.first() != Some(id));
         if due.len() < before {
@@ -128,7 +128,7 @@ fn leave_out_drained(
 fn chosen(
     client: &mut Client,
     cluster: &Cluster,
-    which: &[Which],
+    which: &[PartitionSelector],
 ) -> Result<Vec<(String, Partition)>, Failure> {
     let mut chosen = Vec::new();
     if which.is_empty() {

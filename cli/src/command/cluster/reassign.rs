@@ -10,9 +10,9 @@ use clap::Args;
 use super::super::confirm::confirmed;
 use super::super::failure::{Failure, exit};
 use super::super::output;
-use super::view::held_count;
-use super::which::{self, Which};
-use super::{Moved, Moving, check_all};
+use super::view::original_replica_count;
+use super::which::{self, PartitionSelector};
+use super::{ChangeOptions, PartitionChange, check_all};
 use crate::client::Client;
 
 pub(super) const EXAMPLES: &str = "\
@@ -29,17 +29,17 @@ to spread leadership. The old replicas are kept until the new ones have caught u
 not their order.";
 
 /// The polling interval.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `cluster reassign`.
 #[derive(Args)]
 #[group(id = "where", required = true, args = ["to", "cancel"])]
 pub struct ReassignArgs {
     #[command(flatten)]
-    moving: Moving,
+    moving: ChangeOptions,
     /// A topic or one of its partitions.
     #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
-    which: Which,
+    which: PartitionSelector,
     /// The target brokers, preferred leader first.
     #[arg(long, value_name = "BROKER,...", value_delimiter = ',')]
     to: Vec<i32>,
@@ -62,7 +62,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     if moving.dry_run {
         args.check_brokers(&mut client)?;
     }
-    let under_way = client.moves()?;
+    let under_way = client.reassignments()?;
     let (mut moves, mut moved) = (BTreeMap::new(), Vec::new());
     // The current replica count of each partition whose replication factor is being reduced.
     let mut shrinking = Vec::new();
@@ -78,13 +78,13 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
             }
             (false, _) => {
                 let target = args.target(partition.index);
-                let held = held_count(partition, under_way.get(&place));
+                let held = original_replica_count(partition, under_way.get(&place));
                 shrinking.extend((target.len() < held).then_some(held));
                 moves.insert(place, Some(target.clone()));
                 target
             }
         };
-        moved.push(Moved {
+        moved.push(PartitionChange {
             topic: topic.name.clone(),
             partition: partition.index,
             before: before.clone(),
@@ -99,9 +99,9 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     }
     if !moving.dry_run && !moves.is_empty() {
         check_all(client.reassign(&moves)?)?;
-        args.warn_of_absent(&mut client)?;
+        args.warn_of_fenced(&mut client)?;
         if let Some(seconds) = args.wait {
-            arrive(&mut client, moves.keys().cloned().collect(), seconds)?;
+            await_reassignment(&mut client, moves.keys().cloned().collect(), seconds)?;
         }
     }
     // An operator may stop a broker based on this output, so it must show whether the reassignment
@@ -110,7 +110,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     let is_back = args.cancel
         && (moving.dry_run
             || client
-                .moves()?
+                .reassignments()?
                 .keys()
                 .all(|place| !moves.contains_key(place)));
     let is_there = args.wait.is_some() || is_back;
@@ -141,7 +141,7 @@ impl ReassignArgs {
     }
 
     /// Warns about fenced target brokers: the reassignment waits for them.
-    fn warn_of_absent(&self, client: &mut Client) -> Result<(), Failure> {
+    fn warn_of_fenced(&self, client: &mut Client) -> Result<(), Failure> {
         let known = client.brokers()?.brokers;
         let is_absent = |id: &&i32| known.get(id).is_some_and(|broker| broker.is_fenced);
         for id in self.to.iter().filter(is_absent) {
@@ -181,10 +181,14 @@ impl ReassignArgs {
 }
 
 /// Waits until no partition in `places` is being reassigned.
-fn arrive(client: &mut Client, places: Vec<(String, i32)>, seconds: u64) -> Result<(), Failure> {
+fn await_reassignment(
+    client: &mut Client,
+    places: Vec<(String, i32)>,
+    seconds: u64,
+) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
-        let moves = client.moves()?;
+        let moves = client.reassignments()?;
         let left = places.iter().filter(|place| moves.contains_key(place));
         let left = left.count() as u64;
         if left == 0 {
@@ -200,6 +204,6 @@ fn arrive(client: &mut Client, places: Vec<(String, i32)>, seconds: u64) -> Resu
                 ),
             });
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::super::Bootstrap;
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
-use super::view::{Standing, Trouble, View};
-use super::{NAMED_MAX, first_of};
+use super::view::{BrokerState, PartitionHealth, View};
+use super::{NAMED_MAX, abbreviated_list};
 use crate::client::{Client, ClientError, Quorum};
 
 pub(super) const EXAMPLES: &str = "\
@@ -28,7 +28,7 @@ decommissioned node counts as unavailable until `highwater cluster remove`. With
 partition state is unknown: it is null in JSON, and the exit code is 1 (5 with --wait).";
 
 /// The polling interval.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `cluster status`.
 #[derive(Args)]
@@ -49,20 +49,22 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let mut client = loop {
         match args.bootstrap.connect() {
             // The whole cluster may still be starting.
-            Err(_) if began.elapsed() < limit => thread::sleep(PAUSE),
+            Err(_) if began.elapsed() < limit => thread::sleep(POLL_INTERVAL),
             connected => break connected?,
         }
     };
     let (view, trouble, quorum) = loop {
-        match look(&mut client) {
+        match fetch_status(&mut client) {
             // Retry: the broker that was queried may be the one that is restarting.
-            Err(error) if began.elapsed() >= limit || !may_pass(&error) => return Err(error.into()),
+            Err(error) if began.elapsed() >= limit || !is_transient(&error) => {
+                return Err(error.into());
+            }
             Ok((view, trouble, quorum))
-                if is_well(&view, trouble.as_ref(), &quorum) || began.elapsed() >= limit =>
+                if is_healthy(&view, trouble.as_ref(), &quorum) || began.elapsed() >= limit =>
             {
                 break (view, trouble, quorum);
             }
-            _ => thread::sleep(PAUSE),
+            _ => thread::sleep(POLL_INTERVAL),
         }
     };
     match args.output {
@@ -79,10 +81,10 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
             .map(drop)
             .ok_or_else(|| Failure::failed("no controller: a majority of the voters must be up."));
     };
-    if is_well(&view, trouble.as_ref(), &quorum) {
+    if is_healthy(&view, trouble.as_ref(), &quorum) {
         return Ok(());
     }
-    let absent = absent(&view, &quorum);
+    let absent = unavailable_nodes(&view, &quorum);
     let partitions =
         trouble.map(|trouble| trouble.under_replicated.len().max(trouble.leaderless.len()));
     let what = match partitions {
@@ -103,23 +105,25 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
 
 /// Fetches the current cluster state. Partition health is `None` without a controller, because the
 /// broker's metadata may be stale.
-fn look(client: &mut Client) -> Result<(View, Option<Trouble>, Quorum), ClientError> {
+fn fetch_status(
+    client: &mut Client,
+) -> Result<(View, Option<PartitionHealth>, Quorum), ClientError> {
     let view = View::of(client)?;
-    let trouble = Trouble::of(client, &view)?;
+    let trouble = PartitionHealth::of(client, &view)?;
     let quorum = client.quorum()?;
     Ok((view, (quorum.leader >= 0).then_some(trouble), quorum))
 }
 
 /// Whether the cluster is healthy. A healthy cluster of three or more nodes tolerates the failure
 /// of any one node.
-fn is_well(view: &View, trouble: Option<&Trouble>, quorum: &Quorum) -> bool {
-    trouble.is_some_and(Trouble::is_none) && absent(view, quorum).is_empty()
+fn is_healthy(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> bool {
+    trouble.is_some_and(PartitionHealth::is_healthy) && unavailable_nodes(view, quorum).is_empty()
 }
 
 /// The nodes that are fenced or not yet registered, plus the non-voters if the quorum needs more
 /// voters to tolerate a failure.
-fn absent(view: &View, quorum: &Quorum) -> Vec<i32> {
-    let mut nodes = everybody(view, quorum);
+fn unavailable_nodes(view: &View, quorum: &Quorum) -> Vec<i32> {
+    let mut nodes = all_node_ids(view, quorum);
     if view.topics.topics.is_empty() {
         // The nodes of a new cluster register one by one, so also count every node in
         // `cluster.nodes`. Later that list may include nodes that were removed.
@@ -128,19 +132,19 @@ fn absent(view: &View, quorum: &Quorum) -> Vec<i32> {
     let voters = quorum.members.values().filter(|member| member.is_voter);
     let is_frail = nodes.len() > 2 && voters.count() < 3;
     let is_absent = |id: &i32| {
-        let standing = view.standing.get(id);
+        let standing = view.states.get(id);
         let votes = quorum.members.get(id).is_some_and(|member| member.is_voter);
-        matches!(standing, None | Some(Standing::Fenced)) || is_frail && !votes
+        matches!(standing, None | Some(BrokerState::Fenced)) || is_frail && !votes
     };
     nodes.into_iter().filter(is_absent).collect()
 }
 
-fn may_pass(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     error.is_retriable() || error.is_unreachable()
 }
 
 /// The ids of all brokers and quorum members.
-fn everybody(view: &View, quorum: &Quorum) -> BTreeSet<i32> {
+fn all_node_ids(view: &View, quorum: &Quorum) -> BTreeSet<i32> {
     let brokers = view.brokers.brokers.keys();
     brokers.chain(quorum.members.keys()).copied().collect()
 }
@@ -156,14 +160,14 @@ fn load(view: &View, id: i32) -> (usize, usize) {
 
 /// The displayed state of broker `id`; `None` if it is not registered.
 fn state(view: &View, quorum: &Quorum, id: i32) -> Option<&'static str> {
-    match view.standing.get(&id)? {
+    match view.states.get(&id)? {
         // Without a controller, the broker's liveness is unknown.
-        Standing::OutOfReach if quorum.leader < 0 => Some("unreachable"),
-        standing => Some(standing.word()),
+        BrokerState::Unreachable if quorum.leader < 0 => Some("unreachable"),
+        standing => Some(standing.label()),
     }
 }
 
-fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
+fn text(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> String {
     let mut text = format!("cluster {}, ", view.brokers.cluster_id);
     let _ = match quorum.leader {
         -1 => writeln!(
@@ -173,7 +177,7 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
         ),
         leader => writeln!(text, "broker {leader} is the controller"),
     };
-    let rows = everybody(view, quorum).into_iter().map(|id| {
+    let rows = all_node_ids(view, quorum).into_iter().map(|id| {
         let broker = view.brokers.brokers.get(&id);
         let dash = || "-".to_owned();
         let (leads, holds) = load(view, id);
@@ -212,7 +216,7 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
         );
         return text;
     };
-    if trouble.is_none() {
+    if trouble.is_healthy() {
         let _ = writeln!(
             text,
             "{count}, none without a leader, all replicas in sync."
@@ -223,20 +227,20 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> String {
         named(&mut text, "under-replicated", &trouble.under_replicated);
         named(&mut text, "under min.insync.replicas", &trouble.under_min);
     }
-    if !trouble.moving.is_empty() {
-        named(&mut text, "being reassigned", &trouble.moving);
+    if !trouble.reassigning.is_empty() {
+        named(&mut text, "being reassigned", &trouble.reassigning);
     }
     text
 }
 
 fn named(text: &mut String, what: &str, partitions: &[String]) {
     let colon = if partitions.is_empty() { "" } else { ": " };
-    let (count, first) = (partitions.len(), first_of(partitions));
+    let (count, first) = (partitions.len(), abbreviated_list(partitions));
     let _ = writeln!(text, "  {count} {what}{colon}{first}");
 }
 
-fn json(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> Value {
-    let brokers = everybody(view, quorum).into_iter().map(|id| {
+fn json(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> Value {
+    let brokers = all_node_ids(view, quorum).into_iter().map(|id| {
         let broker = view.brokers.brokers.get(&id);
         let (leads, holds) = load(view, id);
         let member = quorum.members.get(&id);
@@ -251,7 +255,7 @@ fn json(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> Value {
         })
     });
     // The fields are present even without a controller, so that scripts read null and do not fail.
-    let some = |partitions: fn(&Trouble) -> &Vec<String>| {
+    let some = |partitions: fn(&PartitionHealth) -> &Vec<String>| {
         let partitions = trouble.map(partitions);
         let first = partitions.map(|names| &names[..names.len().min(NAMED_MAX)]);
         json!({"count": partitions.map(Vec::len), "first": first})
@@ -265,7 +269,7 @@ fn json(view: &View, quorum: &Quorum, trouble: Option<&Trouble>) -> Value {
             "without_leader": some(|trouble| &trouble.leaderless),
             "under_replicated": some(|trouble| &trouble.under_replicated),
             "under_min_in_sync": some(|trouble| &trouble.under_min),
-            "moving": some(|trouble| &trouble.moving),
+            "moving": some(|trouble| &trouble.reassigning),
         },
     })
 }
@@ -284,7 +288,7 @@ mod tests {
                 cluster_id: "c".to_owned(),
                 brokers: BTreeMap::new(),
             },
-            standing: BTreeMap::from([(1, Standing::Live)]),
+            states: BTreeMap::from([(1, BrokerState::Live)]),
             listed: BTreeSet::from([1, 2, 3]),
             topics: Cluster::default(),
         };
@@ -296,21 +300,25 @@ mod tests {
             leader: 1,
             members: BTreeMap::from([(1, member(true))]),
         };
-        assert_eq!(absent(&view, &quorum), [2, 3]);
-        view.standing
-            .extend([(2, Standing::Live), (3, Standing::Live)]);
+        assert_eq!(unavailable_nodes(&view, &quorum), [2, 3]);
+        view.states
+            .extend([(2, BrokerState::Live), (3, BrokerState::Live)]);
         quorum
             .members
             .extend([(2, member(true)), (3, member(false))]);
         assert_eq!(
-            absent(&view, &quorum),
+            unavailable_nodes(&view, &quorum),
             [3],
             "with two voters, no failure is tolerated"
         );
         quorum.members.insert(3, member(true));
-        assert!(is_well(&view, Some(&Trouble::default()), &quorum));
-        view.standing.insert(2, Standing::Fenced);
-        assert_eq!(absent(&view, &quorum), [2]);
+        assert!(is_healthy(
+            &view,
+            Some(&PartitionHealth::default()),
+            &quorum
+        ));
+        view.states.insert(2, BrokerState::Fenced);
+        assert_eq!(unavailable_nodes(&view, &quorum), [2]);
     }
 
     #[test]
@@ -320,7 +328,7 @@ mod tests {
                 cluster_id: "c".to_owned(),
                 brokers: BTreeMap::new(),
             },
-            standing: BTreeMap::from([(1, Standing::Live), (2, Standing::OutOfReach)]),
+            states: BTreeMap::from([(1, BrokerState::Live), (2, BrokerState::Unreachable)]),
             listed: BTreeSet::new(),
             topics: Cluster::default(),
         };
@@ -332,7 +340,7 @@ mod tests {
             leader: -1,
             members: BTreeMap::from([(1, member), (2, member)]),
         };
-        assert!(!is_well(&view, None, &quorum));
+        assert!(!is_healthy(&view, None, &quorum));
         insta::assert_snapshot!(text(&view, &quorum, None), @"
         cluster c, NO CONTROLLER: a majority of the voters must be up. Showing one broker's last known state.
         BROKER  ADDRESS  RACK  STATE        LEADS  REPLICAS  QUORUM

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use clap::Args;
 
 use super::super::failure::Failure;
-use super::view::{Standing, View};
-use super::which::{self, Which};
-use super::{Moved, Moving, check_all};
+use super::view::{BrokerState, View};
+use super::which::{self, PartitionSelector};
+use super::{ChangeOptions, PartitionChange, check_all};
 use crate::client::Election;
 
 pub(super) const EXAMPLES: &str = "\
@@ -23,10 +23,10 @@ undrain` treat it as the preferred leader.";
 #[derive(Args)]
 pub struct TransferArgs {
     #[command(flatten)]
-    moving: Moving,
+    moving: ChangeOptions,
     /// The topic, optionally with the partition.
     #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
-    which: Which,
+    which: PartitionSelector,
     /// The partition, if not given as TOPIC:PARTITION.
     partition: Option<i32>,
     /// The new leader; it must be in the ISR.
@@ -43,7 +43,7 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
     };
     let mut client = moving.bootstrap.connect()?;
     let (_, topic) = client.topic(&args.which.topic, false)?;
-    let which = Which {
+    let which = PartitionSelector {
         topic: topic.name.clone(),
         partition: Some(partition),
     };
@@ -62,14 +62,14 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
              it with `highwater cluster status --wait 60`."
         )));
     }
-    if View::of(&mut client)?.standing.get(&to) == Some(&Standing::Drained) {
+    if View::of(&mut client)?.states.get(&to) == Some(&BrokerState::Drained) {
         return Err(Failure::failed(format!(
             "broker {to} is drained and leads only partitions that no other broker can lead: run \
              `highwater cluster undrain {to}` first"
         )));
     }
     let place = (topic.name.clone(), partition);
-    if client.moves()?.contains_key(&place) {
+    if client.reassignments()?.contains_key(&place) {
         return Err(Failure::failed(format!(
             "{name} is being reassigned: wait for the reassignment to complete, or cancel it with \
              `highwater cluster reassign {}:{} --cancel`",
@@ -85,7 +85,7 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
         }
         check_all(client.elect(Election::Preferred, &[place])?)?;
     }
-    let moved = Moved {
+    let moved = PartitionChange {
         topic: topic.name.clone(),
         partition,
         before: vec![known.leader],

@@ -4,34 +4,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
-use crate::client::{Brokers, Client, ClientError, Cluster, Move, Owner, Partition};
+use crate::client::{
+    Brokers, Client, ClientError, Cluster, ConfigResource, Partition, Reassignment,
+};
 
 /// Kafka's BROKER_NOT_AVAILABLE error code.
 const BROKER_NOT_AVAILABLE: i16 = 8;
 
 /// How long the controller may take to fence a dead broker.
-const NOTICED_WITHIN: Duration = Duration::from_secs(2);
+const FENCING_DELAY: Duration = Duration::from_secs(2);
 
 /// A broker's state, as seen from the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum BrokerState {
     /// The broker serves clients and can lead partitions.
     Live,
     /// The broker serves clients, but leads only partitions that no other broker can lead.
     Drained,
     /// The broker sends heartbeats to the controller, but this command cannot connect to it. Its
     /// advertised address may not be reachable from this host.
-    OutOfReach,
+    Unreachable,
     /// The broker sends no heartbeats to the controller, or has not caught up yet.
     Fenced,
 }
 
-impl Standing {
-    pub(super) fn word(self) -> &'static str {
+impl BrokerState {
+    pub(super) fn label(self) -> &'static str {
         match self {
             Self::Live => "live",
             Self::Drained => "drained",
-            Self::OutOfReach => "live, unreachable from here",
+            Self::Unreachable => "live, unreachable from here",
             Self::Fenced => "fenced",
         }
     }
@@ -40,7 +42,7 @@ impl Standing {
 /// A snapshot of the cluster's brokers and topics.
 pub(super) struct View {
     pub brokers: Brokers,
-    pub standing: BTreeMap<i32, Standing>,
+    pub states: BTreeMap<i32, BrokerState>,
     /// The node ids in the brokers' `cluster.nodes` settings.
     pub listed: BTreeSet<i32>,
     pub topics: Cluster,
@@ -54,25 +56,25 @@ impl View {
         let (mut standing, mut listed) = (BTreeMap::new(), BTreeSet::new());
         for (id, broker) in &brokers.brokers {
             let is = match broker.is_fenced {
-                true => Standing::Fenced,
-                false => standing_of(client, *id, &mut listed)?,
+                true => BrokerState::Fenced,
+                false => broker_state(client, *id, &mut listed)?,
             };
             standing.insert(*id, is);
         }
-        if standing.values().any(|is| *is == Standing::OutOfReach) {
+        if standing.values().any(|is| *is == BrokerState::Unreachable) {
             // A broker that has just died will be fenced shortly.
-            thread::sleep(NOTICED_WITHIN);
+            thread::sleep(FENCING_DELAY);
             brokers = client.brokers()?;
             for (id, is) in &mut standing {
                 let broker = brokers.brokers.get(id);
-                if *is == Standing::OutOfReach && broker.is_none_or(|broker| broker.is_fenced) {
-                    *is = Standing::Fenced;
+                if *is == BrokerState::Unreachable && broker.is_none_or(|broker| broker.is_fenced) {
+                    *is = BrokerState::Fenced;
                 }
             }
         }
         Ok(Self {
             brokers,
-            standing,
+            states: standing,
             listed,
             topics: client.cluster()?,
         })
@@ -88,37 +90,41 @@ impl View {
 
     /// Whether a broker other than `id` could lead `partition` now.
     pub(super) fn others_can_lead(&self, partition: &Partition, id: i32) -> bool {
-        self.heirs(partition, id).next().is_some()
+        self.leader_candidates(partition, id).next().is_some()
     }
 
     /// The live, undrained ISR members of `partition` other than `id`.
-    pub(super) fn heirs(&self, partition: &Partition, id: i32) -> impl Iterator<Item = i32> {
+    pub(super) fn leader_candidates(
+        &self,
+        partition: &Partition,
+        id: i32,
+    ) -> impl Iterator<Item = i32> {
         let others = partition
             .isr
             .iter()
             .copied()
             .filter(move |other| *other != id);
-        others.filter(|other| self.standing.get(other) == Some(&Standing::Live))
+        others.filter(|other| self.states.get(other) == Some(&BrokerState::Live))
     }
 }
 
 /// Queries the state of broker `id`, and adds the ids in its `cluster.nodes` to `listed`.
-fn standing_of(
+fn broker_state(
     client: &mut Client,
     id: i32,
     listed: &mut BTreeSet<i32>,
-) -> Result<Standing, ClientError> {
-    let configs = match client.configs(Owner::Broker(id)) {
-        Err(ClientError::Connect { .. }) => return Ok(Standing::OutOfReach),
+) -> Result<BrokerState, ClientError> {
+    let configs = match client.configs(ConfigResource::Broker(id)) {
+        Err(ClientError::Connect { .. }) => return Ok(BrokerState::Unreachable),
         // The broker has died since it was listed; the controller has just fenced it or soon will.
         Err(
             ClientError::Closed { .. }
             | ClientError::Broken { .. }
-            | ClientError::Refused {
+            | ClientError::Rejected {
                 code: BROKER_NOT_AVAILABLE,
                 ..
             },
-        ) => return Ok(Standing::Fenced),
+        ) => return Ok(BrokerState::Fenced),
         configs => configs?,
     };
     let nodes = configs.iter().find(|config| config.name == "cluster.nodes");
@@ -129,14 +135,14 @@ fn standing_of(
         config.name == "broker.drained" && config.value.as_deref() == Some("true")
     };
     Ok(match configs.iter().any(is_drained) {
-        true => Standing::Drained,
-        false => Standing::Live,
+        true => BrokerState::Drained,
+        false => BrokerState::Live,
     })
 }
 
 /// Unhealthy partitions, each as `topic-partition`.
 #[derive(Default)]
-pub(super) struct Trouble {
+pub(super) struct PartitionHealth {
     /// Partitions without a leader; they cannot be written or read.
     pub leaderless: Vec<String>,
     /// Partitions with replicas outside the ISR.
@@ -144,19 +150,19 @@ pub(super) struct Trouble {
     /// Partitions under `min.insync.replicas`; they reject `acks=all` writes.
     pub under_min: Vec<String>,
     /// Partitions being reassigned; not a problem in itself.
-    pub moving: Vec<String>,
+    pub reassigning: Vec<String>,
 }
 
-impl Trouble {
+impl PartitionHealth {
     /// # Errors
     /// See [`ClientError`].
     pub(super) fn of(client: &mut Client, view: &View) -> Result<Self, ClientError> {
-        let moves = client.moves()?;
+        let moves = client.reassignments()?;
         let moving = moves
             .keys()
             .map(|(topic, index)| format!("{topic}-{index}"));
         let mut trouble = Self {
-            moving: moving.collect(),
+            reassigning: moving.collect(),
             ..Self::default()
         };
         // `min.insync.replicas` by topic; fetched only for topics with under-replicated partitions.
@@ -164,7 +170,7 @@ impl Trouble {
         let mut gone = BTreeSet::new();
         // A new controller takes a moment to elect leaders for the partitions of a fenced broker.
         // Until then they count as leaderless here.
-        let lives = |id: &&i32| view.standing.get(*id) != Some(&Standing::Fenced);
+        let lives = |id: &&i32| view.states.get(*id) != Some(&BrokerState::Fenced);
         for (topic, partition) in view.partitions() {
             let name = format!("{topic}-{}", partition.index);
             if partition.leader < 0 || !lives(&&partition.leader) {
@@ -179,7 +185,7 @@ impl Trouble {
                 Some(min) => *min,
                 None => match min_in_sync(client, topic) {
                     // The topic has been deleted in the meantime.
-                    Err(ClientError::Refused { .. }) => {
+                    Err(ClientError::Rejected { .. }) => {
                         gone.insert(topic);
                         continue;
                     }
@@ -187,7 +193,7 @@ impl Trouble {
                 },
             };
             let way = moves.get(&(topic.to_owned(), partition.index));
-            if in_sync < min.min(held_count(partition, way)) {
+            if in_sync < min.min(original_replica_count(partition, way)) {
                 trouble.under_min.push(name);
             }
         }
@@ -195,20 +201,20 @@ impl Trouble {
     }
 
     /// Whether every partition has a leader and a full ISR.
-    pub(super) fn is_none(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         self.leaderless.is_empty() && self.under_replicated.is_empty()
     }
 }
 
 /// The replica count of `partition`, excluding replicas that the reassignment `way` is adding.
 /// Brokers cap `min.insync.replicas` at this count.
-pub(super) fn held_count(partition: &Partition, way: Option<&Move>) -> usize {
+pub(super) fn original_replica_count(partition: &Partition, way: Option<&Reassignment>) -> usize {
     let is_new = |id: &i32| way.is_some_and(|way| way.adding.contains(id));
     partition.replicas.iter().filter(|id| !is_new(id)).count()
 }
 
 fn min_in_sync(client: &mut Client, topic: &str) -> Result<usize, ClientError> {
-    let configs = client.configs(Owner::Topic(topic))?;
+    let configs = client.configs(ConfigResource::Topic(topic))?;
     let min = configs
         .into_iter()
         .find(|config| config.name == "min.insync.replicas");

@@ -8,12 +8,12 @@ use super::super::failure::Failure;
 
 /// A whole topic or one of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Which {
+pub(super) struct PartitionSelector {
     pub topic: String,
     pub partition: Option<i32>,
 }
 
-impl fmt::Display for Which {
+impl fmt::Display for PartitionSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.partition {
             None => write!(f, "{}", self.topic),
@@ -26,7 +26,7 @@ impl fmt::Display for Which {
 ///
 /// # Errors
 /// A message that describes the syntax error.
-pub(super) fn parse(text: &str) -> Result<Which, String> {
+pub(super) fn parse(text: &str) -> Result<PartitionSelector, String> {
     let (topic, partition) = match text.split_once(':') {
         None => (text, None),
         Some((topic, partition)) => {
@@ -37,14 +37,14 @@ pub(super) fn parse(text: &str) -> Result<Which, String> {
     };
     match topic {
         "" => Err("expected TOPIC or TOPIC:PARTITION".to_owned()),
-        topic => Ok(Which {
+        topic => Ok(PartitionSelector {
             topic: topic.to_owned(),
             partition,
         }),
     }
 }
 
-impl Which {
+impl PartitionSelector {
     /// The selected partitions of `topic`.
     ///
     /// # Errors
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_selector_names_a_topic_or_one_partition() {
-        let which = |topic: &str, partition| Which {
+        let which = |topic: &str, partition| PartitionSelector {
             topic: topic.to_owned(),
             partition,
         };

@@ -10,7 +10,7 @@ use super::super::Bootstrap;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::topic::key_value;
-use crate::client::{Config, Owner};
+use crate::client::{Config, ConfigResource};
 
 pub(super) const GET_EXAMPLES: &str = "\
 Examples:
@@ -65,7 +65,7 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     let first = client.cluster()?.brokers.into_keys().next();
     let broker = args.broker.or(first).unwrap_or(1);
-    let mut configs = client.configs(Owner::Broker(broker))?;
+    let mut configs = client.configs(ConfigResource::Broker(broker))?;
     if let Some(key) = keys
         .iter()
         .find(|key| !configs.iter().any(|config| config.name == **key))
@@ -100,7 +100,7 @@ pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {
         .map(|(key, value)| (key, Some(value)))
         .chain(taken.map(|key| (key, None)))
         .collect();
-    client.alter_configs(Owner::AllBrokers, &changes)?;
+    client.alter_configs(ConfigResource::AllBrokers, &changes)?;
     let changed = output::count(changes.len() as u64, "setting");
     writeln!(io::stdout(), "changed {changed} on all brokers")?;
     Ok(())

@@ -11,7 +11,7 @@ use super::super::confirm::confirmed;
 use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
-use super::super::place::{self, Place};
+use super::super::place::{self, StartPosition};
 use super::{existing, is_missing};
 use crate::client::{Client, Cluster, OffsetSpec, Topic};
 
@@ -46,7 +46,7 @@ pub struct ResetArgs {
     partitions: Vec<i32>,
     /// The position to reset to.
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
-    to: Place,
+    to: StartPosition,
     /// Show the new offsets without committing them.
     #[arg(long)]
     dry_run: bool,
@@ -114,13 +114,13 @@ pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
         &rows,
     )?;
     if is_missing(&group) {
-        tell_made(&args.group, args.dry_run);
+        warn_created(&args.group, args.dry_run);
     }
     Ok(())
 }
 
 /// Warns that the reset creates `group`, in case the name was mistyped.
-fn tell_made(group: &str, is_dry_run: bool) {
+fn warn_created(group: &str, is_dry_run: bool) {
     let text = if is_dry_run {
         format!("Group {group:?} does not exist and would be created.")
     } else {
@@ -139,19 +139,19 @@ fn targets(
     cluster: &Cluster,
     topic: &Topic,
     wanted: &[i32],
-    to: Place,
+    to: StartPosition,
 ) -> Result<BTreeMap<i32, i64>, Failure> {
     let starts = client.offsets(cluster, topic, wanted, OffsetSpec::Start)?;
     let ends = client.offsets(cluster, topic, wanted, OffsetSpec::End)?;
     let named = match to {
-        Place::Named(spec) => client.offsets(cluster, topic, wanted, spec)?,
-        Place::At(_) | Place::BeforeEnd(_) => BTreeMap::new(),
+        StartPosition::Named(spec) => client.offsets(cluster, topic, wanted, spec)?,
+        StartPosition::At(_) | StartPosition::BeforeEnd(_) => BTreeMap::new(),
     };
     let target = |(index, end): (&i32, &i64)| {
         let at = match to {
-            Place::Named(_) => named.get(index).copied().unwrap_or(*end),
-            Place::At(offset) => offset,
-            Place::BeforeEnd(count) => end.saturating_sub(count),
+            StartPosition::Named(_) => named.get(index).copied().unwrap_or(*end),
+            StartPosition::At(offset) => offset,
+            StartPosition::BeforeEnd(count) => end.saturating_sub(count),
         };
         let start = starts.get(index).copied().unwrap_or(0);
         (*index, at.min(*end).max(start))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use highwater_log::{Comparison, Difference, Differs, Side, diff};
+use highwater_log::{Comparison, Difference, DifferenceKind, Side, diff};
 use highwater_metadata::read_state;
 use highwater_record::SegmentHeader;
 use highwater_runtime::DiskError;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
-use super::{folder_of, open};
+use super::{directory_of, open};
 use crate::inspect::Logs;
 use crate::sealed::LogStarts;
 use highwater_real_runtime::disk::RealDisk;
@@ -44,21 +44,21 @@ pub struct DiffArgs {
 pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
     let (left, right) = (open(&args.left)?, open(&args.right)?);
     let (in_left, in_right) = (replicas(&left)?, replicas(&right)?);
-    let is_one = |all: &Replicas| all.values().any(|one| one.folder.is_empty());
+    let is_one = |all: &Replicas| all.values().any(|one| one.directory.is_empty());
     if is_one(&in_left) != is_one(&in_right) {
         return Err(Failure::usage(
             "cannot compare a partition directory with a data directory: specify two of the same \
              kind",
         ));
     }
-    refuse_two_clusters(left.disk(), right.disk())?;
+    check_same_cluster(left.disk(), right.disk())?;
     let both = pairs(&in_left, &in_right)?;
     let (mut rows, mut json, mut differ) = (Vec::new(), Vec::new(), Vec::new());
     for (name, one, other) in both {
-        let found = diff(left.disk(), right.disk(), &one.folder);
+        let found = diff(left.disk(), right.disk(), &one.directory);
         let mut found = found.map_err(|error| Failure::failed(error.to_string()))?;
-        if let (Some(left), Some(right)) = (one.front, other.front) {
-            compare_fronts(&mut found, left, right);
+        if let (Some(left), Some(right)) = (one.head, other.head) {
+            compare_heads(&mut found, left, right);
         }
         let verdict = verdict(&found);
         if found.difference.is_some() {
@@ -95,7 +95,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure {
-        code: exit::DAMAGED,
+        code: exit::CORRUPT,
         message: format!(
             "replicas differ:\n  {}\nAcknowledged records are identical on all replicas in the \
              ISR. Beyond those, a stopped broker may have records that it truncates at its next \
@@ -106,7 +106,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
 }
 
 /// Fails if the metadata of two data directories has different cluster ids.
-pub(super) fn refuse_two_clusters(one: &RealDisk, other: &RealDisk) -> Result<(), Failure> {
+pub(super) fn check_same_cluster(one: &RealDisk, other: &RealDisk) -> Result<(), Failure> {
     match (cluster_of(one), cluster_of(other)) {
         (Some(one), Some(other)) if one != other => Err(Failure::usage(format!(
             "the directories belong to different clusters, {one} and {other}: specify two brokers \
@@ -126,9 +126,9 @@ fn cluster_of(disk: &RealDisk) -> Option<String> {
 /// A partition's log in one of the two directories.
 struct Replica {
     /// The partition's subdirectory; empty if the inspected directory is the partition directory.
-    folder: String,
+    directory: String,
     /// `None` if no segment has a readable header.
-    front: Option<Front>,
+    head: Option<LogHead>,
 }
 
 /// Replicas by directory name, such as `orders-0`.
@@ -136,7 +136,7 @@ type Replicas = BTreeMap<String, Replica>;
 
 /// A log's identity and start offsets.
 #[derive(Clone, Copy)]
-struct Front {
+struct LogHead {
     topic: TopicId,
     partition: u32,
     /// The log start offset, as stored next to the segments.
@@ -149,8 +149,8 @@ struct Front {
 impl Replica {
     /// Whether `other`, whose directory has the same name, has a different topic id. Without a
     /// readable header, equal names count as the same topic.
-    fn is_namesake(&self, other: &Self) -> bool {
-        match (self.front, other.front) {
+    fn is_different_topic(&self, other: &Self) -> bool {
+        match (self.head, other.head) {
             (Some(one), Some(other)) => one.topic != other.topic,
             _ => false,
         }
@@ -161,26 +161,32 @@ fn replicas(logs: &Logs) -> Result<Replicas, Failure> {
     let starts = LogStarts::read(logs.disk());
     let mut all = Replicas::new();
     for segment in logs.segments() {
-        let folder = folder_of(&segment.path);
+        let dir = directory_of(&segment.path);
         if !all.contains_key(&segment.partition) {
-            let front = front(logs, &starts, folder)?;
-            let folder = folder.to_owned();
-            all.insert(segment.partition.clone(), Replica { folder, front });
+            let front = read_head(logs, &starts, dir)?;
+            let dir = dir.to_owned();
+            all.insert(
+                segment.partition.clone(),
+                Replica {
+                    directory: dir,
+                    head: front,
+                },
+            );
         }
     }
     Ok(all)
 }
 
-fn front(logs: &Logs, starts: &LogStarts, folder: &str) -> Result<Option<Front>, Failure> {
+fn read_head(logs: &Logs, starts: &LogStarts, dir: &str) -> Result<Option<LogHead>, Failure> {
     let failed = |error: DiskError| Failure::failed(error.to_string());
     let segments = logs.segments().iter();
-    for segment in segments.filter(|segment| folder_of(&segment.path) == folder) {
+    for segment in segments.filter(|segment| directory_of(&segment.path) == dir) {
         let bytes = logs.read(segment).unwrap_or_default();
         if let Ok(Some(header)) = SegmentHeader::decode(&bytes) {
             let of = (header.topic_id, header.partition);
-            let log_start = starts.of(folder, of);
+            let log_start = starts.of(dir, of);
             let first = header.start_offset;
-            return Ok(Some(Front {
+            return Ok(Some(LogHead {
                 topic: header.topic_id,
                 partition: header.partition,
                 log_start: log_start.map_err(failed)?.unwrap_or(first),
@@ -199,24 +205,26 @@ fn pairs<'a>(
     // Two partition directories passed directly may have different names.
     if let (Some((name, one)), Some((other_name, other))) =
         (left.iter().next(), right.iter().next())
-        && one.folder.is_empty()
+        && one.directory.is_empty()
     {
-        refuse_others((name, one), (other_name, other))?;
+        check_same_partition((name, one), (other_name, other))?;
         return Ok(vec![(name, one, other)]);
     }
     let pair = |(name, one): (&'a String, &'a Replica)| {
-        let other = right.get(name).filter(|other| !one.is_namesake(other));
+        let other = right
+            .get(name)
+            .filter(|other| !one.is_different_topic(other));
         other.map(|other| (name.as_str(), one, other))
     };
     Ok(left.iter().filter_map(pair).collect())
 }
 
 /// Rejects two partition directories that are not replicas of the same partition.
-fn refuse_others(
+fn check_same_partition(
     (left_name, left): (&str, &Replica),
     (right_name, right): (&str, &Replica),
 ) -> Result<(), Failure> {
-    let whose = match (left.front, right.front) {
+    let whose = match (left.head, right.head) {
         (Some(one), Some(other)) if one.topic != other.topic => {
             format!("two topics, with the ids {} and {}", one.topic, other.topic)
         }
@@ -241,7 +249,7 @@ fn refuse_others(
 fn only(here: &Replicas, there: &Replicas) -> Vec<String> {
     let is_alone = |(name, one): &(&String, &Replica)| {
         let other = there.get(*name);
-        !one.folder.is_empty() && other.is_none_or(|other| one.is_namesake(other))
+        !one.directory.is_empty() && other.is_none_or(|other| one.is_different_topic(other))
     };
     let alone = here.iter().filter(is_alone);
     alone.map(|(name, _)| name.clone()).collect()
@@ -249,8 +257,8 @@ fn only(here: &Replicas, there: &Replicas) -> Vec<String> {
 
 /// [`diff`] starts at the later of the two first segments. If one log lacks earlier records that
 /// the other has, this function reports them as the first difference.
-fn compare_fronts(found: &mut Comparison, left: Front, right: Front) {
-    let lacks = |here: Front, there: Front| {
+fn compare_heads(found: &mut Comparison, left: LogHead, right: LogHead) {
+    let lacks = |here: LogHead, there: LogHead| {
         let at = here.log_start.max(there.log_start).max(there.first);
         (at < here.first && at < found.end).then_some(at)
     };
@@ -258,29 +266,29 @@ fn compare_fronts(found: &mut Comparison, left: Front, right: Front) {
     let lacking = in_left.or_else(|| lacks(right, left).map(|at| (at, Side::Right)));
     if let Some((offset, side)) = lacking {
         found.start = offset;
-        let what = Differs::Missing(side);
-        found.difference = Some(Difference { offset, what });
+        let what = DifferenceKind::Missing(side);
+        found.difference = Some(Difference { offset, kind: what });
     }
 }
 
 fn verdict(found: &Comparison) -> String {
     match &found.difference {
-        Some(difference) => format!("offset {}: {}", difference.offset, how(&difference.what)),
-        None if found.borders.is_empty() => "equal".to_owned(),
+        Some(difference) => format!("offset {}: {}", difference.offset, how(&difference.kind)),
+        None if found.boundaries.is_empty() => "equal".to_owned(),
         None => format!(
             "equal records, different boundaries in {}",
-            output::count(found.borders.len() as u64, "segment")
+            output::count(found.boundaries.len() as u64, "segment")
         ),
     }
 }
 
-fn how(what: &Differs) -> String {
+fn how(what: &DifferenceKind) -> String {
     match what {
-        Differs::Epoch { left, right } => {
+        DifferenceKind::Epoch { left, right } => {
             format!("leader epoch {left} in the first directory, {right} in the second")
         }
-        Differs::Bytes => "content differs".to_owned(),
-        Differs::Missing(side) => format!("missing {}", place(*side)),
+        DifferenceKind::Bytes => "content differs".to_owned(),
+        DifferenceKind::Missing(side) => format!("missing {}", place(*side)),
     }
 }
 
@@ -295,8 +303,8 @@ fn to_json(name: &str, found: &Comparison) -> Value {
     let difference = found
         .difference
         .as_ref()
-        .map(|difference| json!({"offset": difference.offset.0, "how": how(&difference.what)}));
-    let borders = found.borders.iter();
+        .map(|difference| json!({"offset": difference.offset.0, "how": how(&difference.kind)}));
+    let borders = found.boundaries.iter();
     let borders = borders.map(|(at, side)| json!({"offset": at.0, "only": place(*side)}));
     json!({
         "partition": name,

@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
-use super::diff::refuse_two_clusters;
-use super::refuse_several;
-use super::scrub::{damage, failure, place};
+use super::diff::check_same_cluster;
+use super::reject_cluster_directory;
+use super::scrub::{corruption_text, failure, segment_cells};
 use crate::sealed::{Compared, Sealed, copy};
 use highwater_real_runtime::disk::{OpenError, RealDisk};
 use highwater_real_runtime::runtime::on_core;
@@ -34,7 +34,7 @@ that.";
 pub struct RepairArgs {
     /// The data directory to repair.
     #[arg(value_name = "DATA_DIR")]
-    folder: PathBuf,
+    directory: PathBuf,
     /// The data directory of another broker of the cluster, or a copy of it.
     #[arg(long, value_name = "OTHER_DATA_DIR")]
     from: PathBuf,
@@ -45,9 +45,9 @@ pub struct RepairArgs {
 
 /// Why a segment could not be repaired, and what to do about it.
 #[derive(Debug, thiserror::Error)]
-enum Stays {
+enum RepairError {
     #[error("{0}. Try another broker's directory.")]
-    Refused(#[from] ReplaceError),
+    Replace(#[from] ReplaceError),
     #[error(
         "neither directory's metadata has a checksum for this segment, so no copy can be verified. \
          Start the broker: it repairs the segment from the other replicas when a client reads it, \
@@ -58,53 +58,56 @@ enum Stays {
         "the partition has no other replica to copy from. Restore the file from a backup of this \
          directory."
     )]
-    Alone,
+    NotReplicated,
 }
 
 pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
     // Open read-only first: opening for writing would create the directory and its lock file.
-    let folder = &args.folder;
-    refuse_several(folder)?;
-    refuse_several(&args.from)?;
-    drop(Sealed::open(folder).map_err(|error| failure(folder, error))?);
+    let dir = &args.directory;
+    reject_cluster_directory(dir)?;
+    reject_cluster_directory(&args.from)?;
+    drop(Sealed::open(dir).map_err(|error| failure(dir, error))?);
     let from =
         RealDisk::open_read_only(&args.from).map_err(|error| failure(&args.from, error.into()))?;
-    if fs::canonicalize(folder)? == fs::canonicalize(&args.from)? {
+    if fs::canonicalize(dir)? == fs::canonicalize(&args.from)? {
         return Err(Failure::usage(
             "source and target are the same directory: pass another broker's directory to --from",
         ));
     }
-    let to = RealDisk::open(folder).map_err(|error| match error {
+    let to = RealDisk::open(dir).map_err(|error| match error {
         OpenError::Locked { pid, .. } => Failure::failed(format!(
             "a broker is running on {} (pid {pid}) and repairs itself from the other replicas. \
              Stop it to repair the directory offline. Nothing was changed.",
-            folder.display()
+            dir.display()
         )),
         other => Failure::failed(other.to_string()),
     })?;
-    refuse_two_clusters(&to, &from)?;
-    let sealed = Sealed::over(to.clone(), folder).map_err(|error| failure(folder, error))?;
+    check_same_cluster(&to, &from)?;
+    let sealed = Sealed::over(to.clone(), dir).map_err(|error| failure(dir, error))?;
     let sealed = sealed.with_records_of(&from);
     let all = sealed
         .compare()
         .map_err(|error| Failure::failed(error.to_string()))?;
     let (mut rows, mut json, mut left) = (Vec::new(), Vec::new(), Vec::new());
-    for one in all.iter().filter(|one| one.damage.is_some()) {
+    for one in all.iter().filter(|one| one.corruption.is_some()) {
         let why = repair(&sealed, (&from, &to), one)?.err();
         let why = why.map(|why| why.to_string());
         let result = why.as_ref().map_or("copied", |_| "NOT REPAIRED");
-        let mut row = place(one);
+        let mut row = segment_cells(one);
         row.push(result.to_owned());
         rows.push(row);
         json.push(json!({
-            "partition": one.folder,
+            "partition": one.directory,
             "segment": one.no.map(|no| no.0),
-            "damage": one.damage.as_ref().map(ToString::to_string),
+            "damage": one.corruption.as_ref().map(ToString::to_string),
             "copied": why.is_none(),
             "why_not": why,
         }));
         if let Some(why) = why {
-            left.push(format!("{}\n    {why}", damage(one).unwrap_or_default()));
+            left.push(format!(
+                "{}\n    {why}",
+                corruption_text(one).unwrap_or_default()
+            ));
         }
     }
     if rows.is_empty() && args.output == Output::Table {
@@ -123,7 +126,7 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure {
-        code: exit::DAMAGED,
+        code: exit::CORRUPT,
         message: format!(
             "not repaired from {}:\n  {}\nThe broker serves everything else.",
             args.from.display(),
@@ -137,15 +140,15 @@ fn repair(
     sealed: &Sealed,
     (from, to): (&RealDisk, &RealDisk),
     one: &Compared,
-) -> Result<Result<(), Stays>, Failure> {
+) -> Result<Result<(), RepairError>, Failure> {
     let Some(record) = one.record else {
         let is_replicated = sealed.is_replicated(one);
         return Ok(Err(if is_replicated {
-            Stays::Unrecorded
+            RepairError::Unrecorded
         } else {
-            Stays::Alone
+            RepairError::NotReplicated
         }));
     };
     let copied = on_core(copy(from, to, one, record))?;
-    Ok(copied.map_err(Stays::from))
+    Ok(copied.map_err(RepairError::from))
 }

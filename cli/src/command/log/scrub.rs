@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
-use super::refuse_several;
+use super::reject_cluster_directory;
 use crate::sealed::{Compared, Sealed, SealedError};
 
 pub(super) const EXAMPLES: &str = "\
@@ -26,15 +26,15 @@ scrubs periodically (log.scrub.interval.seconds). Exit code 6 if corruption is f
 pub struct ScrubArgs {
     /// A broker's data directory.
     #[arg(value_name = "DATA_DIR")]
-    folder: PathBuf,
+    directory: PathBuf,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
 pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
-    refuse_several(&args.folder)?;
-    let sealed = Sealed::open(&args.folder).map_err(|error| failure(&args.folder, error))?;
+    reject_cluster_directory(&args.directory)?;
+    let sealed = Sealed::open(&args.directory).map_err(|error| failure(&args.directory, error))?;
     let all = sealed
         .compare()
         .map_err(|error| Failure::failed(error.to_string()))?;
@@ -49,12 +49,12 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     let rows: Vec<Vec<String>> = all
         .iter()
         .map(|one| {
-            let mut row = place(one);
+            let mut row = segment_cells(one);
             row.push(verdict(one).to_owned());
             row
         })
         .collect();
-    let damage: Vec<String> = all.iter().filter_map(damage).collect();
+    let damage: Vec<String> = all.iter().filter_map(corruption_text).collect();
     let segments: Vec<Value> = all.iter().map(to_json).collect();
     let header = ["partition", "segment", "from", "to", "verdict"];
     output::print(args.output, &json!({"segments": segments}), &header, &rows)?;
@@ -62,26 +62,26 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure {
-        code: exit::DAMAGED,
+        code: exit::CORRUPT,
         message: format!(
             "sealed segments in {} are corrupt:\n  {}\nIn a cluster, a running broker repairs them \
              from another replica. To repair a stopped broker: highwater log repair {} --from \
              OTHER_DATA_DIR",
-            args.folder.display(),
+            args.directory.display(),
             damage.join("\n  "),
-            args.folder.display(),
+            args.directory.display(),
         ),
     })
 }
 
 /// The failure for a directory whose segments cannot be checked.
-pub(super) fn failure(folder: &Path, error: SealedError) -> Failure {
+pub(super) fn failure(dir: &Path, error: SealedError) -> Failure {
     match error {
         // The error's own message mentions a flag that only `start` has.
         SealedError::Open(highwater_real_runtime::disk::OpenError::Failed { why, .. }) => {
             Failure::failed(format!(
                 "cannot read {}: {why}. Specify a broker's data directory.",
-                folder.display()
+                dir.display()
             ))
         }
         other => Failure::failed(other.to_string()),
@@ -89,9 +89,9 @@ pub(super) fn failure(folder: &Path, error: SealedError) -> Failure {
 }
 
 /// The table cells that identify a segment.
-pub(super) fn place(one: &Compared) -> Vec<String> {
+pub(super) fn segment_cells(one: &Compared) -> Vec<String> {
     vec![
-        one.folder.clone(),
+        one.directory.clone(),
         one.no.map_or_else(|| "-".to_owned(), |no| no.to_string()),
         one.start.to_string(),
         one.end.to_string(),
@@ -99,7 +99,7 @@ pub(super) fn place(one: &Compared) -> Vec<String> {
 }
 
 fn verdict(one: &Compared) -> &'static str {
-    match (&one.damage, &one.record) {
+    match (&one.corruption, &one.record) {
         (Some(_), _) => "CORRUPT",
         (None, Some(_)) => "good",
         (None, None) => "good, no checksum in metadata",
@@ -107,22 +107,22 @@ fn verdict(one: &Compared) -> &'static str {
 }
 
 /// Describes a segment's corruption in one sentence; `None` if the segment is intact.
-pub(super) fn damage(one: &Compared) -> Option<String> {
-    let damage = one.damage.as_ref()?;
-    let (folder, start, end) = (&one.folder, one.start, one.end);
+pub(super) fn corruption_text(one: &Compared) -> Option<String> {
+    let damage = one.corruption.as_ref()?;
+    let (dir, start, end) = (&one.directory, one.start, one.end);
     Some(match one.no {
-        Some(no) => format!("{folder}/{no}.msg: {damage}"),
-        None => format!("{folder}: the records [{start}, {end}) are missing (file not found)"),
+        Some(no) => format!("{dir}/{no}.msg: {damage}"),
+        None => format!("{dir}: the records [{start}, {end}) are missing (file not found)"),
     })
 }
 
 fn to_json(one: &Compared) -> Value {
     json!({
-        "partition": one.folder,
+        "partition": one.directory,
         "segment": one.no.map(|no| no.0),
         "start": one.start.0,
         "end": one.end.0,
         "on_record": one.record.is_some(),
-        "damage": one.damage.as_ref().map(ToString::to_string),
+        "damage": one.corruption.as_ref().map(ToString::to_string),
     })
 }

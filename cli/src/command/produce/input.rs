@@ -43,7 +43,7 @@ impl Lines {
     }
 
     /// Returns the next line if it has already been read, without blocking.
-    pub(super) fn next_if_there(&self) -> Option<io::Result<Vec<u8>>> {
+    pub(super) fn try_next(&self) -> Option<io::Result<Vec<u8>>> {
         self.lines.try_recv().ok().map(|line| self.taken(line))
     }
 
@@ -81,9 +81,8 @@ impl ProduceArgs {
     /// A message that describes why the line is invalid.
     pub(super) fn record(&self, line: &[u8]) -> Result<(WireRecord, Option<i32>), String> {
         let (mut record, partition) = match self.input {
-            Input::Jsonl => {
-                jsonl::read(line, now_ms()).map_err(|why| format!("{why}\n{}", jsonl::SHAPE))?
-            }
+            Input::Jsonl => jsonl::read(line, now_ms())
+                .map_err(|why| format!("{why}\n{}", jsonl::EXAMPLE_LINE))?,
             Input::Lines => (self.plain(line)?, None),
         };
         if let Some(key) = &self.key {

@@ -9,7 +9,7 @@ use super::super::Bootstrap;
 use super::super::failure::Failure;
 use super::super::output;
 use super::key_value;
-use crate::client::Owner;
+use crate::client::ConfigResource;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -52,7 +52,7 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
         .chain(taken.map(|key| (key, None)))
         .collect();
     if !changes.is_empty() {
-        client.alter_configs(Owner::Topic(name), &changes)?;
+        client.alter_configs(ConfigResource::Topic(name), &changes)?;
         let changed = output::count(changes.len() as u64, "setting");
         writeln!(io::stdout(), "changed {changed} of topic {name:?}")?;
     }

@@ -77,7 +77,7 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
         let said = match client.create_topic(&topic, args.dry_run) {
             Ok(()) if args.dry_run => format!("topic {name:?} would be created"),
             Ok(()) => format!("created topic {name:?}"),
-            Err(ClientError::Refused { code: 36, .. }) if args.if_not_exists => {
+            Err(ClientError::Rejected { code: 36, .. }) if args.if_not_exists => {
                 format!("topic {name:?} already exists")
             }
             Err(error) => return Err(error.into()),

@@ -5,36 +5,36 @@ use std::time::Duration;
 
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
-use highwater_protocol_peer::{Heartbeat, PeerRefusal, Registration, Reply};
+use highwater_protocol_peer::{Heartbeat, PeerRejection, Registration, Reply};
 use highwater_runtime::Runtime;
 
 use crate::Broker;
 use crate::controller::sessions::Session;
-use crate::controller::voters::unchanged;
-use crate::controller::{TEXT_MAX, refused};
+use crate::controller::voters::membership_rejection;
+use crate::controller::{TEXT_MAX, commit_rejection};
 use crate::peer::Caller;
 
 /// The state of a broker's session after a heartbeat.
-struct Noted {
+struct HeartbeatStatus {
     /// The broker has applied the commit that it must reach to be unfenced.
     caught_up: bool,
     /// This controller had no heartbeat from the broker yet, or had marked it unresponsive.
     first_time: bool,
     is_being_fenced: bool,
     /// How long the broker's disk has been stalled on the next metadata commit.
-    hangs_for: Duration,
+    stalled_for: Duration,
 }
 
 impl<R: Runtime> Broker<R> {
     /// Handles [`Call::Register`]. The broker stays fenced until it has caught up.
-    pub(crate) async fn take_registration(
+    pub(crate) async fn handle_registration(
         self: &Arc<Self>,
         from: &Caller,
         asked: Registration,
     ) -> Reply {
         if asked.node != from.node || asked.incarnation != from.incarnation {
             let why = "a node can only register itself".to_owned();
-            return Reply::Refused(PeerRefusal::Impossible(why));
+            return Reply::Rejected(PeerRejection::Impossible(why));
         }
         let texts = [Some(&asked.host), Some(&asked.address), asked.rack.as_ref()];
         if texts
@@ -43,26 +43,26 @@ impl<R: Runtime> Broker<R> {
             .any(|text| text.len() > TEXT_MAX)
         {
             let why = format!("the host, address or rack is longer than {TEXT_MAX} bytes");
-            return Reply::Refused(PeerRefusal::Impossible(why));
+            return Reply::Rejected(PeerRejection::Impossible(why));
         }
-        if asked.node != self.metadata.broker() && !self.is_registered(&self.myself()) {
+        if asked.node != self.metadata.broker() && !self.is_registered(&self.local_caller()) {
             // This controller has not registered its own incarnation yet. The metadata still shows
             // its replicas as of the previous incarnation, but its logs may have lost records
             // since.
-            return Reply::Refused(PeerRefusal::NotController(None));
+            return Reply::Rejected(PeerRejection::NotController(None));
         }
-        if let Some(other) = self.namesake(from).await {
+        if let Some(other) = self.reject_duplicate_id(from).await {
             return other;
         }
-        if self.is_overtaken(&asked) {
+        if self.is_superseded(&asked) {
             let why = "another incarnation of this node has an active session".to_owned();
-            return Reply::Refused(PeerRefusal::Unavailable(why));
+            return Reply::Rejected(PeerRejection::Unavailable(why));
         }
         if let Some(peers) = &self.cluster.peers
             && !asked.address.is_empty()
             && asked.node != self.metadata.broker()
         {
-            peers.know(asked.node, &asked.address);
+            peers.set_address(asked.node, &asked.address);
         }
         let registration = Registered {
             broker: BrokerState {
@@ -76,24 +76,22 @@ impl<R: Runtime> Broker<R> {
                 leaving: false,
             },
             clean: asked.clean,
-            after: asked.after,
+            earlier_incarnations: asked.after,
         };
         // A registered broker that is not a quorum member would never receive metadata.
-        if let Err(error) = self.keep_member(asked.node).await {
-            return unchanged(&error);
+        if let Err(error) = self.ensure_member(asked.node).await {
+            return membership_rejection(&error);
         }
         match self.metadata.register(&registration).await {
             Ok(index) => {
                 let session = Session {
-                    heard: true,
+                    is_responsive: true,
                     ..Session::new(asked.incarnation, self.runtime.mono(), index)
                 };
-                self.sessions_of_brokers()
-                    .brokers
-                    .insert(asked.node, session);
+                self.broker_sessions().brokers.insert(asked.node, session);
                 Reply::Registered { index }
             }
-            Err(error) => refused(error),
+            Err(error) => commit_rejection(error),
         }
     }
 
@@ -102,90 +100,90 @@ impl<R: Runtime> Broker<R> {
     ///
     /// Accepting it would make the later incarnation look like an old copy of the data directory. A
     /// broker that really runs on an old copy retries.
-    fn is_overtaken(&self, asked: &Registration) -> bool {
+    fn is_superseded(&self, asked: &Registration) -> bool {
         let now = self.runtime.mono();
         let timeout = Duration::from_millis(self.settings().session_timeout_ms);
-        let sessions = self.sessions_of_brokers();
+        let sessions = self.broker_sessions();
         sessions.brokers.get(&asked.node).is_some_and(|session| {
             let is_known = session.incarnation == asked.incarnation
                 || asked.after.contains(&session.incarnation);
-            !asked.after.is_empty() && !is_known && now < session.heard_at + timeout
+            !asked.after.is_empty() && !is_known && now < session.last_heartbeat_at + timeout
         })
     }
 
     /// Handles [`Call::Heartbeat`], and commits a change if the broker's fenced or leaving state
     /// changes. The response reports whether the lease is renewed and whether the broker may shut
     /// down.
-    pub(crate) async fn take_heartbeat(self: &Arc<Self>, beat: Heartbeat) -> Reply {
+    pub(crate) async fn handle_heartbeat(self: &Arc<Self>, beat: Heartbeat) -> Reply {
         let state = self.metadata.state();
         let known = state.broker(beat.node).cloned();
         let Some(known) = known.filter(|known| known.incarnation == beat.incarnation) else {
-            return Reply::Refused(PeerRefusal::StaleIncarnation);
+            return Reply::Rejected(PeerRejection::StaleIncarnation);
         };
         drop(state);
-        self.begin_control();
-        let noted = self.note_heartbeat(beat);
+        self.activate_controller();
+        let noted = self.record_heartbeat(beat);
         // If this fails, the next heartbeat retries it.
-        let _ = self.keep_member(beat.node).await;
-        let news = self.metadata.hear(beat.node) || noted.first_time;
+        let _ = self.ensure_member(beat.node).await;
+        let update = self.metadata.mark_responsive(beat.node) || noted.first_time;
         // While the broker is being fenced, its heartbeats neither unfence it nor renew its lease.
         let fenced = (known.fenced || noted.is_being_fenced) && !noted.caught_up;
-        let (is_given_up, hangs) = self.gives_up(noted.hangs_for);
+        let (is_given_up, hangs) = self.stalled_disk_actions(noted.stalled_for);
         if hangs && !known.leaving {
             self.runtime.mark("broker.disk-stalled");
             self.runtime.log(format_args!(
                 "the disk of broker {} has written no metadata for {} s: moving its leaderships \
                  away until it recovers",
                 beat.node,
-                noted.hangs_for.as_secs()
+                noted.stalled_for.as_secs()
             ));
         }
         let leaving = beat.leaving || hangs;
         if leaving && !known.leaving {
-            self.doubt_silent_brokers();
+            self.mark_unresponsive_brokers();
         }
-        let news_of = |what| {
+        let log_status = |what| {
             let log = format_args!("broker {} {what}", beat.node);
             self.runtime.log(log);
         };
         if beat.leaving && !known.leaving {
-            news_of("is shutting down: moving its leaderships away");
+            log_status("is shutting down: moving its leaderships away");
         } else if known.fenced && !fenced {
-            news_of("is unfenced");
+            log_status("is unfenced");
         }
         let changed = if known.fenced != fenced || known.leaving != leaving {
             self.metadata
                 .change_broker(beat.node, fenced, leaving)
                 .await
-        } else if news {
+        } else if update {
             // Elections may have waited until this broker was known to be alive.
-            self.metadata.settle_partitions().await
+            self.metadata.reconcile_partitions().await
         } else {
             Ok(())
         };
         if let Err(error) = changed {
             // Elections may still be pending. Treat the next heartbeat as the first one, so that it
             // retries them.
-            let mut sessions = self.sessions_of_brokers();
+            let mut sessions = self.broker_sessions();
             if let Some(session) = sessions.brokers.get_mut(&beat.node) {
-                session.heard = false;
+                session.is_responsive = false;
             }
-            return refused(error);
+            return commit_rejection(error);
         }
         // A new controller may have fenced this broker already, so this one must not renew its
         // lease.
-        if !self.metadata.controls_still().await {
-            return Reply::Refused(PeerRefusal::NotController(None));
+        if !self.metadata.is_still_controller().await {
+            return Reply::Rejected(PeerRejection::NotController(None));
         }
-        Reply::Heard {
+        Reply::HeartbeatAck {
             fenced: fenced || is_given_up,
-            may_leave: beat.leaving && !self.metadata.leads_in_vain(beat.node),
+            may_leave: beat.leaving && !self.metadata.has_movable_leaders(beat.node),
         }
     }
 
     /// Records the heartbeat in the broker's session, and wakes the tasks that wait for metadata
     /// propagation.
-    fn note_heartbeat(&self, beat: Heartbeat) -> Noted {
+    fn record_heartbeat(&self, beat: Heartbeat) -> HeartbeatStatus {
         let status = self.metadata.quorum().status();
         let mut members = status.members.iter();
         let member = members.find(|member| member.id == beat.node);
@@ -194,37 +192,37 @@ impl<R: Runtime> Broker<R> {
         let written = written.unwrap_or(u64::MAX);
         let now = self.runtime.mono();
         let applied = self.metadata.applied();
-        let mut sessions = self.sessions_of_brokers();
+        let mut sessions = self.broker_sessions();
         let fresh = Session::new(beat.incarnation, now, applied);
         let session = sessions.brokers.entry(beat.node).or_insert(fresh);
         if session.incarnation != beat.incarnation {
-            session.must_reach = applied;
+            session.unfence_index = applied;
         }
         session.incarnation = beat.incarnation;
-        session.heard_at = now;
-        session.acted = beat.acted;
-        let hangs_for = session.hangs_for(written, status.commit, now);
-        let first_time = !std::mem::replace(&mut session.heard, true);
-        let caught_up = session.acted >= session.must_reach;
-        let is_being_fenced = session.must_reach == u64::MAX;
+        session.last_heartbeat_at = now;
+        session.published = beat.published;
+        let hangs_for = session.stalled_for(written, status.commit, now);
+        let first_time = !std::mem::replace(&mut session.is_responsive, true);
+        let caught_up = session.published >= session.unfence_index;
+        let is_being_fenced = session.unfence_index == u64::MAX;
         for waiter in sessions.waiters.drain(..) {
             // The waiter may have timed out.
             let _ = waiter.send(());
         }
-        Noted {
+        HeartbeatStatus {
             caught_up,
             first_time,
             is_being_fenced,
-            hangs_for,
+            stalled_for: hangs_for,
         }
     }
 
-    /// Decides how to treat a broker whose disk has written no metadata for `hangs_for`. Returns
+    /// Decides how to treat a broker whose disk has written no metadata for `stalled_for`. Returns
     /// whether to stop renewing its lease, and whether to move its leaderships.
     ///
     /// Such a broker does not learn which leaderships it gains or loses. So the controller first
     /// stops renewing its lease, and elects other leaders only after the lease has expired.
-    fn gives_up(&self, hangs_for: Duration) -> (bool, bool) {
+    fn stalled_disk_actions(&self, hangs_for: Duration) -> (bool, bool) {
         let settings = self.settings();
         let lag_max = Duration::from_millis(settings.replica_lag_ms_max);
         let session = Duration::from_millis(settings.session_timeout_ms);

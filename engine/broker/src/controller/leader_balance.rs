@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::state::{Election, Standing};
+use highwater_metadata::state::{BrokerStatus, Election};
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 
@@ -14,11 +14,11 @@ use crate::Broker;
 const INTERNAL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The maximum number of reassignments, or elections, started at once.
-const MOVES_MAX: usize = 1_000;
+const CHANGES_MAX: usize = 1_000;
 
 impl<R: Runtime> Broker<R> {
     /// Runs until the broker stops; does nothing while this node is not the controller.
-    pub(crate) async fn groom(self: Arc<Self>) {
+    pub(crate) async fn run_leader_balancer(self: Arc<Self>) {
         let mut balanced = self.runtime.mono();
         while !self.is_stopping() {
             self.runtime.sleep(INTERNAL_INTERVAL).await;
@@ -26,23 +26,23 @@ impl<R: Runtime> Broker<R> {
                 balanced = self.runtime.mono();
                 continue;
             }
-            self.raise_internal_topics().await;
+            self.expand_internal_topics().await;
             let settings = self.settings();
             let interval = Duration::from_secs(settings.leader_check_interval_s);
             if settings.leader_rebalance && self.runtime.mono() >= balanced + interval {
                 balanced = self.runtime.mono();
-                self.send_leaders_home().await;
+                self.elect_preferred_leaders().await;
             }
         }
     }
 
     /// Raises the replication factor of internal topics to the configured value, as far as live
     /// brokers allow.
-    async fn raise_internal_topics(&self) {
+    async fn expand_internal_topics(&self) {
         let state = self.metadata.state();
         let live: Vec<BrokerId> = state
             .brokers()
-            .filter(|broker| self.metadata.standing(broker.id) == Standing::Live)
+            .filter(|broker| self.metadata.broker_status(broker.id) == BrokerStatus::Live)
             .map(|broker| broker.id)
             .collect();
         if live.is_empty() {
@@ -55,7 +55,8 @@ impl<R: Runtime> Broker<R> {
             for (partition, number) in topic.partitions.iter().zip(0u32..) {
                 // A replica that is being added may never catch up if its broker is down, so
                 // another one is chosen.
-                let is_gone = |id: &BrokerId| self.metadata.standing(*id) == Standing::Gone;
+                let is_gone =
+                    |id: &BrokerId| self.metadata.broker_status(*id) == BrokerStatus::Gone;
                 let waits = partition.removing.is_empty() && partition.adding.iter().any(is_gone);
                 let moving = !(partition.adding.is_empty() && partition.removing.is_empty());
                 let enough = partition.replicas.len() >= wanted;
@@ -74,7 +75,7 @@ impl<R: Runtime> Broker<R> {
                 moves.push((topic.id, number, Some(all)));
             }
         }
-        moves.truncate(MOVES_MAX);
+        moves.truncate(CHANGES_MAX);
         if !moves.is_empty() {
             self.runtime.mark("internal-topic.replicas-added");
             // Rejected reassignments are retried in the next round.
@@ -84,7 +85,7 @@ impl<R: Runtime> Broker<R> {
 
     /// Elects the preferred replica wherever it is live and in the ISR. Kafka:
     /// `auto.leader.rebalance.enable`.
-    async fn send_leaders_home(&self) {
+    async fn elect_preferred_leaders(&self) {
         let state = self.metadata.state();
         let mut elections = Vec::new();
         for topic in state.topics() {
@@ -92,13 +93,13 @@ impl<R: Runtime> Broker<R> {
                 let home = partition.replicas[0];
                 let can = partition.leader != Some(home)
                     && partition.in_sync.contains(&home)
-                    && self.metadata.standing(home) == Standing::Live;
+                    && self.metadata.broker_status(home) == BrokerStatus::Live;
                 if can {
                     elections.push((topic.id, number, Election::Preferred));
                 }
             }
         }
-        elections.truncate(MOVES_MAX);
+        elections.truncate(CHANGES_MAX);
         if !elections.is_empty() {
             self.runtime.mark("leader.preferred-election");
             let _ = self.metadata.elect(&elections).await;

@@ -14,9 +14,9 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_metadata::{BrokerState, CommitError};
-use highwater_protocol_peer::{PeerRefusal, Reply};
+use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{oneshot, within};
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -27,56 +27,56 @@ use crate::peer::Probe;
 const TICK: Duration = Duration::from_millis(50);
 
 /// A [`TICK`] that takes this long means that the process was paused.
-const STANDSTILL: Duration = Duration::from_millis(250);
+const PAUSE_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// After this many missed heartbeats a broker is considered unresponsive.
 const MISSED_HEARTBEATS: u64 = 2;
 
 /// How long the cluster may be without a controller before a warning is logged.
-const LACKING_LIMIT: Duration = Duration::from_secs(5);
+const NO_CONTROLLER_LOG_DELAY: Duration = Duration::from_secs(5);
 
 /// Backoff between leadership transfer attempts by a controller that cannot write to its disk.
-const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
+const TRANSFER_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Interval between calls of [`Broker::let_producers_go`] while this broker's lease is expired. A
+/// Interval between calls of [`Broker::fail_all_delayed_produces`] while this broker's lease is expired. A
 /// batch waits at least this long for replication before it fails.
-const LET_GO_PAUSE: Duration = Duration::from_millis(300);
+const FAIL_PRODUCES_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Timeout for probing a broker.
 pub(crate) const PROBE_LIMIT: Duration = Duration::from_millis(300);
 
 /// How long an admin request waits for all live brokers to apply its change.
-const EVERYWHERE_LIMIT: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum length in bytes of the host, address or rack that a broker registers.
 pub(crate) const TEXT_MAX: usize = 1_000;
 
 /// Whether this node knows of a controller.
 #[derive(Clone, Copy)]
-enum Control {
-    Held,
+enum ControllerPresence {
+    Present,
     /// No controller has been known since `since`; the flag is set once that has been logged.
-    Lacking {
+    Absent {
         since: Duration,
-        told: bool,
+        logged: bool,
     },
 }
 
-/// State that [`Broker::control`] uses to detect that this node cannot commit metadata.
+/// State that [`Broker::run_controller`] uses to detect that this node cannot commit metadata.
 #[derive(Default)]
-struct Grip {
+struct ApplyProgress {
     /// The last applied index, and the time since which it has not advanced.
     applied: (u64, Duration),
     /// The earliest time for the next leadership transfer attempt.
-    hand_over_at: Duration,
+    next_transfer_at: Duration,
 }
 
 impl<R: Runtime> Broker<R> {
-    pub(crate) fn sessions_of_brokers(&self) -> MutexGuard<'_, Sessions> {
+    pub(crate) fn broker_sessions(&self) -> MutexGuard<'_, Sessions> {
         self.cluster
             .sessions
             .lock()
-            .expect("no panic holds this lock")
+            .expect("the lock is not poisoned")
     }
 
     /// The controller task: fences brokers whose session has expired while this node is the
@@ -85,68 +85,75 @@ impl<R: Runtime> Broker<R> {
     /// On every node it also fails delayed produces and suspends group sessions while the lease is
     /// expired, and transfers quorum leadership if this node leads the quorum and cannot write to
     /// its disk.
-    pub(crate) async fn control(self: Arc<Self>) {
+    pub(crate) async fn run_controller(self: Arc<Self>) {
         let mut let_go_at = Duration::ZERO;
-        let mut grip = Grip::default();
-        let mut control = Control::Held;
+        let mut grip = ApplyProgress::default();
+        let mut control = ControllerPresence::Present;
         let mut is_cut_off = false;
         while !self.is_stopping() {
             let slept_at = self.runtime.mono();
             self.runtime.sleep(TICK).await;
-            if self.may_be_deposed() != is_cut_off {
+            if self.lease_expired() != is_cut_off {
                 is_cut_off = !is_cut_off;
                 self.frontends
                     .notify(|frontend| frontend.lease_changed(is_cut_off));
             }
             if is_cut_off && slept_at >= let_go_at {
-                let_go_at = slept_at + LET_GO_PAUSE;
-                self.let_producers_go();
+                let_go_at = slept_at + FAIL_PRODUCES_INTERVAL;
+                self.fail_all_delayed_produces();
             }
-            self.log_control(&mut control, slept_at);
-            self.let_control_go(&mut grip, slept_at);
+            self.log_controller_presence(&mut control, slept_at);
+            self.resign_controller_if_stalled(&mut grip, slept_at);
             if !self.metadata.is_controller() {
-                let mut sessions = self.sessions_of_brokers();
+                let mut sessions = self.broker_sessions();
                 sessions.term = 0;
-                sessions.before = self.metadata.controller().or(sessions.before);
+                sessions.previous_controller =
+                    self.metadata.controller().or(sessions.previous_controller);
                 continue;
             }
-            self.begin_control();
+            self.activate_controller();
             let now = self.runtime.mono();
-            if now - slept_at >= STANDSTILL {
+            if now - slept_at >= PAUSE_THRESHOLD {
                 self.runtime.mark("controller.paused");
-                self.sessions_of_brokers().stood_still(now - slept_at, now);
+                self.broker_sessions().discount_pause(now - slept_at, now);
             }
-            self.fence_silent_brokers().await;
+            self.fence_expired_brokers().await;
         }
     }
 
     /// Logs when the cluster has been without a controller for a while, and when it has one again.
-    fn log_control(&self, control: &mut Control, now: Duration) {
+    fn log_controller_presence(&self, control: &mut ControllerPresence, now: Duration) {
         let is_held = self.metadata.controller().is_some();
         *control = match *control {
-            Control::Lacking { told: true, .. } if is_held => {
+            ControllerPresence::Absent { logged: true, .. } if is_held => {
                 let log = format_args!("the cluster has a controller again");
                 self.runtime.log(log);
-                Control::Held
+                ControllerPresence::Present
             }
-            _ if is_held => Control::Held,
-            Control::Held => Control::Lacking {
+            _ if is_held => ControllerPresence::Present,
+            ControllerPresence::Present => ControllerPresence::Absent {
                 since: now,
-                told: false,
+                logged: false,
             },
-            Control::Lacking { since, told: false } if now >= since + LACKING_LIMIT => {
+            ControllerPresence::Absent {
+                since,
+                logged: false,
+            } if now >= since + NO_CONTROLLER_LOG_DELAY => {
                 self.runtime.log(format_args!(
                     "the cluster has no controller: a majority of the voters must be up. Until \
                      then metadata cannot change and partition leaders cannot fail over"
                 ));
-                Control::Lacking { since, told: true }
+                ControllerPresence::Absent {
+                    since,
+                    logged: true,
+                }
             }
             lacking => lacking,
         };
     }
 
     /// Transfers quorum leadership if this node is the leader and cannot write to its disk.
-    fn let_control_go(&self, grip: &mut Grip, now: Duration) {
+    fn resign_controller_if_stalled(&self, grip: &mut ApplyProgress, now: Duration) {
         let status = self.metadata.quorum().status();
         let leads = status.leader == Some(self.metadata.broker());
         if !leads || status.applied != grip.applied.0 || status.applied == status.commit {
@@ -157,22 +164,22 @@ impl<R: Runtime> Broker<R> {
         // the election of another one.
         let session = Duration::from_millis(self.settings().session_timeout_ms);
         let hangs = now >= grip.applied.1 + session;
-        let can_decide = !hangs && self.metadata.has_room();
-        if leads && !can_decide && now >= grip.hand_over_at {
+        let can_decide = !hangs && self.metadata.has_space();
+        if leads && !can_decide && now >= grip.next_transfer_at {
             // This node cannot commit metadata. Another voter may be able to.
             self.runtime.mark(match hangs {
                 true => "controller.disk-stalled",
                 false => "controller.low-space",
             });
-            grip.hand_over_at = now + HAND_OVER_PAUSE;
-            self.hand_control_over();
+            grip.next_transfer_at = now + TRANSFER_BACKOFF;
+            self.transfer_quorum_leadership();
         }
     }
 
-    async fn fence_silent_brokers(&self) {
-        for broker in self.silent_brokers() {
+    async fn fence_expired_brokers(&self) {
+        for broker in self.expired_brokers() {
             // Fencing the others took time: this broker may have sent a heartbeat since.
-            if !self.silent_brokers().contains(&broker) {
+            if !self.expired_brokers().contains(&broker) {
                 continue;
             }
             self.runtime.mark("broker.fenced");
@@ -187,15 +194,15 @@ impl<R: Runtime> Broker<R> {
     /// once it has applied that change.
     async fn fence(&self, broker: BrokerId) {
         let let_in_at = |index| {
-            let mut sessions = self.sessions_of_brokers();
+            let mut sessions = self.broker_sessions();
             if let Some(session) = sessions.brokers.get_mut(&broker) {
-                session.must_reach = index;
+                session.unfence_index = index;
             }
         };
         // Until the commit index is known, no heartbeat can unfence the broker.
         let_in_at(u64::MAX);
-        self.doubt_silent_brokers();
-        // Fails while no majority is reachable. [`Broker::control`] retries if the session is still
+        self.mark_unresponsive_brokers();
+        // Fails while no majority is reachable. [`Broker::run_controller`] retries if the session is still
         // expired.
         let _ = self.metadata.change_broker(broker, true, false).await;
         let_in_at(self.metadata.applied());
@@ -206,15 +213,18 @@ impl<R: Runtime> Broker<R> {
     ///
     /// Those brokers may be down too. They stay in the ISR, but no replica that is known to have
     /// all committed records is dropped on the assumption that they are alive.
-    pub(crate) fn doubt_silent_brokers(&self) {
+    pub(crate) fn mark_unresponsive_brokers(&self) {
         let limit =
             Duration::from_millis(self.settings().heartbeat_interval_ms * MISSED_HEARTBEATS);
         let (now, me) = (self.runtime.mono(), self.metadata.broker());
-        let mut sessions = self.sessions_of_brokers();
+        let mut sessions = self.broker_sessions();
         for (broker, session) in &mut sessions.brokers {
-            if *broker != me && session.heard && now.saturating_sub(session.heard_at) > limit {
-                session.heard = false;
-                self.metadata.doubt(*broker);
+            if *broker != me
+                && session.is_responsive
+                && now.saturating_sub(session.last_heartbeat_at) > limit
+            {
+                session.is_responsive = false;
+                self.metadata.mark_unresponsive(*broker);
             }
         }
     }
@@ -222,24 +232,24 @@ impl<R: Runtime> Broker<R> {
     /// Whether fencing `broker` is already in progress. Each of its connections triggers an attempt
     /// when it closes.
     fn is_being_fenced(&self, broker: BrokerId) -> bool {
-        let sessions = self.sessions_of_brokers();
+        let sessions = self.broker_sessions();
         let session = sessions.brokers.get(&broker);
-        session.is_some_and(|session| session.must_reach == u64::MAX)
+        session.is_some_and(|session| session.unfence_index == u64::MAX)
     }
 
     /// Initializes the broker sessions if this node has just become the controller. Unfenced
     /// brokers are probed, and one whose port is closed is fenced immediately.
     ///
     /// The previous controller gets only half a session timeout, because its own lease expires that
-    /// long after it last heard from a majority (see [`Broker::may_be_deposed`]), even if other
+    /// long after it last heard from a majority (see [`Broker::lease_expired`]), even if other
     /// nodes still receive its messages. If it is healthy, it sends a heartbeat as soon as it
     /// learns of the new controller.
-    pub(crate) fn begin_control(self: &Arc<Self>) {
+    pub(crate) fn activate_controller(self: &Arc<Self>) {
         let term = self.metadata.quorum().status().term;
         let (state, now) = (self.metadata.state(), self.runtime.mono());
         let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
         let me = self.metadata.broker();
-        let mut sessions = self.sessions_of_brokers();
+        let mut sessions = self.broker_sessions();
         if sessions.term == term {
             return;
         }
@@ -252,27 +262,27 @@ impl<R: Runtime> Broker<R> {
         sessions.term = term;
         sessions.brokers.clear();
         for broker in state.brokers() {
-            let was = sessions.before == Some(broker.id);
+            let was = sessions.previous_controller == Some(broker.id);
             let session = Session {
-                heard_at: now.saturating_sub(if was { half } else { Duration::ZERO }),
-                heard: broker.id == me,
+                last_heartbeat_at: now.saturating_sub(if was { half } else { Duration::ZERO }),
+                is_responsive: broker.id == me,
                 ..Session::new(broker.incarnation, now, self.metadata.applied())
             };
             sessions.brokers.insert(broker.id, session);
             if !broker.fenced && broker.id != me {
-                self.look_after(broker.id, broker.incarnation);
+                self.probe_broker(broker.id, broker.incarnation);
             }
         }
     }
 
-    fn silent_brokers(&self) -> Vec<BrokerId> {
+    fn expired_brokers(&self) -> Vec<BrokerId> {
         let limit = Duration::from_millis(self.settings().session_timeout_ms);
         let (state, now) = (self.metadata.state(), self.runtime.mono());
         let me = self.metadata.broker();
-        let sessions = self.sessions_of_brokers();
+        let sessions = self.broker_sessions();
         let silent = |broker: &&Arc<BrokerState>| {
             let session = sessions.brokers.get(&broker.id);
-            let heard = session.map_or(Duration::ZERO, |session| session.heard_at);
+            let heard = session.map_or(Duration::ZERO, |session| session.last_heartbeat_at);
             broker.id != me && !broker.fenced && now.saturating_sub(heard) > limit
         };
         state
@@ -285,14 +295,14 @@ impl<R: Runtime> Broker<R> {
     /// Probes a broker that may be down: its connection closed, or a new controller has no
     /// heartbeat from it yet. If its port is closed, it is fenced without waiting for the session
     /// timeout.
-    pub(crate) fn look_after(self: &Arc<Self>, node: BrokerId, incarnation: u64) {
+    pub(crate) fn probe_broker(self: &Arc<Self>, node: BrokerId, incarnation: u64) {
         let (Some(peers), true) = (self.cluster.peers.clone(), self.metadata.is_controller())
         else {
             return;
         };
         let broker = Arc::clone(self);
         self.runtime.spawn("look-after", async move {
-            if peers.probe(node, PROBE_LIMIT).await != Probe::Refused {
+            if peers.probe(node, PROBE_LIMIT).await != Probe::PortClosed {
                 return;
             }
             let state = broker.metadata.state();
@@ -314,30 +324,30 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Waits until every unfenced broker has applied the metadata committed so far, for at most
-    /// [`EVERYWHERE_LIMIT`]. Clients expect all brokers to know a topic once CreateTopics has
+    /// [`PROPAGATION_TIMEOUT`]. Clients expect all brokers to know a topic once CreateTopics has
     /// succeeded.
-    pub async fn act_everywhere(self: &Arc<Self>) {
-        self.act_on_changes().await;
-        if self.cluster.is_alone() {
+    pub async fn await_propagation(self: &Arc<Self>) {
+        self.publish_metadata().await;
+        if self.cluster.is_single_node() {
             return;
         }
         let (index, me) = (self.metadata.applied(), self.metadata.broker());
-        let deadline = self.runtime.mono() + EVERYWHERE_LIMIT;
+        let deadline = self.runtime.mono() + PROPAGATION_TIMEOUT;
         loop {
             let state = self.metadata.state();
-            let news = {
-                let mut sessions = self.sessions_of_brokers();
+            let update = {
+                let mut sessions = self.broker_sessions();
                 let behind = |broker: &&Arc<BrokerState>| {
                     let session = sessions.brokers.get(&broker.id);
-                    let acted = session.map_or(0, |session| session.acted);
+                    let acted = session.map_or(0, |session| session.published);
                     broker.id != me && !broker.fenced && acted < index
                 };
                 if !state.brokers().any(|broker| behind(&broker)) {
                     return;
                 }
-                let (sender, news) = oneshot::channel();
+                let (sender, update) = oneshot::channel();
                 sessions.waiters.push(sender);
-                news
+                update
             };
             let left = deadline.saturating_sub(self.runtime.mono());
             // Nothing wakes this task when a lagging broker is fenced, so it also checks every
@@ -345,15 +355,15 @@ impl<R: Runtime> Broker<R> {
             if left.is_zero() {
                 return;
             }
-            within(&self.runtime, left.min(TICK), news).await;
+            timeout(&self.runtime, left.min(TICK), update).await;
         }
     }
 }
 
 /// Maps a failed commit to the rejection that the requesting node receives.
-pub(crate) fn refused<E: std::fmt::Display>(error: CommitError<E>) -> Reply {
-    Reply::Refused(match error {
-        CommitError::NotController(leader) => PeerRefusal::NotController(leader),
-        other => PeerRefusal::Unavailable(other.to_string()),
+pub(crate) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> Reply {
+    Reply::Rejected(match error {
+        CommitError::NotController(leader) => PeerRejection::NotController(leader),
+        other => PeerRejection::Unavailable(other.to_string()),
     })
 }

@@ -13,25 +13,25 @@ pub(crate) struct Sessions {
     /// The quorum term that these sessions belong to; 0 while this node is not the controller.
     pub(crate) term: u64,
     /// The last controller that this node followed.
-    pub(crate) before: Option<BrokerId>,
+    pub(crate) previous_controller: Option<BrokerId>,
     pub(crate) brokers: BTreeMap<BrokerId, Session>,
     pub(crate) waiters: Vec<oneshot::Sender<()>>,
 }
 
 pub(crate) struct Session {
     pub(crate) incarnation: u64,
-    pub(crate) heard_at: Duration,
+    pub(crate) last_heartbeat_at: Duration,
     /// This controller has received a heartbeat from the broker and has not marked it unresponsive
     /// since.
-    pub(crate) heard: bool,
+    pub(crate) is_responsive: bool,
     /// The last metadata commit that has taken effect on the broker.
-    pub(crate) acted: u64,
+    pub(crate) published: u64,
     /// The commit that the broker must write to disk next, and since when the controller has been
     /// waiting for that.
     pub(crate) awaited: (u64, Duration),
     /// A fenced broker is unfenced once it has applied this commit; `u64::MAX` while it is being
     /// fenced.
-    pub(crate) must_reach: u64,
+    pub(crate) unfence_index: u64,
 }
 
 impl Session {
@@ -39,17 +39,17 @@ impl Session {
     pub(crate) fn new(incarnation: u64, now: Duration, must_reach: u64) -> Self {
         Self {
             incarnation,
-            heard_at: now,
-            heard: false,
-            acted: 0,
+            last_heartbeat_at: now,
+            is_responsive: false,
+            published: 0,
             awaited: (0, now),
-            must_reach,
+            unfence_index: must_reach,
         }
     }
 
     /// Returns how long the broker's disk has been stalled on the next commit. The broker has
     /// written all commits up to `written`; `commit` is the newest one.
-    pub(crate) fn hangs_for(&mut self, written: u64, commit: u64, now: Duration) -> Duration {
+    pub(crate) fn stalled_for(&mut self, written: u64, commit: u64, now: Duration) -> Duration {
         if written >= self.awaited.0 {
             self.awaited = (commit, now);
         }
@@ -60,9 +60,9 @@ impl Session {
 impl Sessions {
     /// Extends all sessions after this process was paused for `slept` before `now`. Heartbeats sent
     /// during the pause are still unread, so it must not count toward the session timeout.
-    pub(crate) fn stood_still(&mut self, slept: Duration, now: Duration) {
+    pub(crate) fn discount_pause(&mut self, slept: Duration, now: Duration) {
         for session in self.brokers.values_mut() {
-            session.heard_at = (session.heard_at + slept).min(now);
+            session.last_heartbeat_at = (session.last_heartbeat_at + slept).min(now);
         }
     }
 }
@@ -83,7 +83,7 @@ mod tests {
             (5, 9, 1_400),
             (9, 9, 1_500),
         ];
-        let hangs = told.map(|(written, commit, at)| session.hangs_for(written, commit, ms(at)));
+        let hangs = told.map(|(written, commit, at)| session.stalled_for(written, commit, ms(at)));
         assert_eq!(hangs, [0, 100, 800, 0, 400, 0].map(ms));
     }
 
@@ -95,8 +95,11 @@ mod tests {
         // Broker 1 sent its last heartbeat before the pause. Broker 2's was read right after it.
         sessions.brokers.insert(BrokerId(1), session(1_000));
         sessions.brokers.insert(BrokerId(2), session(5_000));
-        sessions.stood_still(ms(3_500), ms(5_000));
-        let heard = sessions.brokers.values().map(|session| session.heard_at);
+        sessions.discount_pause(ms(3_500), ms(5_000));
+        let heard = sessions
+            .brokers
+            .values()
+            .map(|session| session.last_heartbeat_at);
         assert_eq!(heard.collect::<Vec<_>>(), [ms(4_500), ms(5_000)]);
     }
 }

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol_peer::{PeerRefusal, Reply};
+use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_quorum::{Change, ChangeError, Member};
 use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
 use crate::Broker;
-use crate::controller::{PROBE_LIMIT, TEXT_MAX, refused};
+use crate::controller::{PROBE_LIMIT, TEXT_MAX, commit_rejection};
 use crate::peer::{Caller, Probe};
 
 /// A member that the controller heard from within this time counts as alive.
-const COMPANY: Duration = Duration::from_secs(5);
+const LIVENESS_WINDOW: Duration = Duration::from_secs(5);
 
 impl<R: Runtime> Broker<R> {
     /// Returns a rejection if another process with the node id of `from` responds at the known
@@ -22,7 +22,7 @@ impl<R: Runtime> Broker<R> {
     ///
     /// `from` was then started with a copy of that node's settings and must not replace it. The
     /// copy may even contain that node's own address, so comparing addresses is not enough.
-    pub(crate) async fn namesake(&self, from: &Caller) -> Option<Reply> {
+    pub(crate) async fn reject_duplicate_id(&self, from: &Caller) -> Option<Reply> {
         let peers = self.cluster.peers.as_ref()?;
         let known = peers.address(from.node)?;
         if from.node == self.metadata.broker() {
@@ -36,7 +36,7 @@ impl<R: Runtime> Broker<R> {
                 "node {} is already running at {known}: start this node with a unique node id",
                 from.node
             );
-            Reply::Refused(PeerRefusal::Impossible(why))
+            Reply::Rejected(PeerRejection::Impossible(why))
         })
     }
 
@@ -48,7 +48,7 @@ impl<R: Runtime> Broker<R> {
     /// # Errors
     /// Another membership change is in progress, or this node is no longer the controller. `node`
     /// is then still not a member.
-    pub(crate) async fn keep_member(&self, node: BrokerId) -> Result<(), ChangeError> {
+    pub(crate) async fn ensure_member(&self, node: BrokerId) -> Result<(), ChangeError> {
         let quorum = self.metadata.quorum();
         let members = quorum.status().members;
         if self.metadata.is_controller() && members.iter().all(|member| member.id != node) {
@@ -63,7 +63,7 @@ impl<R: Runtime> Broker<R> {
     /// An existing member that joins with an empty data directory, or with an old copy of one, has
     /// lost its disk. It is removed first, because it may have lost votes and entries that a
     /// majority relies on.
-    pub(crate) async fn take_in(
+    pub(crate) async fn add_member(
         self: &Arc<Self>,
         from: &Caller,
         node: BrokerId,
@@ -71,26 +71,26 @@ impl<R: Runtime> Broker<R> {
         voter: bool,
     ) -> Reply {
         if !self.metadata.is_controller() {
-            return Reply::Refused(PeerRefusal::NotController(self.metadata.controller()));
+            return Reply::Rejected(PeerRejection::NotController(self.metadata.controller()));
         }
         let Some(peers) = &self.cluster.peers else {
             let why = "this is a single-node broker: start it with --internal to let others join";
-            return Reply::Refused(PeerRefusal::Impossible(why.to_owned()));
+            return Reply::Rejected(PeerRejection::Impossible(why.to_owned()));
         };
         if node != from.node || address.len() > TEXT_MAX {
             let why =
                 format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
-            return Reply::Refused(PeerRefusal::Impossible(why));
+            return Reply::Rejected(PeerRejection::Impossible(why));
         }
-        if let Some(other) = self.namesake(from).await {
+        if let Some(other) = self.reject_duplicate_id(from).await {
             return other;
         }
-        peers.know(node, address);
+        peers.set_address(node, address);
         if !voter && self.metadata.state().broker(node).is_some() {
             // Must be committed before the node can register. Otherwise its replicas might stay in
             // the ISR or ELR.
-            if let Err(error) = self.metadata.lost_disk(node, address).await {
-                return refused(error);
+            if let Err(error) = self.metadata.record_lost_disk(node, address).await {
+                return commit_rejection(error);
             }
         }
         let quorum = self.metadata.quorum();
@@ -114,7 +114,7 @@ impl<R: Runtime> Broker<R> {
         };
         for change in changes {
             if let Err(error) = quorum.change(*change).await {
-                return unchanged(&error);
+                return membership_rejection(&error);
             }
         }
         match changes.last() {
@@ -136,15 +136,18 @@ impl<R: Runtime> Broker<R> {
 /// third node is alive, which will soon request promotion too.
 fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
     let mut others = members.iter().filter(|one| one.id != node);
-    let is_there = |one: &Member| one.heard.is_some_and(|heard| now <= heard + COMPANY);
+    let is_there = |one: &Member| {
+        one.last_contact
+            .is_some_and(|heard| now <= heard + LIVENESS_WINDOW)
+    };
     others.clone().filter(|one| one.is_voter).count() > 1 || others.any(is_there)
 }
 
 /// Maps a failed membership change to the rejection that the requesting node receives.
-pub(crate) fn unchanged(error: &ChangeError) -> Reply {
-    Reply::Refused(match error {
-        ChangeError::NotLeader { leader } => PeerRefusal::NotController(*leader),
-        other => PeerRefusal::Unavailable(other.to_string()),
+pub(crate) fn membership_rejection(error: &ChangeError) -> Reply {
+    Reply::Rejected(match error {
+        ChangeError::NotLeader { leader } => PeerRejection::NotController(*leader),
+        other => PeerRejection::Unavailable(other.to_string()),
     })
 }
 
@@ -158,7 +161,7 @@ mod tests {
             id: BrokerId(id),
             is_voter,
             matched: Some(1),
-            heard: heard.map(Duration::from_secs),
+            last_contact: heard.map(Duration::from_secs),
         };
         let (me, new) = (member(1, true, None), member(2, false, Some(99)));
         let may = |other: &[Member]| {

@@ -5,7 +5,7 @@ use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, Runtime};
 use highwater_types::{TopicId, TopicPartition};
 
 use crate::Broker;
-use crate::catalog::Place;
+use crate::catalog::HostedPartition;
 
 impl<R: Runtime> Broker<R> {
     /// Creates the log of a partition that exists in the metadata but not on disk. Returns the log
@@ -50,9 +50,9 @@ impl<R: Runtime> Broker<R> {
                 kind: DiskErrorKind::Full,
             })),
             Ok(opened) => Ok(opened),
-            Err(LogError::OtherTopic { found, .. }) if !self.knows(found) => {
-                if self.cluster.is_alone() {
-                    let kept = self.data_dir.set_aside(name, found).await?;
+            Err(LogError::OtherTopic { found, .. }) if !self.topic_id_exists(found) => {
+                if self.cluster.is_single_node() {
+                    let kept = self.data_dir.rename_stray(name, found).await?;
                     self.runtime.log(format_args!(
                         "directory {name} belongs to an earlier topic of that name and was renamed \
                          to {kept:?}. Remove it if its records are not needed"
@@ -68,7 +68,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    fn knows(&self, topic: TopicId) -> bool {
+    fn topic_id_exists(&self, topic: TopicId) -> bool {
         self.metadata.state().topic_by_id(topic).is_some()
     }
 }
@@ -77,7 +77,7 @@ impl<R: Runtime> Broker<R> {
 ///
 /// # Errors
 /// The data directory cannot be listed.
-pub(crate) fn any_partition_folder<R: Runtime>(runtime: &R) -> Result<Option<String>, DiskError> {
+pub(crate) fn any_partition_dir<R: Runtime>(runtime: &R) -> Result<Option<String>, DiskError> {
     let entries = runtime.disk().list("")?;
     Ok(entries
         .into_iter()
@@ -96,7 +96,7 @@ impl<R: Runtime> Broker<R> {
     /// Logs stray directories, which belong to no partition of this broker: their topic was deleted
     /// or reassigned while it was down. They are kept, because the metadata may be an old copy that
     /// lacks their topic.
-    pub(crate) fn name_strays(&self) {
+    pub(crate) fn log_stray_dirs(&self) {
         let Ok(entries) = self.runtime.disk().list("") else {
             return;
         };
@@ -104,7 +104,7 @@ impl<R: Runtime> Broker<R> {
         let is_known = |(topic, number): (&str, u32)| {
             let partitions = catalog.named(topic).map(|entry| &entry.partitions);
             let place = partitions.and_then(|all| all.get(number as usize));
-            place.is_some_and(|place| !matches!(place, Place::Elsewhere))
+            place.is_some_and(|place| !matches!(place, HostedPartition::None))
         };
         let strays = entries.iter().filter(|entry| !entry.name.starts_with('~'));
         let strays = strays.filter(|entry| partition_of(entry).is_some_and(|one| !is_known(one)));

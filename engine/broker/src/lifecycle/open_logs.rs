@@ -11,15 +11,15 @@ use highwater_runtime::{Disk, DiskErrorKind, Runtime};
 use highwater_types::{LeaderEpoch, ProducerId, TopicPartition};
 
 use crate::Broker;
-use crate::catalog::{Catalog, Place, TopicEntry};
+use crate::catalog::{Catalog, HostedPartition, TopicEntry};
 use crate::lifecycle::start::StartReport;
 
 /// How many recovered logs are fsynced concurrently: half of the disk's sync threads.
 const RECOVERY_SYNCS: usize = 4;
 
-/// After opening logs for `OPEN_LIMIT`, the task yields to other tasks of this core for `REST`.
+/// After opening logs for `OPEN_LIMIT`, the task yields to other tasks of this core for `YIELD_TIME`.
 const OPEN_LIMIT: Duration = Duration::from_millis(50);
-const REST: Duration = Duration::from_millis(1);
+const YIELD_TIME: Duration = Duration::from_millis(1);
 
 impl<R: Runtime> Broker<R> {
     /// Opens every partition of which this broker has a replica.
@@ -39,19 +39,19 @@ impl<R: Runtime> Broker<R> {
             };
             for (index, state) in topic.partitions.iter().enumerate() {
                 if !state.replicas.contains(&self.metadata.broker()) {
-                    entry.partitions.push(Place::Elsewhere);
+                    entry.partitions.push(HostedPartition::None);
                     continue;
                 }
                 let partition = self.open_partition(topic, &entry, index, report).await;
                 if self.runtime.mono() >= rested + OPEN_LIMIT {
                     // The quorum runs on this core, too, and must not starve.
-                    self.runtime.sleep(REST).await;
+                    self.runtime.sleep(YIELD_TIME).await;
                     rested = self.runtime.mono();
                 }
                 made.extend(partition.clone());
                 entry
                     .partitions
-                    .push(partition.map_or(Place::Missing, Place::Here));
+                    .push(partition.map_or(HostedPartition::Offline, HostedPartition::Online));
             }
             report.topics += 1;
             catalog.put(entry);
@@ -59,9 +59,9 @@ impl<R: Runtime> Broker<R> {
         report.partitions = made.len();
         let is_whole = |partition: &Arc<Partition<R>>| partition.status() == Status::Online;
         if report.offline.is_empty() && made.iter().all(is_whole) {
-            self.page_cache.vouch(self.runtime.disk());
+            self.page_cache.mark_trusted(self.runtime.disk());
         }
-        *self.catalog.lock().expect("no panic holds this lock") = Arc::new(catalog);
+        *self.catalog.lock().expect("the lock is not poisoned") = Arc::new(catalog);
         self.sync_recovered(made);
     }
 
@@ -72,7 +72,7 @@ impl<R: Runtime> Broker<R> {
         let waiting = Arc::new(Mutex::new(partitions.into_iter()));
         for _ in 0..RECOVERY_SYNCS {
             let waiting = Arc::clone(&waiting);
-            let next = move || waiting.lock().expect("no panic holds this lock").next();
+            let next = move || waiting.lock().expect("the lock is not poisoned").next();
             self.runtime.spawn("recovery-sync", async move {
                 while let Some(partition) = next() {
                     partition.sync_now().await;
@@ -99,11 +99,12 @@ impl<R: Runtime> Broker<R> {
             config: config.log.clone(),
             clean: self.data_dir.was_clean(),
             checkpoint: self.data_dir.checkpoint_of(topic.id, number),
-            page_cache_trusted: self.data_dir.trusts_page_cache() && self.page_cache.holds(),
+            page_cache_trusted: self.data_dir.trusts_page_cache()
+                && self.page_cache.no_sync_failed(),
         };
         match self.open_log(&name, options, report).await {
             Ok((mut log, found)) => {
-                let forgot = !config.fsync && !self.kept_everything();
+                let forgot = !config.fsync && !self.lost_no_data();
                 let is_only_replica = topic.partitions[index].replicas.len() == 1;
                 if topic.partitions[index].unclean > LeaderEpoch(0) || forgot && is_only_replica {
                     // Producers whose records were lost in an unclean election, or with the page
@@ -111,15 +112,15 @@ impl<R: Runtime> Broker<R> {
                     // rule 77).
                     log.expect_old_producers(ProducerId(i64::MAX));
                 }
-                log.know_producers_below(self.metadata.state().next_producer_id());
+                log.set_next_producer_id(self.metadata.state().next_producer_id());
                 let me = self.metadata.broker();
                 let (runtime, kv) = (&self.runtime, self.kv.as_ref());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 if found.no_space {
                     partition.await_space();
                 }
-                partition.lacks(&found);
-                partition.assume(&topic.partitions[index]);
+                partition.record_loss(&found);
+                partition.apply_partition_state(&topic.partitions[index]);
                 Some(partition)
             }
             Err(error) => {
@@ -127,7 +128,7 @@ impl<R: Runtime> Broker<R> {
                 let passes =
                     |kind| matches!(kind, &DiskErrorKind::Full | &DiskErrorKind::FileLimit);
                 if !matches!(&error, LogError::Disk(error) if passes(&error.kind)) {
-                    report.unread.push((topic.id, number));
+                    report.unreadable.push((topic.id, number));
                 }
                 report.offline.push((name, error.to_string()));
                 None
@@ -150,15 +151,17 @@ impl<R: Runtime> Broker<R> {
         match Log::open(runtime, kv, name, options.clone(), now_ms) {
             Ok((log, recovery)) => {
                 report.scanned_bytes += recovery.scanned_bytes;
-                report.cut_bytes += recovery.cut_bytes;
+                report.truncated_bytes += recovery.truncated_bytes;
                 // The log may have lost fsynced records: the corruption was not caused by a power
                 // loss, or the checkpoint does not show how far the log was synced.
-                let is_damaged = recovery.cut_at.is_some() || recovery.cut_segments > 0;
-                if recovery.cut_bytes > 0 && self.data_dir.checkpoint_was_damaged()
+                let is_damaged = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
+                if recovery.truncated_bytes > 0 && self.data_dir.checkpoint_was_corrupt()
                     || is_damaged && self.data_dir.same_boot()
                     || recovery.missing.is_some()
                 {
-                    self.data_dir.doubt(options.topic_id, name.partition).await;
+                    self.data_dir
+                        .record_possible_loss(options.topic_id, name.partition)
+                        .await;
                 }
                 if recovery.is_notable() {
                     report.notable.push((name.clone(), recovery.clone()));
@@ -169,7 +172,7 @@ impl<R: Runtime> Broker<R> {
             // before creating it, or it was removed externally, in which case the checkpoint shows
             // fsynced records.
             Err(LogError::Disk(error)) if error.kind == DiskErrorKind::NotFound => {
-                match self.lost_log(name, options.clone()) {
+                match self.recreate_lost_log(name, options.clone()) {
                     Some(Ok((log, recovery))) => {
                         report.notable.push((name.clone(), recovery.clone()));
                         Ok((log, recovery))
@@ -200,7 +203,7 @@ impl<R: Runtime> Broker<R> {
     /// Recreates the log of a partition whose directory was removed externally although it had
     /// fsynced records. The new log continues after their offsets, and the report lists the missing
     /// range. Returns `None` if nothing was synced.
-    fn lost_log(
+    fn recreate_lost_log(
         &self,
         name: &TopicPartition,
         options: OpenOptions,

@@ -8,14 +8,15 @@ use highwater_metadata::state::Topic;
 use highwater_runtime::Runtime;
 
 use crate::Broker;
-use crate::catalog::{Place, TopicEntry};
+use crate::catalog::{HostedPartition, TopicEntry};
 use crate::lifecycle::start::StartReport;
 use crate::publisher::topics::partition_name;
 
 impl<R: Runtime> Broker<R> {
     /// Tries to open every assigned replica that is offline.
-    pub(crate) async fn open_missing(self: &Arc<Self>) {
-        let lacks = |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(Place::is_missing);
+    pub(crate) async fn retry_offline_partitions(self: &Arc<Self>) {
+        let lacks =
+            |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(HostedPartition::is_offline);
         if self.disk_full.load(Ordering::Relaxed) || !self.catalog().topics().any(lacks) {
             return;
         }
@@ -31,14 +32,14 @@ impl<R: Runtime> Broker<R> {
             };
             let mut filled = TopicEntry::clone(entry);
             for index in 0..filled.partitions.len() {
-                if !filled.partitions[index].is_missing() {
+                if !filled.partitions[index].is_offline() {
                     continue;
                 }
                 // One report for each partition: a read error of one must not count for another one
                 // that only lacks space.
                 let mut report = StartReport::default();
                 let mut opened = self.open_partition(topic, entry, index, &mut report).await;
-                if !report.unread.is_empty() && self.may_copy_anew(topic, index) {
+                if !report.unreadable.is_empty() && self.may_discard_replica(topic, index) {
                     let name = partition_name(&topic.name, index);
                     self.runtime.log(format_args!(
                         "partition {name} cannot be read: replicating it again from another broker"
@@ -46,8 +47,8 @@ impl<R: Runtime> Broker<R> {
                     self.runtime.mark("replica.unreadable-replaced");
                     // Moves the old files out of the way. They stay on disk until deleted
                     // partitions are removed.
-                    let folder = (name, topic.id);
-                    self.data_dir.delete_partitions(&[folder]).await;
+                    let dir = (name, topic.id);
+                    self.data_dir.delete_partitions(&[dir]).await;
                     // Otherwise, after a crash, recovery would expect the old log's records in the
                     // new one.
                     self.write_checkpoint().await;
@@ -58,14 +59,14 @@ impl<R: Runtime> Broker<R> {
                     self.runtime
                         .log(format_args!("partition {} is now online", partition.name()));
                     self.runtime.mark("partition.reopened");
-                    filled.partitions[index] = Place::Here(partition);
+                    filled.partitions[index] = HostedPartition::Online(partition);
                 }
             }
             self.change_catalog(|catalog| catalog.put(filled));
         }
-        self.copy_from_leaders();
+        self.start_fetchers();
         // Followers may have reported their positions before the partition was open.
-        self.count_again(|_| true);
+        self.reapply_positions(|_| true);
         self.frontends
             .notify(|frontend| frontend.leadership_changed());
     }
@@ -75,7 +76,7 @@ impl<R: Runtime> Broker<R> {
     /// Another broker must be the leader, and this replica must be in neither the ISR nor the ELR:
     /// the controller removed it when the read error was reported. At least one other partition
     /// must be open here, which shows that the disk works.
-    fn may_copy_anew(&self, topic: &Topic, index: usize) -> bool {
+    fn may_discard_replica(&self, topic: &Topic, index: usize) -> bool {
         let (state, me) = (&topic.partitions[index], self.metadata.broker());
         let mut counted = state.in_sync.iter().chain(&state.eligible);
         let is_led = state.leader.is_some_and(|leader| leader != me);

@@ -8,23 +8,23 @@ use highwater_log::{DataDir, DataDirError, DataDirOptions, RecoveryReport};
 use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_partition::TailBudget;
-use highwater_quorum::Post;
+use highwater_quorum::Transport;
 use highwater_runtime::{DiskError, KvError, Net, NetError, Runtime};
 use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::catalog::Catalog;
-use crate::cluster::{Cluster, ClusterConfig, QuorumPost};
+use crate::cluster::{Cluster, ClusterConfig, QuorumTransport};
 use crate::frontend::{Frontend, Frontends};
-use crate::lifecycle::log_dirs::any_partition_folder;
-use crate::limits::log_limiter::Seldom;
-use crate::limits::request_memory::Arriving;
-use crate::limits::response_memory::Unsent;
-use crate::membership::bootstrap::{Beginning, Gate, begin};
+use crate::lifecycle::log_dirs::any_partition_dir;
+use crate::limits::log_limiter::LogLimiter;
+use crate::limits::request_memory::RequestMemory;
+use crate::limits::response_memory::ResponseMemory;
+use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_cluster};
 use crate::peer::{Identity, Peers, Secret, serve};
 use crate::{Broker, BrokerConfig};
 
 /// The index store's directory within the data directory.
-const KV_FOLDER: &str = "index";
+const KV_DIR: &str = "index";
 
 /// The lock file of the data directory. The production runtime creates it before the engine opens
 /// the directory.
@@ -41,13 +41,13 @@ pub enum StartError {
     Metadata(#[from] OpenError),
     /// The data directory has partitions but no metadata.
     #[error(
-        "the data directory holds partitions, such as {folder:?}, but its directory \"quorum\" is \
+        "the data directory holds partitions, such as {dir:?}, but its directory \"quorum\" is \
          missing or empty: move the partitions away, and this broker replicates them again from \
          its cluster; a single-node broker needs a backup of \"quorum\""
     )]
     MetadataMissing {
         /// One of the partition directories.
-        folder: String,
+        dir: String,
     },
     /// An I/O error.
     #[error(transparent)]
@@ -55,7 +55,7 @@ pub enum StartError {
     /// The data directory is empty, but other nodes consider this node a member of their cluster.
     /// Starting would create a second cluster.
     #[error("it is empty, but other nodes consider this node a member of their cluster")]
-    Missed,
+    EmptyMember,
     /// This node cannot listen for other nodes.
     #[error("cannot listen for other nodes on {address}: {reason}")]
     Internal {
@@ -80,10 +80,10 @@ pub struct StartReport {
     /// Bytes scanned during recovery.
     pub scanned_bytes: u64,
     /// Bytes of torn writes that were truncated; none were acknowledged at `durability=fsync`.
-    pub cut_bytes: u64,
+    pub truncated_bytes: u64,
     /// Partitions that could not be opened for a reason other than a full disk or the open-file
     /// limit.
-    pub unread: Vec<(TopicId, u32)>,
+    pub unreadable: Vec<(TopicId, u32)>,
     /// Partitions whose recovery the operator should know about.
     pub notable: Vec<(TopicPartition, RecoveryReport)>,
     /// Partitions that could not be opened, and why.
@@ -96,7 +96,7 @@ pub struct StartReport {
 /// A broker whose metadata is open and whose front ends can now be built.
 pub struct Startup<R: Runtime> {
     broker: Arc<Broker<R>>,
-    gate: Arc<Gate<R>>,
+    gate: Arc<PeerDispatcher<R>>,
     cluster: Option<ClusterConfig>,
     report: StartReport,
 }
@@ -113,7 +113,7 @@ impl<R: Runtime> Startup<R> {
         self.broker.frontends.attach(frontends);
         let cluster = self.cluster.as_ref();
         self.broker
-            .come_up(&self.gate, cluster, &mut self.report)
+            .bring_online(&self.gate, cluster, &mut self.report)
             .await;
         self.report
     }
@@ -139,7 +139,7 @@ impl<R: Runtime> Broker<R> {
         let data_dir = DataDir::open(&runtime, options).await?;
         report.is_new = data_dir.is_new();
         report.was_clean = data_dir.was_clean();
-        if data_dir.checkpoint_was_damaged() {
+        if data_dir.checkpoint_was_corrupt() {
             runtime.log(format_args!(
                 "the file \"checkpoint\" is corrupt or missing: recovery cannot detect whether \
                  logs have lost records at their end"
@@ -164,21 +164,21 @@ impl<R: Runtime> Broker<R> {
             catalog: Mutex::new(Arc::new(Catalog::default())),
             advertised: config.advertised.clone(),
             tails: TailBudget::new(config.tail_bytes),
-            unsent: Unsent::default(),
-            arriving: Arriving::default(),
+            response_memory: ResponseMemory::default(),
+            request_memory: RequestMemory::default(),
             connections: AtomicUsize::new(0),
-            full: Seldom::default(),
+            max_connections_log: LogLimiter::default(),
             disk_full: AtomicBool::new(false),
-            no_room: Arc::default(),
+            no_space_to_replicate: Arc::default(),
             page_cache: Arc::default(),
             deleted: Mutex::default(),
-            told: Mutex::default(),
+            logged_corruptions: Mutex::default(),
             stopping: AtomicBool::new(false),
-            sweeping: AtomicBool::new(false),
+            scheduler_busy: AtomicBool::new(false),
             runtime,
         });
-        broker.know_members();
-        broker.look_at_disk();
+        broker.learn_member_addresses();
+        broker.check_free_space();
         Ok(Startup {
             broker,
             gate,
@@ -188,35 +188,36 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Joins the cluster, opens the partitions, and starts the background tasks.
-    async fn come_up(
+    async fn bring_online(
         self: &Arc<Self>,
-        gate: &Gate<R>,
+        gate: &PeerDispatcher<R>,
         cluster: Option<&ClusterConfig>,
         report: &mut StartReport,
     ) {
         // Requests that other brokers forward may apply metadata changes. Holding this guard makes
         // them wait until the existing topics are open.
         let mut turn = self.metadata.changes().await;
-        self.metadata.starts_after(self.data_dir.starts());
+        self.metadata
+            .set_earlier_incarnations(self.data_dir.incarnations());
         gate.open(self);
         self.enter_cluster(cluster).await;
         // `open_topics` opens the current state, which already contains these commits.
         while turn.next_commit().is_some() {}
         // They may also have changed the broker's settings.
         self.broker_configured();
-        self.know_members();
+        self.learn_member_addresses();
         self.log_overridden_settings();
         self.open_topics(report).await;
-        if self.cluster.is_alone() {
-            self.outgrow_logs().await;
+        if self.cluster.is_single_node() {
+            self.advance_metadata_past_logs().await;
         }
-        self.name_strays();
+        self.log_stray_dirs();
         self.frontends
             .notify(|frontend| frontend.leadership_changed());
         drop(turn);
-        self.tell_lost(report).await;
-        self.compare_ends().await;
-        self.take_part();
+        self.report_data_loss(report).await;
+        self.run_unclean_recovery().await;
+        self.spawn_cluster_tasks();
         if let Err(error) = self.data_dir.remove_deleted() {
             self.runtime.log(format_args!(
                 "cannot remove files of deleted topics: {error}"
@@ -224,57 +225,57 @@ impl<R: Runtime> Broker<R> {
         }
         let sweeper = Arc::clone(self);
         self.runtime
-            .spawn("sweeper", async move { sweeper.sweep().await });
+            .spawn("scheduler", async move { sweeper.run_scheduler().await });
     }
 
     /// Whether no data was lost since the previous run, including records acknowledged before an
     /// fsync. If only the process was killed, the page cache still holds the unsynced data.
-    pub(crate) fn kept_everything(&self) -> bool {
-        self.data_dir.kept_everything() || self.data_dir.same_boot()
+    pub(crate) fn lost_no_data(&self) -> bool {
+        self.data_dir.was_fully_synced() || self.data_dir.same_boot()
     }
 
     /// Registers this incarnation with the controller. A single-node broker (no `cluster`) is its
     /// own controller.
     async fn enter_cluster(self: &Arc<Self>, cluster: Option<&ClusterConfig>) {
-        let kept_everything = self.kept_everything();
+        let kept_everything = self.lost_no_data();
         match cluster {
             Some(cluster) => {
                 self.join(cluster).await;
                 self.register(kept_everything).await;
                 // Opening the logs may take long. If this node is the controller, it must keep
                 // fencing unresponsive brokers meanwhile, so that their partitions fail over.
-                let controller = Arc::clone(self).control();
+                let controller = Arc::clone(self).run_controller();
                 self.runtime.spawn("controller", controller);
             }
-            None => self.register_alone(kept_everything).await,
+            None => self.register_single_node(kept_everything).await,
         }
     }
 }
 
 /// Opens the metadata. If there is none yet, discovery decides whether this node bootstraps a
-/// cluster or joins one. The returned [`Gate`] serves peer requests until the broker does.
+/// cluster or joins one. The returned [`PeerDispatcher`] serves peer requests until the broker does.
 async fn open_metadata<R: Runtime>(
     runtime: &R,
     me: BrokerId,
     config: &BrokerConfig,
     report: &mut StartReport,
-) -> Result<(Arc<Gate<R>>, Option<Arc<Peers<R>>>, Metadata<R>), StartError> {
+) -> Result<(Arc<PeerDispatcher<R>>, Option<Arc<Peers<R>>>, Metadata<R>), StartError> {
     let mut options = MetadataOptions::default();
-    let partition_folder = any_partition_folder(runtime)?;
+    let partition_dir = any_partition_dir(runtime)?;
     let has_metadata = Metadata::exists(runtime)?;
-    if let (Some(folder), false) = (partition_folder, has_metadata) {
-        return Err(StartError::MetadataMissing { folder });
+    if let (Some(dir), false) = (partition_dir, has_metadata) {
+        return Err(StartError::MetadataMissing { dir });
     }
-    let gate = Gate::new(me, !has_metadata);
+    let gate = PeerDispatcher::new(me, !has_metadata);
     let peers = match &config.cluster {
-        Some(cluster) => Some(meet(runtime, me, cluster, &gate).await?),
+        Some(cluster) => Some(start_peers(runtime, me, cluster, &gate).await?),
         None => None,
     };
     if let (Some(cluster), Some(peers), false) = (&config.cluster, &peers, has_metadata) {
-        options.joins = match begin(runtime, me, cluster, peers).await {
-            Beginning::Found => false,
-            Beginning::Join => true,
-            Beginning::Missed => return Err(StartError::Missed),
+        options.joins = match discover_cluster(runtime, me, cluster, peers).await {
+            BootstrapAction::Create => false,
+            BootstrapAction::Join => true,
+            BootstrapAction::Abort => return Err(StartError::EmptyMember),
         };
     }
     if let Some(peers) = &peers {
@@ -283,46 +284,46 @@ async fn open_metadata<R: Runtime>(
         if let Ok(Some(state)) = read_state(runtime.disk())
             && state.has_cluster_id()
         {
-            peers.belong_to(state.cluster_id());
+            peers.set_cluster_id(state.cluster_id());
         }
     }
-    let post: Arc<dyn Post> = match &peers {
-        Some(peers) => Arc::new(QuorumPost(Arc::clone(peers))),
-        None => Arc::new(NoPost),
+    let post: Arc<dyn Transport> = match &peers {
+        Some(peers) => Arc::new(QuorumTransport(Arc::clone(peers))),
+        None => Arc::new(NoTransport),
     };
     let (statics, on) = (config.settings.clone(), runtime.clone());
-    let (metadata, recovery) = Metadata::open_among(on, statics, options, post).await?;
-    if let Some(cut) = recovery.cut {
+    let (metadata, recovery) = Metadata::open_with_transport(on, statics, options, post).await?;
+    if let Some(cut) = recovery.truncation {
         let (path, at, bytes) = (cut.path, cut.at, cut.bytes);
         runtime.log(format_args!(
             "{path}: truncated a torn write of {bytes} bytes at byte {at}; no acknowledged change \
              was lost"
         ));
-        report.cut_bytes += bytes;
+        report.truncated_bytes += bytes;
     }
     Ok((gate, peers, metadata))
 }
 
 /// The quorum transport of a single-node broker, which has no peers.
-struct NoPost;
+struct NoTransport;
 
-impl Post for NoPost {
+impl Transport for NoTransport {
     fn send(&self, _to: BrokerId, _message: Bytes) {}
 }
 
 /// Starts the peer listener and creates the connection pool with the configured addresses.
-async fn meet<R: Runtime>(
+async fn start_peers<R: Runtime>(
     runtime: &R,
     me: BrokerId,
     config: &ClusterConfig,
-    gate: &Arc<Gate<R>>,
+    gate: &Arc<PeerDispatcher<R>>,
 ) -> Result<Arc<Peers<R>>, StartError> {
     let identity = Identity {
         node: me,
         incarnation: runtime.incarnation(),
         secret: Secret::new(&config.secret),
         cluster: Arc::default(),
-        is_missed: Arc::clone(&gate.is_missed),
+        is_expected_member: Arc::clone(&gate.is_expected_member),
     };
     let address = &config.internal;
     let listening = runtime.net().listen(address).await;
@@ -332,7 +333,7 @@ async fn meet<R: Runtime>(
     })?;
     let peers = Peers::new(runtime.clone(), identity.clone());
     for (node, address) in config.nodes.iter().filter(|(node, _)| *node != me) {
-        peers.know(*node, address);
+        peers.set_address(*node, address);
     }
     let answers = serve(runtime.clone(), identity, listener, Arc::clone(gate));
     runtime.spawn("peers", answers);
@@ -342,13 +343,13 @@ async fn meet<R: Runtime>(
 /// Opens the index store, deleting and recreating it if it is corrupt. Without an index store,
 /// every index is rebuilt by scanning.
 fn open_kv<R: Runtime>(runtime: &R, report: &mut StartReport) -> Option<R::Kv> {
-    let opened = match runtime.open_kv(KV_FOLDER) {
+    let opened = match runtime.open_kv(KV_DIR) {
         Err(error @ KvError::Corrupt { .. }) => {
             report.index_rebuilt = Some(error.to_string());
             runtime.mark("index.rebuilt");
             runtime
-                .destroy_kv(KV_FOLDER)
-                .and_then(|()| runtime.open_kv(KV_FOLDER))
+                .destroy_kv(KV_DIR)
+                .and_then(|()| runtime.open_kv(KV_DIR))
         }
         other => other,
     };

@@ -19,14 +19,14 @@ impl<R: Runtime> Broker<R> {
     /// The marker was not written. No acknowledged data is lost, but the next startup runs
     /// recovery.
     pub async fn stop(self: &Arc<Self>) -> Result<(), DiskError> {
-        self.leave().await;
+        self.controlled_shutdown().await;
         self.stopping.store(true, Ordering::SeqCst);
-        self.end_sweep().await;
+        self.await_scheduler_idle().await;
         self.frontends.notify(|frontend| frontend.close());
         let _turn = self.metadata.changes().await;
         let catalog = self.catalog();
         catalog.partitions().for_each(Partition::flush);
-        let mut checkpoints = self.checkpoints_of_missing(&catalog);
+        let mut checkpoints = self.offline_checkpoints(&catalog);
         for partition in catalog.partitions() {
             let checkpoint = partition.close().await;
             checkpoints.push((partition.topic_id(), partition.name().partition, checkpoint));
@@ -46,7 +46,7 @@ impl<R: Runtime> Broker<R> {
             return;
         }
         let catalog = self.catalog();
-        let mut checkpoints = self.checkpoints_of_missing(&catalog);
+        let mut checkpoints = self.offline_checkpoints(&catalog);
         checkpoints.extend(catalog.partitions().map(|partition| {
             let checkpoint = partition.with_log(|log| log.checkpoint());
             (partition.topic_id(), partition.name().partition, checkpoint)
@@ -59,11 +59,11 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// The previous run's checkpoints for the logs that this run could not open.
-    fn checkpoints_of_missing(&self, catalog: &Catalog<R>) -> Vec<(TopicId, u32, LogCheckpoint)> {
+    fn offline_checkpoints(&self, catalog: &Catalog<R>) -> Vec<(TopicId, u32, LogCheckpoint)> {
         let missing = catalog.topics().flat_map(|topic| {
             let numbers = (0..).zip(&topic.partitions);
             numbers
-                .filter(|(_, place)| place.is_missing())
+                .filter(|(_, place)| place.is_offline())
                 .map(|(number, _)| (topic.id, number))
         });
         missing

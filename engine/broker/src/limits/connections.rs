@@ -33,7 +33,7 @@ impl<R: Runtime> Broker<R> {
                     if self.connections.fetch_add(1, Ordering::AcqRel) >= max {
                         // Dropping both halves closes the connection; the client retries later.
                         self.connections.fetch_sub(1, Ordering::AcqRel);
-                        self.log_full(max);
+                        self.log_max_connections(max);
                         continue;
                     }
                     let serve = serve.clone();
@@ -54,8 +54,12 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Logs that a connection was rejected because `max.connections` is reached.
-    pub(crate) fn log_full(&self, max: usize) {
-        if self.full.may_say(self.runtime.mono(), FULL_PAUSE).is_some() {
+    pub(crate) fn log_max_connections(&self, max: usize) {
+        if self
+            .max_connections_log
+            .try_log(self.runtime.mono(), FULL_PAUSE)
+            .is_some()
+        {
             self.runtime.log(format_args!(
                 "rejected a connection: {max} are open, which is max.connections; further \
                  rejections are not logged for a minute"

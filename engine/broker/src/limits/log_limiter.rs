@@ -5,16 +5,16 @@ use std::time::Duration;
 
 /// Allows one log line per interval and counts the suppressed ones. Shared by all cores.
 #[derive(Default)]
-pub struct Seldom {
+pub struct LogLimiter {
     /// When the next line is allowed, in milliseconds of the runtime's clock.
     next_ms: AtomicU64,
-    left_out: AtomicU64,
+    suppressed: AtomicU64,
 }
 
-impl Seldom {
+impl LogLimiter {
     /// If a line may be logged at `now`, returns how many were suppressed since the last one. The
     /// next line is allowed after `pause`.
-    pub fn may_say(&self, now: Duration, pause: Duration) -> Option<u64> {
+    pub fn try_log(&self, now: Duration, pause: Duration) -> Option<u64> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (next, later) = (
             self.next_ms.load(Ordering::Relaxed),
@@ -26,10 +26,10 @@ impl Seldom {
             self.next_ms.compare_exchange(next, later, done, failed)
         };
         if ms(now) < next || swap().is_err() {
-            self.left_out.fetch_add(1, Ordering::Relaxed);
+            self.suppressed.fetch_add(1, Ordering::Relaxed);
             return None;
         }
-        Some(self.left_out.swap(0, Ordering::Relaxed))
+        Some(self.suppressed.swap(0, Ordering::Relaxed))
     }
 }
 
@@ -39,8 +39,8 @@ mod tests {
 
     #[test]
     fn one_line_per_interval_is_logged_with_the_suppressed_count() {
-        let (seldom, pause) = (Seldom::default(), Duration::from_secs(10));
-        let say = |seconds| seldom.may_say(Duration::from_secs(seconds), pause);
+        let (seldom, pause) = (LogLimiter::default(), Duration::from_secs(10));
+        let say = |seconds| seldom.try_log(Duration::from_secs(seconds), pause);
         let said: Vec<_> = [0, 0, 9, 10, 11, 30, 40].map(say).into();
         assert_eq!(said, [Some(0), None, None, Some(2), None, Some(1), Some(0)]);
     }

@@ -30,21 +30,21 @@ const TIME_MIN: Duration = Duration::from_secs(60);
 /// requests, within [`TIME_MIN`].
 const SPEED_MIN: usize = 32 << 10;
 
-/// A client whose request blocks others must send [`HURRY_BYTES`] in each window of this length.
-const HURRY_TIME: Duration = Duration::from_secs(3);
+/// A client whose request blocks others must send [`BLOCKING_BYTES_MIN`] in each window of this length.
+const BLOCKING_WINDOW: Duration = Duration::from_secs(3);
 
-/// See [`HURRY_TIME`]: 1 MiB a second.
-const HURRY_BYTES: usize = 3 << 20;
+/// See [`BLOCKING_WINDOW`]: 1 MiB a second.
+const BLOCKING_BYTES_MIN: usize = 3 << 20;
 
 /// How often a connection that reads a counted request checks whether it blocks others.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a paused connection checks whether memory is available.
 const ROOM_PAUSE: Duration = Duration::from_millis(50);
 
 /// Memory accounting for a broker's partially received requests.
 #[derive(Default)]
-pub struct Arriving {
+pub struct RequestMemory {
     ordinary: Arc<Mutex<Pool>>,
     large: Arc<Mutex<Pool>>,
 }
@@ -58,7 +58,7 @@ struct Pool {
     next: u64,
 }
 
-/// What a connection does next with a partial request. Afterwards it calls [`Arrival::next`] again.
+/// What a connection does next with a partial request. Afterwards it calls [`PartialRequest::next`] again.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     /// Read once, with this timeout.
@@ -70,12 +70,12 @@ pub enum Next {
 }
 
 /// A partially received request. It is counted until dropped.
-pub struct Arrival {
+pub struct PartialRequest {
     /// The deadline, before the allowance for the request's length. Time during which the broker
     /// does not read is excluded.
     due: Duration,
     /// While this request blocks others: a deadline, and the bytes that must have arrived by then.
-    hurry: Option<(Duration, usize)>,
+    progress_deadline: Option<(Duration, usize)>,
     share: Option<Share>,
 }
 
@@ -85,18 +85,18 @@ struct Share {
     number: u64,
 }
 
-impl Arrival {
+impl PartialRequest {
     /// Starts tracking a request whose first bytes arrived at `now`.
     pub fn begin(now: Duration) -> Self {
         Self {
             due: now + TIME_MIN,
-            hurry: None,
+            progress_deadline: None,
             share: None,
         }
     }
 
     /// Decides what to do at `now`, when `arrived` of `len` bytes have been received.
-    pub fn next(&mut self, all: &Arriving, now: Duration, arrived: usize, len: usize) -> Next {
+    pub fn next(&mut self, all: &RequestMemory, now: Duration, arrived: usize, len: usize) -> Next {
         let due = self.due + Duration::from_secs((len / SPEED_MIN) as u64);
         if now >= due {
             return Next::Close;
@@ -107,25 +107,28 @@ impl Arrival {
         let share = self.share.get_or_insert_with(|| all.count(len));
         let (has_room, is_first) = share.update(arrived);
         if has_room {
-            self.hurry = None;
+            self.progress_deadline = None;
         } else if !is_first {
             self.due += ROOM_PAUSE;
             return Next::Pause(ROOM_PAUSE);
         } else {
-            match self.hurry {
+            match self.progress_deadline {
                 Some((by, bytes)) if arrived < bytes => {
                     if now >= by {
                         return Next::Close;
                     }
                 }
-                _ => self.hurry = Some((now + HURRY_TIME, arrived + HURRY_BYTES)),
+                _ => {
+                    self.progress_deadline =
+                        Some((now + BLOCKING_WINDOW, arrived + BLOCKING_BYTES_MIN))
+                }
             }
         }
-        Next::Read(LOOK_PAUSE.min(due - now))
+        Next::Read(CHECK_INTERVAL.min(due - now))
     }
 }
 
-impl Arriving {
+impl RequestMemory {
     /// Begins to count a request of `len` bytes.
     fn count(&self, len: usize) -> Share {
         let pool = match len <= ORDINARY_BYTES_MAX {
@@ -166,7 +169,7 @@ impl Drop for Share {
 }
 
 fn lock(pool: &Mutex<Pool>) -> MutexGuard<'_, Pool> {
-    pool.lock().expect("no panic holds this lock")
+    pool.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]
@@ -181,10 +184,10 @@ mod tests {
     }
 
     /// Adds requests of `len` bytes, each missing its last byte, until reading pauses.
-    fn fill(all: &Arriving, len: usize) -> Vec<Arrival> {
+    fn fill(all: &RequestMemory, len: usize) -> Vec<PartialRequest> {
         let mut arrivals = Vec::new();
         loop {
-            let mut arrival = Arrival::begin(START);
+            let mut arrival = PartialRequest::begin(START);
             let next = arrival.next(all, START, len - 1, len);
             arrivals.push(arrival);
             if next == Next::Pause(ROOM_PAUSE) {
@@ -195,9 +198,9 @@ mod tests {
 
     #[test]
     fn the_deadline_depends_on_the_length_however_often_bytes_arrive() {
-        let all = Arriving::default();
+        let all = RequestMemory::default();
         for (len, limit) in [(1_000, 60), (1 << 20, 60 + 32), (LARGE, 60 + 3_200)] {
-            let mut arrival = Arrival::begin(START);
+            let mut arrival = PartialRequest::begin(START);
             for second in 0..limit {
                 let now = START + Duration::from_secs(second);
                 let next = arrival.next(&all, now, 5 + second as usize, len);
@@ -218,7 +221,7 @@ mod tests {
     #[test]
     fn partial_requests_stay_within_the_limit_and_release_their_memory() {
         for len in [1 << 20, LARGE] {
-            let all = Arriving::default();
+            let all = RequestMemory::default();
             let arrivals = fill(&all, len);
             let bytes = bytes_of(&all.ordinary) + bytes_of(&all.large);
             assert!(bytes <= BYTES_MAX + len, "{bytes} bytes");
@@ -229,15 +232,15 @@ mod tests {
 
     #[test]
     fn ordinary_requests_do_not_wait_for_large_ones() {
-        let all = Arriving::default();
+        let all = RequestMemory::default();
         let _large = fill(&all, LARGE);
-        let next = Arrival::begin(START).next(&all, START, 1 << 19, 1 << 20);
-        assert_eq!(next, Next::Read(LOOK_PAUSE));
+        let next = PartialRequest::begin(START).next(&all, START, 1 << 19, 1 << 20);
+        assert_eq!(next, Next::Read(CHECK_INTERVAL));
     }
 
     #[test]
     fn a_stalled_oldest_request_is_closed_and_paused_requests_lose_no_time() {
-        let all = Arriving::default();
+        let all = RequestMemory::default();
         let mut arrivals = fill(&all, LARGE);
         let mut last = arrivals.pop().expect("it waits");
         let mut now = START;
@@ -250,13 +253,16 @@ mod tests {
             closed += before - arrivals.len();
         }
         assert_eq!(closed, 1, "one was enough");
-        assert!(now <= START + HURRY_TIME + LOOK_PAUSE, "after {now:?}");
+        assert!(
+            now <= START + BLOCKING_WINDOW + CHECK_INTERVAL,
+            "after {now:?}"
+        );
         assert!(last.due >= now + TIME_MIN, "it has until {:?}", last.due);
     }
     #[test]
     fn the_oldest_request_continues_while_it_sustains_the_minimum_rate() {
-        let all = Arriving::default();
-        let mut first = Arrival::begin(START);
+        let all = RequestMemory::default();
+        let mut first = PartialRequest::begin(START);
         assert!(matches!(
             first.next(&all, START, 1 << 20, LARGE),
             Next::Read(_)
@@ -265,7 +271,7 @@ mod tests {
         for second in 1..100 {
             let now = START + Duration::from_secs(second);
             let next = first.next(&all, now, (second as usize + 1) << 20, LARGE);
-            assert_eq!(next, Next::Read(LOOK_PAUSE), "second {second}");
+            assert_eq!(next, Next::Read(CHECK_INTERVAL), "second {second}");
         }
     }
 }

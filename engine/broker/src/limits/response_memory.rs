@@ -16,11 +16,11 @@ const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// Memory accounting for a broker's unsent responses.
 #[derive(Debug, Default)]
-pub struct Unsent {
+pub struct ResponseMemory {
     bytes: AtomicUsize,
 }
 
-impl Unsent {
+impl ResponseMemory {
     /// The size limit for the next response: a quarter of the remaining budget, so that several
     /// connections get a share.
     pub fn room(&self) -> usize {
@@ -29,10 +29,10 @@ impl Unsent {
     }
 
     /// Counts a response of `bytes` bytes as unsent until the returned guard is dropped.
-    pub fn hold(&self, bytes: usize) -> Option<Held<'_>> {
+    pub fn hold(&self, bytes: usize) -> Option<Reservation<'_>> {
         (bytes >= COUNTED_BYTES_MIN).then(|| {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
-            Held {
+            Reservation {
                 unsent: self,
                 bytes,
             }
@@ -42,12 +42,12 @@ impl Unsent {
 
 /// Guard for a response that counts as unsent.
 #[derive(Debug)]
-pub struct Held<'a> {
-    unsent: &'a Unsent,
+pub struct Reservation<'a> {
+    unsent: &'a ResponseMemory,
     bytes: usize,
 }
 
-impl Drop for Held<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.unsent.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn responses_shrink_while_others_are_unsent_and_grow_again() {
-        let unsent = Unsent::default();
+        let unsent = ResponseMemory::default();
         assert_eq!(unsent.room(), 64 << 20);
         let held: Vec<_> = (0..100).map(|_| unsent.hold(unsent.room())).collect();
         assert_eq!(unsent.room(), BYTES_MIN);

@@ -11,59 +11,59 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_types::BrokerId;
 
 use crate::Broker;
 use crate::cluster::ClusterConfig;
-use crate::membership::registration::why;
+use crate::membership::registration::rejection_reason;
 use crate::peer::{Peers, is_loopback_address};
 
-/// Timeout for a [`Call::Look`] request.
-const LOOK_LIMIT: Duration = Duration::from_secs(1);
+/// Timeout for a [`Call::Discover`] request.
+const DISCOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long nodes that start together may take to discover each other before a missing node is
 /// logged.
-const TOGETHER: Duration = Duration::from_secs(2);
+const STARTUP_GRACE: Duration = Duration::from_secs(2);
 
 /// A cluster member reconnects to an unreachable member within this time: one connection attempt
 /// plus the backoff.
-const MISSED_WITHIN: Duration = Duration::from_secs(5);
+const RECONNECT_WINDOW: Duration = Duration::from_secs(5);
 
 /// Backoff between discovery rounds.
-const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long a node that was added to the quorum waits for metadata before it repeats the request.
-const TAKEN_IN_LIMIT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval between a learner's requests to become a voter.
 const VOTER_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reasons why a node cannot direct a joining node to a controller.
 const HAS_NO_CONTROLLER: &str = "knows no controller; a majority of the voters must be up";
-const HAS_NAMESAKE: &str =
+const HAS_DUPLICATE_ID: &str =
     "reports a controller with this node's id; if it is running, give this node another id";
 
 /// Dispatches peer requests to the broker. Until the broker exists, it only reports whether this
 /// node belongs to a cluster.
-pub(crate) struct Gate<R: Runtime> {
+pub(crate) struct PeerDispatcher<R: Runtime> {
     pub(crate) node: BrokerId,
     /// Whether the data directory had no metadata at startup.
     pub(crate) was_empty: bool,
     /// Members of a cluster connect to this node although it has no cluster: see
-    /// [`Peers::are_missing_this`].
-    pub(crate) is_missed: Arc<AtomicBool>,
+    /// [`Peers::is_expected_member`].
+    pub(crate) is_expected_member: Arc<AtomicBool>,
     pub(crate) broker: OnceLock<Arc<Broker<R>>>,
 }
 
-impl<R: Runtime> Gate<R> {
+impl<R: Runtime> PeerDispatcher<R> {
     pub(crate) fn new(node: BrokerId, was_empty: bool) -> Arc<Self> {
         Arc::new(Self {
             node,
             was_empty,
-            is_missed: Arc::default(),
+            is_expected_member: Arc::default(),
             broker: OnceLock::new(),
         })
     }
@@ -77,46 +77,49 @@ impl<R: Runtime> Gate<R> {
 
 /// What a node with an empty data directory does at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Beginning {
+pub(crate) enum BootstrapAction {
     /// Create a new cluster.
-    Found,
+    Create,
     /// Ask to be added to an existing quorum.
     Join,
     /// Do not start: members of a cluster treat this node as a member, but the nodes in its list
     /// have no cluster.
-    Missed,
+    Abort,
 }
 
 /// Polls the other nodes until it is clear whether a cluster exists.
-pub(crate) async fn begin<R: Runtime>(
+pub(crate) async fn discover_cluster<R: Runtime>(
     runtime: &R,
     me: BrokerId,
     config: &ClusterConfig,
     peers: &Peers<R>,
-) -> Beginning {
+) -> BootstrapAction {
     let others = || config.nodes.iter().filter(|(node, _)| *node != me);
     if others().next().is_none() {
-        return begin_alone(runtime, peers).await;
+        return discover_without_peers(runtime, peers).await;
     }
     let is_first = config.nodes.first().is_some_and(|(node, _)| *node == me);
-    let is_desk = others().all(|(_, address)| is_loopback_address(address));
-    let pause = if is_desk {
+    let is_local = others().all(|(_, address)| is_loopback_address(address));
+    let pause = if is_local {
         Duration::ZERO
     } else {
-        MISSED_WITHIN
+        RECONNECT_WINDOW
     };
     let (began, mut told) = (runtime.mono(), false);
     let (mut empty_since, mut missed_since) = (None, None);
     loop {
-        let tells = !told && runtime.mono() >= began + TOGETHER;
-        let (mut all_empty, mut are_missed) = (true, peers.are_missing_this());
+        let tells = !told && runtime.mono() >= began + STARTUP_GRACE;
+        let (mut all_empty, mut are_missed) = (true, peers.is_expected_member());
         for (node, address) in others() {
-            match peers.call_at(address, Call::Look, LOOK_LIMIT).await {
-                Ok(Reply::Seen {
+            match peers
+                .call_at(address, Call::Discover, DISCOVER_TIMEOUT)
+                .await
+            {
+                Ok(Reply::Discovered {
                     cluster: Some(_), ..
-                }) => return Beginning::Join,
-                Ok(Reply::Seen { cluster: None, .. }) => {}
-                Ok(Reply::Refused(PeerRefusal::Impossible(_))) => are_missed = true,
+                }) => return BootstrapAction::Join,
+                Ok(Reply::Discovered { cluster: None, .. }) => {}
+                Ok(Reply::Rejected(PeerRejection::Impossible(_))) => are_missed = true,
                 // That node is starting and has metadata: it will soon report its cluster.
                 Ok(_) => all_empty = false,
                 Err(error) => {
@@ -138,33 +141,33 @@ pub(crate) async fn begin<R: Runtime>(
         };
         // Members of a newly bootstrapped cluster connect to this node too. A listed node then soon
         // reports that cluster, so wait before aborting.
-        if since(all_empty && are_missed, &mut missed_since) >= MISSED_WITHIN {
-            return Beginning::Missed;
+        if since(all_empty && are_missed, &mut missed_since) >= RECONNECT_WINDOW {
+            return BootstrapAction::Abort;
         }
         let is_empty = all_empty && !are_missed;
         if since(is_empty, &mut empty_since) >= pause && is_empty && is_first {
-            return Beginning::Found;
+            return BootstrapAction::Create;
         }
-        runtime.sleep(PAUSE).await;
+        runtime.sleep(BACKOFF).await;
     }
 }
 
 /// A node without a list of other nodes bootstraps a cluster, unless a member of a cluster connects
 /// to it: it then belonged to that cluster before it lost its disk.
-async fn begin_alone<R: Runtime>(runtime: &R, peers: &Peers<R>) -> Beginning {
+async fn discover_without_peers<R: Runtime>(runtime: &R, peers: &Peers<R>) -> BootstrapAction {
     runtime.log(format_args!(
         "the data directory is empty: waiting {} seconds in case an existing cluster contacts \
          this node",
-        MISSED_WITHIN.as_secs()
+        RECONNECT_WINDOW.as_secs()
     ));
-    let until = runtime.mono() + MISSED_WITHIN;
+    let until = runtime.mono() + RECONNECT_WINDOW;
     while runtime.mono() < until {
-        if peers.are_missing_this() {
-            return Beginning::Missed;
+        if peers.is_expected_member() {
+            return BootstrapAction::Abort;
         }
-        runtime.sleep(PAUSE).await;
+        runtime.sleep(BACKOFF).await;
     }
-    Beginning::Found
+    BootstrapAction::Create
 }
 
 impl<R: Runtime> Broker<R> {
@@ -181,7 +184,7 @@ impl<R: Runtime> Broker<R> {
         let (began, mut told) = (self.runtime.mono(), false);
         while !self.metadata.state().has_cluster_id() {
             // Nodes that start together are added one at a time, so a short wait is not logged.
-            let tells = !told && self.runtime.mono() >= began + TOGETHER;
+            let tells = !told && self.runtime.mono() >= began + STARTUP_GRACE;
             let mut next = None;
             for address in &addresses {
                 let call = Call::Join {
@@ -189,11 +192,12 @@ impl<R: Runtime> Broker<R> {
                     address: self.cluster.address.clone(),
                     voter: false,
                 };
-                match peers.call_at(address, call, LOOK_LIMIT * 5).await {
+                match peers.call_at(address, call, DISCOVER_TIMEOUT * 5).await {
                     Ok(Reply::Joined) => {
                         // If this node retried too soon, the controller would conclude that it had
                         // lost its disk again.
-                        let heard = within(&self.runtime, TAKEN_IN_LIMIT, self.has_cluster()).await;
+                        let heard =
+                            timeout(&self.runtime, JOIN_TIMEOUT, self.await_cluster_id()).await;
                         if heard.is_none() && !std::mem::replace(&mut told, true) {
                             self.runtime.log(format_args!(
                                 "{address} added this node to the quorum, but no node reaches it \
@@ -204,10 +208,12 @@ impl<R: Runtime> Broker<R> {
                         }
                         break;
                     }
-                    Ok(Reply::Refused(PeerRefusal::NotController(_))) => {
-                        let seen = peers.call_at(address, Call::Look, LOOK_LIMIT).await;
+                    Ok(Reply::Rejected(PeerRejection::NotController(_))) => {
+                        let seen = peers
+                            .call_at(address, Call::Discover, DISCOVER_TIMEOUT)
+                            .await;
                         let leader = match seen {
-                            Ok(Reply::Seen { leader, .. }) => leader,
+                            Ok(Reply::Discovered { leader, .. }) => leader,
                             _ => None,
                         };
                         if let Some((leader, address)) = leader.clone()
@@ -215,12 +221,12 @@ impl<R: Runtime> Broker<R> {
                         {
                             // The leader may have joined later, so that this node's list does not
                             // name it.
-                            peers.know(leader, &address);
+                            peers.set_address(leader, &address);
                             next = Some(address);
                         } else if tells {
                             told = true;
                             let why = match leader {
-                                Some(_) => HAS_NAMESAKE,
+                                Some(_) => HAS_DUPLICATE_ID,
                                 None => HAS_NO_CONTROLLER,
                             };
                             self.runtime
@@ -231,7 +237,7 @@ impl<R: Runtime> Broker<R> {
                         told = true;
                         self.runtime.log(format_args!(
                             "{address} rejected this node's join request: {}",
-                            why(&other)
+                            rejection_reason(&other)
                         ));
                     }
                     Err(error) if tells => {
@@ -245,9 +251,9 @@ impl<R: Runtime> Broker<R> {
             if let Some(leader) = next.filter(|leader| !addresses.contains(leader)) {
                 addresses.insert(0, leader);
             }
-            self.runtime.sleep(PAUSE).await;
+            self.runtime.sleep(BACKOFF).await;
         }
-        peers.belong_to(self.metadata.state().cluster_id());
+        peers.set_cluster_id(self.metadata.state().cluster_id());
     }
 
     /// Rejoins the quorum after the data directory was restored from an old copy, which lacks votes
@@ -255,7 +261,7 @@ impl<R: Runtime> Broker<R> {
     ///
     /// This node is removed from the quorum and added again as if the directory were empty, but it
     /// keeps its data.
-    pub(crate) async fn come_back(self: &Arc<Self>) {
+    pub(crate) async fn rejoin(self: &Arc<Self>) {
         self.runtime.mark("quorum.rejoining");
         self.cluster.lost_vote.store(true, Ordering::Relaxed);
         self.runtime.log(format_args!(
@@ -267,46 +273,46 @@ impl<R: Runtime> Broker<R> {
             address: self.cluster.address.clone(),
             voter: false,
         };
-        if let Ok(Reply::Joined) = self.ask_controller(call, LOOK_LIMIT * 5).await {
+        if let Ok(Reply::Joined) = self.call_controller(call, DISCOVER_TIMEOUT * 5).await {
             // If this node retried too soon, the controller would conclude that it had lost its
             // disk again.
             let remembers = async {
-                while self.metadata.quorum().status().forgot {
-                    within(&self.runtime, PAUSE, self.metadata.news()).await;
+                while self.metadata.quorum().status().lost_entries {
+                    timeout(&self.runtime, BACKOFF, self.metadata.next_event()).await;
                 }
             };
-            within(&self.runtime, TAKEN_IN_LIMIT, remembers).await;
+            timeout(&self.runtime, JOIN_TIMEOUT, remembers).await;
         }
     }
 
     /// Learns the addresses of other nodes from the metadata, because the configured list lacks
     /// nodes that joined later. If the list has a different address for a node, both are tried:
     /// either may be the newer one.
-    pub(crate) fn know_members(&self) {
+    pub(crate) fn learn_member_addresses(&self) {
         let Some(peers) = &self.cluster.peers else {
             return;
         };
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let others = state.brokers().filter(|broker| broker.id != me);
         for broker in others.filter(|broker| !broker.address.is_empty()) {
-            peers.may_be_at(broker.id, &broker.address);
+            peers.add_address(broker.id, &broker.address);
         }
     }
 
     /// Records the address of a node that sent [`Call::Join`]. It may have joined while this node
     /// was down: this node's vote may be needed although its metadata does not name the other node
     /// yet.
-    pub(crate) fn meet(&self, node: BrokerId, address: &str) {
+    pub(crate) fn learn_peer_address(&self, node: BrokerId, address: &str) {
         if let Some(peers) = &self.cluster.peers
             && node != self.metadata.broker()
         {
-            peers.may_be_at(node, address);
+            peers.add_address(node, address);
         }
     }
 
-    async fn has_cluster(&self) {
+    async fn await_cluster_id(&self) {
         while !self.metadata.state().has_cluster_id() {
-            within(&self.runtime, PAUSE, self.metadata.news()).await;
+            timeout(&self.runtime, BACKOFF, self.metadata.next_event()).await;
         }
     }
 
@@ -342,7 +348,7 @@ impl<R: Runtime> Broker<R> {
                     voter: true,
                 };
                 // The quorum's status shows the result.
-                let _ = self.ask_controller(call, LOOK_LIMIT * 5).await;
+                let _ = self.call_controller(call, DISCOVER_TIMEOUT * 5).await;
             }
             self.runtime.sleep(VOTER_PAUSE).await;
         }
@@ -365,14 +371,20 @@ mod tests {
             connection: 1,
         };
         let look = |was_empty| {
-            let gate = Gate::<TestRuntime>::new(BrokerId(2), was_empty);
-            world.block_on(gate.call(&caller, Call::Look))
+            let gate = PeerDispatcher::<TestRuntime>::new(BrokerId(2), was_empty);
+            world.block_on(gate.call(&caller, Call::Discover))
         };
-        assert!(matches!(look(true), Reply::Seen { cluster: None, .. }));
-        assert!(matches!(look(false), Reply::Refused(_)));
-        let gate = Gate::<TestRuntime>::new(BrokerId(2), true);
-        gate.is_missed.store(true, Ordering::Relaxed);
-        let look = world.block_on(gate.call(&caller, Call::Look));
-        assert!(matches!(look, Reply::Refused(PeerRefusal::Impossible(_))));
+        assert!(matches!(
+            look(true),
+            Reply::Discovered { cluster: None, .. }
+        ));
+        assert!(matches!(look(false), Reply::Rejected(_)));
+        let gate = PeerDispatcher::<TestRuntime>::new(BrokerId(2), true);
+        gate.is_expected_member.store(true, Ordering::Relaxed);
+        let look = world.block_on(gate.call(&caller, Call::Discover));
+        assert!(matches!(
+            look,
+            Reply::Rejected(PeerRejection::Impossible(_))
+        ));
     }
 }

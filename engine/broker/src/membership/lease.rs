@@ -9,9 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::PartitionState;
-use highwater_protocol_peer::InSyncChange;
 use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, TopicId};
 
 use crate::Broker;
 
@@ -20,7 +19,7 @@ const LEAVING_LEASE: Duration = Duration::from_millis(300);
 
 /// New leaders are elected at most this long after a lease expires, if a majority of the cluster is
 /// up.
-const SUCCESSION_LIMIT: Duration = Duration::from_secs(5);
+const FAILOVER_WINDOW: Duration = Duration::from_secs(5);
 
 /// A controller that has sent nothing for longer than this may be down.
 const SILENT_MAX: Duration = Duration::from_secs(3);
@@ -36,7 +35,9 @@ impl<R: Runtime> Broker<R> {
         let now = self.runtime.mono();
         let members = self.metadata.quorum().status().members;
         let known = members.iter().find(|member| member.id == controller)?;
-        let heard = known.heard.is_some_and(|heard| now <= heard + SILENT_MAX);
+        let heard = known
+            .last_contact
+            .is_some_and(|heard| now <= heard + SILENT_MAX);
         heard.then_some(controller)
     }
 
@@ -57,85 +58,85 @@ impl<R: Runtime> Broker<R> {
     /// Shortens the lease to [`LEAVING_LEASE`]. Called before this broker requests a controlled
     /// shutdown.
     pub(crate) fn shorten_lease(&self) {
-        let until = self.cluster.awaited_until.lock();
-        let mut until = until.expect("no panic holds this lock");
+        let until = self.cluster.lease_deadline.lock();
+        let mut until = until.expect("the lock is not poisoned");
         *until = (*until).min(self.runtime.mono() + LEAVING_LEASE);
     }
 
     fn set_lease(&self, time: Duration) {
-        let until = self.cluster.awaited_until.lock();
-        *until.expect("no panic holds this lock") = time;
+        let until = self.cluster.lease_deadline.lock();
+        *until.expect("the lock is not poisoned") = time;
     }
 
     /// When the controller's own lease expires: half a session timeout after it last heard from a
     /// majority, because a new controller gives its predecessor that long.
-    fn controls_until(&self, now: Duration) -> Duration {
+    fn controller_lease_deadline(&self, now: Duration) -> Duration {
         let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
         let status = self.metadata.quorum().status();
-        let heard = status.majority_heard(self.metadata.broker(), now);
+        let heard = status.majority_contact(self.metadata.broker(), now);
         heard.map_or(Duration::ZERO, |heard| heard + half)
     }
 
     /// Replaces the lease that an earlier controller granted with this controller's own.
     pub(crate) fn extend_lease_as_controller(&self, now: Duration) {
-        self.set_lease(self.controls_until(now));
+        self.set_lease(self.controller_lease_deadline(now));
     }
 
     /// When the lease expires, as known at `now`.
-    fn awaited_until(&self, now: Duration) -> Duration {
+    fn lease_deadline(&self, now: Duration) -> Duration {
         if self.metadata.is_controller() {
-            return self.controls_until(now);
+            return self.controller_lease_deadline(now);
         }
-        let until = self.cluster.awaited_until.lock();
-        *until.expect("no panic holds this lock")
+        let until = self.cluster.lease_deadline.lock();
+        *until.expect("the lock is not poisoned")
     }
 
     /// Whether the lease has expired because this broker was isolated or paused. Other brokers may
     /// then lead its partitions without its knowledge.
     ///
     /// Always false for a single-node broker.
-    pub fn may_be_deposed(&self) -> bool {
+    pub fn lease_expired(&self) -> bool {
         let now = self.runtime.mono();
-        !self.cluster.is_alone() && now >= self.awaited_until(now)
+        !self.cluster.is_single_node() && now >= self.lease_deadline(now)
     }
 
     /// The most likely new leader of `partition`, if this broker led it and is isolated: the first
     /// other unfenced replica in the ISR or ELR. A client that is connected only to this broker
     /// discovers the others through it.
-    pub fn heir(&self, partition: &PartitionState) -> Option<BrokerId> {
+    pub fn likely_successor(&self, partition: &PartitionState) -> Option<BrokerId> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there = |id: &BrokerId| state.broker(*id).is_some_and(|broker| !broker.fenced);
-        let is_complete = |id: &BrokerId| partition.is_complete(*id);
+        let is_complete = |id: &BrokerId| partition.is_in_isr_or_elr(*id);
         let mut others = partition.replicas.iter().filter(|id| **id != me);
         others.find(|id| is_complete(id) && is_there(id)).copied()
     }
 
-    /// Whether the lease expired less than [`SUCCESSION_LIMIT`] ago. During that time clients that
-    /// ask for the leader are directed to [`Broker::heir`].
+    /// Whether the lease expired less than [`FAILOVER_WINDOW`] ago. During that time clients that
+    /// ask for the leader are directed to [`Broker::likely_successor`].
     ///
     /// Afterwards they are directed to this broker again: if no majority is left, its records can
     /// still be read.
-    pub fn awaits_heirs(&self) -> bool {
+    pub fn in_failover_window(&self) -> bool {
         let now = self.runtime.mono();
-        let until = self.awaited_until(now);
-        !self.cluster.is_alone() && (until..until + SUCCESSION_LIMIT).contains(&now)
+        let until = self.lease_deadline(now);
+        !self.cluster.is_single_node() && (until..until + FAILOVER_WINDOW).contains(&now)
     }
 
     /// Whether this broker resigned as leader in `epoch` and the controller accepted. The local
     /// metadata shows that only once the disk accepts writes again.
-    pub fn gave_away(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
-        let given_away = self.cluster.given_away.lock();
-        let given_away = given_away.expect("no panic holds this lock");
+    pub fn has_resigned(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
+        let given_away = self.cluster.resigned.lock();
+        let given_away = given_away.expect("the lock is not poisoned");
         given_away.get(&(topic, partition)) == Some(&epoch)
     }
 
     /// Records resignations that the controller accepted. From now on this broker serves no reads
     /// from these partitions and coordinates no groups on them.
-    pub(crate) fn note_given_away<'a>(
+    pub(crate) fn record_resignations<'a>(
         self: &Arc<Self>,
-        changes: impl Iterator<Item = &'a InSyncChange>,
+        changes: impl Iterator<Item = &'a IsrChange>,
     ) {
-        let changes: Vec<&InSyncChange> = changes.collect();
+        let changes: Vec<&IsrChange> = changes.collect();
         if changes.is_empty() {
             return;
         }
@@ -145,8 +146,8 @@ impl<R: Runtime> Broker<R> {
                 partition.resign_from(change.leader_epoch);
             }
         }
-        let given_away = self.cluster.given_away.lock();
-        let mut given_away = given_away.expect("no panic holds this lock");
+        let given_away = self.cluster.resigned.lock();
+        let mut given_away = given_away.expect("the lock is not poisoned");
         given_away.extend(changes.iter().map(|change| {
             let place = (change.topic, change.partition);
             (place, change.leader_epoch)
@@ -164,10 +165,10 @@ impl<R: Runtime> Broker<R> {
     /// Fails delayed acks=all produces while this broker's lease is expired, so that their
     /// producers look up the leader on another broker. Internal topics are skipped, because groups
     /// continue from the contents of their log.
-    pub(crate) fn let_producers_go(&self) {
+    pub(crate) fn fail_all_delayed_produces(&self) {
         let catalog = self.catalog();
         let led = catalog.topics().filter(|topic| !topic.internal);
-        led.flat_map(|topic| topic.here())
-            .for_each(|partition| partition.let_go());
+        led.flat_map(|topic| topic.online_partitions())
+            .for_each(|partition| partition.fail_delayed_produces());
     }
 }

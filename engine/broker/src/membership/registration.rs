@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
-use highwater_protocol_peer::{Call, Heartbeat, PeerRefusal, Registration, Reply};
-use highwater_runtime::task::{Either, first, within};
+use highwater_protocol_peer::{Call, Heartbeat, PeerRejection, Registration, Reply};
+use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::BrokerId;
 
@@ -16,31 +16,31 @@ use crate::Broker;
 use crate::peer::{Caller, PeerError, Probe};
 
 /// Backoff between attempts to find the controller.
-pub(crate) const SEARCH_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// How long [`Broker::ask_controller`] relies on the controller known to the local quorum state
+/// How long [`Broker::call_controller`] relies on the controller known to the local quorum state
 /// before it asks other nodes. An election takes less.
-const LOOK_AFTER: Duration = Duration::from_secs(1);
+const DISCOVER_AFTER: Duration = Duration::from_secs(1);
 
 /// Timeout for each of those discovery requests.
-const LOOK_LIMIT: Duration = Duration::from_millis(500);
+const DISCOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A request fails after this long without any known controller, so that the caller can react in
 /// time.
-const NOBODY_LIMIT: Duration = Duration::from_secs(10);
+const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for one request to the controller.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long a controlled shutdown waits for partition leaderships to move.
-const LEAVE_LIMIT: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a stopping controller waits for another voter to take over.
-const HEIR_LIMIT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request to the controller got no response.
 #[derive(Debug, thiserror::Error)]
-pub enum AskError {
+pub enum ControllerCallError {
     /// No controller was found in time; the request was not executed.
     #[error("no controller is known: a majority of the cluster's nodes must be up")]
     NoController,
@@ -54,33 +54,35 @@ pub enum AskError {
 }
 
 /// A registered node logs a warning after receiving no metadata for this long.
-const UNREACHED: Duration = Duration::from_secs(10);
+const NO_METADATA_LOG_DELAY: Duration = Duration::from_secs(10);
 
 /// Whether it is safe for two successive controllers to both execute `call`.
-fn may_be_asked_twice(call: &Call) -> bool {
+fn is_idempotent(call: &Call) -> bool {
     matches!(
         call,
         Call::Register(_)
             | Call::Heartbeat(_)
-            | Call::Alter(_)
+            | Call::AlterIsr(_)
             | Call::Sealed(_)
             | Call::Lost(_)
-            | Call::Unread(_)
+            | Call::Unreadable(_)
             | Call::Behind { .. }
     )
 }
 
 /// Formats a controller's rejection for a log line.
-pub(crate) fn why(reply: &Reply) -> String {
+pub(crate) fn rejection_reason(reply: &Reply) -> String {
     match reply {
-        Reply::Refused(PeerRefusal::Unavailable(why) | PeerRefusal::Impossible(why)) => why.clone(),
+        Reply::Rejected(PeerRejection::Unavailable(why) | PeerRejection::Impossible(why)) => {
+            why.clone()
+        }
         other => format!("{other:?}"),
     }
 }
 
 impl<R: Runtime> Broker<R> {
     /// The [`Caller`] for requests that this node sends to itself.
-    pub(crate) fn myself(&self) -> Caller {
+    pub(crate) fn local_caller(&self) -> Caller {
         Caller {
             node: self.metadata.broker(),
             incarnation: self.runtime.incarnation(),
@@ -92,25 +94,25 @@ impl<R: Runtime> Broker<R> {
     /// `limit`. An idempotent `call` is resent as soon as there is a new controller.
     ///
     /// # Errors
-    /// [`AskError`]; after [`AskError::Peer`] the request may have been executed.
-    pub async fn ask_controller(
+    /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been executed.
+    pub async fn call_controller(
         self: &Arc<Self>,
         call: Call,
         limit: Duration,
-    ) -> Result<Reply, AskError> {
+    ) -> Result<Reply, ControllerCallError> {
         let deadline = self.runtime.mono() + limit;
         let me = self.metadata.broker();
-        let (mut look_at, mut found) = (self.runtime.mono() + LOOK_AFTER, None);
+        let (mut look_at, mut found) = (self.runtime.mono() + DISCOVER_AFTER, None);
         let (mut led_at, mut believed_then) = (self.runtime.mono(), self.metadata.controller());
         loop {
             let now = self.runtime.mono();
             let left = deadline.saturating_sub(now);
-            if left.is_zero() || now >= led_at + NOBODY_LIMIT {
-                return Err(AskError::NoController);
+            if left.is_zero() || now >= led_at + NO_CONTROLLER_TIMEOUT {
+                return Err(ControllerCallError::NoController);
             }
             if now >= look_at {
-                found = self.look_for_controller().await;
-                look_at = self.runtime.mono() + LOOK_AFTER;
+                found = self.discover_controller().await;
+                look_at = self.runtime.mono() + DISCOVER_AFTER;
             }
             // A controller named by other nodes takes precedence over the locally known one, which
             // may be down, until the local quorum state names a different one.
@@ -125,20 +127,20 @@ impl<R: Runtime> Broker<R> {
             let reply = match (known, &self.cluster.peers) {
                 (Some(controller), _) if controller == me => {
                     // A controller that has lost its majority may wait long for a commit.
-                    let caller = self.myself();
-                    let answer = self.answer(&caller, call.clone());
-                    let answer = within(&self.runtime, left, answer).await;
-                    Some(answer.ok_or(AskError::NoMajority)?)
+                    let caller = self.local_caller();
+                    let answer = self.handle_peer_call(&caller, call.clone());
+                    let answer = timeout(&self.runtime, left, answer).await;
+                    Some(answer.ok_or(ControllerCallError::NoMajority)?)
                 }
                 (Some(controller), Some(peers)) => {
                     let answer = peers.call(controller, call.clone(), left);
-                    let answered = match may_be_asked_twice(&call) {
-                        true => first(answer, self.other_controller(believed)).await,
+                    let answered = match is_idempotent(&call) {
+                        true => select_biased(answer, self.await_new_controller(believed)).await,
                         false => Either::First(answer.await),
                     };
                     match answered {
                         Either::First(Ok(reply)) => Some(reply),
-                        Either::First(Err(error)) if error.may_have_acted() => {
+                        Either::First(Err(error)) if error.may_have_executed() => {
                             return Err(error.into());
                         }
                         Either::First(Err(_)) => None,
@@ -152,31 +154,31 @@ impl<R: Runtime> Broker<R> {
             };
             found = match reply {
                 None => None,
-                Some(Reply::Refused(PeerRefusal::NotController(next))) => {
-                    next.filter(|next| *next != me && self.reaches(*next))
+                Some(Reply::Rejected(PeerRejection::NotController(next))) => {
+                    next.filter(|next| *next != me && self.knows_address(*next))
                 }
                 Some(reply) => return Ok(reply),
             };
             // A new controller ends this wait at once. The wait is short, because one may have been
             // elected just before it.
-            within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+            timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
         }
     }
 
     /// Whether the address of `node` is known.
-    fn reaches(&self, node: BrokerId) -> bool {
+    fn knows_address(&self, node: BrokerId) -> bool {
         let peers = self.cluster.peers.as_ref();
         peers.is_some_and(|peers| peers.address(node).is_some())
     }
 
     /// Waits until the quorum has a leader other than `believed`.
-    async fn other_controller(&self, believed: Option<BrokerId>) {
+    async fn await_new_controller(&self, believed: Option<BrokerId>) {
         while self
             .metadata
             .controller()
             .is_none_or(|now| Some(now) == believed)
         {
-            within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+            timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
         }
     }
 
@@ -184,28 +186,28 @@ impl<R: Runtime> Broker<R> {
     ///
     /// Normally the leader's own messages identify it. They do not arrive if the leader or this
     /// node has joined or changed its address, and the other one does not know that address yet.
-    async fn look_for_controller(&self) -> Option<BrokerId> {
+    async fn discover_controller(&self) -> Option<BrokerId> {
         let peers = self.cluster.peers.as_ref()?;
         for node in peers.known() {
-            let seen = peers.call(node, Call::Look, LOOK_LIMIT).await;
-            let Ok(Reply::Seen { leader, .. }) = seen else {
+            let seen = peers.call(node, Call::Discover, DISCOVER_TIMEOUT).await;
+            let Ok(Reply::Discovered { leader, .. }) = seen else {
                 continue;
             };
             match leader {
                 Some((leader, address)) if leader != self.metadata.broker() => {
-                    peers.know(leader, &address);
+                    peers.set_address(leader, &address);
                     return Some(leader);
                 }
                 Some(_) => {}
                 None => {
                     // That node may have to vote for this one without knowing its address: see
-                    // `Broker::meet`.
+                    // `Broker::learn_peer_address`.
                     let call = Call::Join {
                         node: self.metadata.broker(),
                         address: self.cluster.address.clone(),
                         voter: true,
                     };
-                    let _ = peers.call(node, call, LOOK_LIMIT).await;
+                    let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
                 }
             }
         }
@@ -216,22 +218,23 @@ impl<R: Runtime> Broker<R> {
     ///
     /// If the write fails, the broker keeps its leader epochs. This is safe: such a disk accepts no
     /// records either, and no other broker can have been the leader in the meantime.
-    pub(crate) async fn register_alone(&self, clean: bool) {
+    pub(crate) async fn register_single_node(&self, clean: bool) {
         let registration = Registered {
             broker: self.registered_as(false),
             clean,
             // The metadata is in the same data directory, so an old copy of one is an old copy of
             // both.
-            after: Vec::new(),
+            earlier_incarnations: Vec::new(),
         };
         let start = registration.broker.incarnation;
         // If the broker rejoins a cluster, its next incarnation must name this one.
-        let was_in_cluster = !self.data_dir.starts().is_empty();
+        let was_in_cluster = !self.data_dir.incarnations().is_empty();
         if was_in_cluster {
-            self.insist(|| self.data_dir.begin_start(start)).await;
+            self.retry_disk_write(|| self.data_dir.add_incarnation(start))
+                .await;
         }
         match self.metadata.register(&registration).await {
-            Ok(_) if was_in_cluster => self.data_dir.end_start(start).await,
+            Ok(_) if was_in_cluster => self.data_dir.confirm_incarnation(start).await,
             Ok(_) => {}
             Err(error) => self.runtime.log(format_args!(
                 "cannot record this incarnation in the metadata: {error}"
@@ -265,22 +268,22 @@ impl<R: Runtime> Broker<R> {
             address: state.address,
             rack: state.rack,
             clean,
-            after: self.data_dir.starts().to_vec(),
+            after: self.data_dir.incarnations().to_vec(),
         };
-        self.insist(|| self.data_dir.begin_start(registration.incarnation))
+        self.retry_disk_write(|| self.data_dir.add_incarnation(registration.incarnation))
             .await;
         let mut told = false;
         loop {
             let call = Call::Register(registration.clone());
             let asked_at = self.runtime.mono();
-            match self.ask_controller(call, CALL_LIMIT).await {
+            match self.call_controller(call, CALL_LIMIT).await {
                 Ok(Reply::Registered { index }) => {
                     self.extend_lease(asked_at);
                     while self.metadata.applied() < index {
-                        if self.metadata.quorum().status().forgot {
-                            self.come_back().await;
+                        if self.metadata.quorum().status().lost_entries {
+                            self.rejoin().await;
                         }
-                        if !told && self.runtime.mono() >= asked_at + UNREACHED {
+                        if !told && self.runtime.mono() >= asked_at + NO_METADATA_LOG_DELAY {
                             told = true;
                             self.runtime.log(format_args!(
                                 "this node is registered but receives no metadata: check that the \
@@ -288,34 +291,36 @@ impl<R: Runtime> Broker<R> {
                                 self.cluster.address
                             ));
                         }
-                        within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+                        timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
                     }
-                    self.data_dir.end_start(registration.incarnation).await;
+                    self.data_dir
+                        .confirm_incarnation(registration.incarnation)
+                        .await;
                     return;
                 }
                 Ok(other) if !told => {
                     told = true;
                     self.runtime.log(format_args!(
                         "the controller rejected this node's registration: {}",
-                        why(&other)
+                        rejection_reason(&other)
                     ));
                 }
                 Ok(_) => {}
                 Err(error) if !told => {
                     told = true;
-                    let silent = self.silent_nodes().await;
+                    let silent = self.unreachable_nodes().await;
                     self.runtime
                         .log(format_args!("waiting for the cluster: {error}{silent}"));
                 }
                 Err(_) => {}
             }
-            self.ask_later().await;
+            self.back_off().await;
         }
     }
 
     /// Retries a write to the data directory until it succeeds; for writes without which startup
     /// must not continue.
-    pub(crate) async fn insist<F>(&self, change: impl Fn() -> F)
+    pub(crate) async fn retry_disk_write<F>(&self, change: impl Fn() -> F)
     where
         F: Future<Output = Result<(), DiskError>>,
     {
@@ -325,7 +330,7 @@ impl<R: Runtime> Broker<R> {
                 self.runtime
                     .log(format_args!("waiting for the disk: {error}"));
             }
-            self.ask_later().await;
+            self.back_off().await;
         }
     }
 
@@ -333,21 +338,24 @@ impl<R: Runtime> Broker<R> {
     ///
     /// If this node is the controller and has no disk space to commit, it transfers quorum
     /// leadership here, because the task that normally does so may not be running yet.
-    pub(crate) async fn ask_later(&self) {
-        if self.metadata.is_controller() && !self.metadata.has_room() {
-            self.hand_control_over();
+    pub(crate) async fn back_off(&self) {
+        if self.metadata.is_controller() && !self.metadata.has_space() {
+            self.transfer_quorum_leadership();
         }
-        self.runtime.sleep(SEARCH_PAUSE).await;
+        self.runtime.sleep(RETRY_BACKOFF).await;
     }
 
     /// Lists the nodes that do not respond, as a suffix for a log line.
-    async fn silent_nodes(&self) -> String {
+    async fn unreachable_nodes(&self) -> String {
         let Some(peers) = &self.cluster.peers else {
             return String::new();
         };
         let mut silent = Vec::new();
         for node in peers.known() {
-            if !matches!(peers.probe(node, LOOK_LIMIT).await, Probe::Alive { .. }) {
+            if !matches!(
+                peers.probe(node, DISCOVER_TIMEOUT).await,
+                Probe::Alive { .. }
+            ) {
                 silent.push(node.to_string());
             }
         }
@@ -363,24 +371,24 @@ impl<R: Runtime> Broker<R> {
     pub(crate) async fn heartbeat(self: Arc<Self>) {
         let mut acted = 0;
         while !self.is_stopping() {
-            if self.metadata.quorum().status().forgot {
-                self.come_back().await;
+            if self.metadata.quorum().status().lost_entries {
+                self.rejoin().await;
             }
-            acted = self.metadata.acted().unwrap_or(acted);
+            acted = self.metadata.published().unwrap_or(acted);
             let (asked_at, controls) = (self.runtime.mono(), self.metadata.is_controller());
             let controller = self.metadata.controller();
-            match self.beat(acted).await {
+            match self.send_heartbeat(acted).await {
                 // The controller's own lease replaces what an earlier controller granted.
-                Ok(Reply::Heard { fenced: false, .. }) if controls => {
+                Ok(Reply::HeartbeatAck { fenced: false, .. }) if controls => {
                     self.extend_lease_as_controller(asked_at);
                 }
-                Ok(Reply::Heard { fenced: false, .. }) => self.extend_lease(asked_at),
-                Ok(Reply::Refused(PeerRefusal::StaleIncarnation)) => {
+                Ok(Reply::HeartbeatAck { fenced: false, .. }) => self.extend_lease(asked_at),
+                Ok(Reply::Rejected(PeerRejection::StaleIncarnation)) => {
                     // An operator removed this broker, or its registration was lost with an
                     // uncommitted entry.
                     self.register(false).await;
                     self.reclaim_vote();
-                    self.act_on_changes().await;
+                    self.publish_metadata().await;
                 }
                 Ok(_) | Err(_) => {}
             }
@@ -390,15 +398,15 @@ impl<R: Runtime> Broker<R> {
             let interval = interval.saturating_sub(took);
             // A new controller has no heartbeat from this broker yet.
             let is_as_told = || {
-                self.metadata.acted().is_none_or(|now| now == acted)
+                self.metadata.published().is_none_or(|now| now == acted)
                     && self.metadata.controller() == controller
             };
             let followed = async {
                 while is_as_told() {
-                    self.metadata.news().await;
+                    self.metadata.next_event().await;
                 }
             };
-            first(followed, self.runtime.sleep(interval)).await;
+            select_biased(followed, self.runtime.sleep(interval)).await;
         }
     }
 
@@ -406,108 +414,109 @@ impl<R: Runtime> Broker<R> {
     /// broker knows.
     ///
     /// The metadata normally delivers that epoch soon. If not, either this broker is isolated
-    /// ([`Broker::may_be_deposed`]), or the epoch belongs to an earlier topic of the same name.
+    /// ([`Broker::lease_expired`]), or the epoch belongs to an earlier topic of the same name.
     pub async fn catch_up(&self, is_behind: impl Fn() -> bool) {
         let session = Duration::from_millis(self.settings().session_timeout_ms);
         let deadline = self.runtime.mono() + session;
-        while !self.cluster.is_alone() && is_behind() && self.runtime.mono() < deadline {
+        while !self.cluster.is_single_node() && is_behind() && self.runtime.mono() < deadline {
             self.runtime.mark("epoch.awaited");
-            within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+            timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
         }
     }
 
-    async fn beat(self: &Arc<Self>, acted: u64) -> Result<Reply, AskError> {
+    async fn send_heartbeat(self: &Arc<Self>, acted: u64) -> Result<Reply, ControllerCallError> {
         let beat = Heartbeat {
             node: self.metadata.broker(),
             incarnation: self.runtime.incarnation(),
-            acted,
+            published: acted,
             leaving: self.cluster.leaving.load(Ordering::Relaxed),
         };
         let limit = Duration::from_millis(self.settings().session_timeout_ms);
-        self.ask_controller(Call::Heartbeat(beat), limit).await
+        self.call_controller(Call::Heartbeat(beat), limit).await
     }
 
     /// Applies metadata changes as they are committed, until the broker stops.
     pub(crate) async fn follow_metadata(self: Arc<Self>) {
         while !self.is_stopping() {
             if self.metadata.has_waiting_changes() {
-                self.act_on_changes().await;
+                self.publish_metadata().await;
             } else {
                 // A change that came between the check and this wait is seen after the pause at the
                 // latest.
-                within(&self.runtime, SEARCH_PAUSE, self.metadata.news()).await;
+                timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
             }
         }
     }
 
     /// Controlled shutdown: hands over every partition leadership that another replica can take,
     /// and then the controller role.
-    pub(crate) async fn leave(self: &Arc<Self>) {
-        if self.cluster.is_alone() {
+    pub(crate) async fn controlled_shutdown(self: &Arc<Self>) {
+        if self.cluster.is_single_node() {
             return;
         }
         self.cluster.leaving.store(true, Ordering::Relaxed);
         self.shorten_lease();
-        let deadline = self.runtime.mono() + LEAVE_LIMIT;
+        let deadline = self.runtime.mono() + SHUTDOWN_TIMEOUT;
         while self.runtime.mono() < deadline {
-            let acted = self.metadata.acted().unwrap_or(0);
+            let acted = self.metadata.published().unwrap_or(0);
             let asked_at = self.runtime.mono();
-            let beat = self.beat(acted).await;
-            if let Ok(Reply::Heard { fenced: false, .. }) = beat {
+            let beat = self.send_heartbeat(acted).await;
+            if let Ok(Reply::HeartbeatAck { fenced: false, .. }) = beat {
                 self.extend_lease(asked_at);
             }
             match beat {
-                Ok(Reply::Heard {
+                Ok(Reply::HeartbeatAck {
                     may_leave: true, ..
                 })
                 | Err(_) => break,
-                Ok(_) => self.runtime.sleep(SEARCH_PAUSE).await,
+                Ok(_) => self.runtime.sleep(RETRY_BACKOFF).await,
             }
         }
-        self.pass_control_on().await;
+        self.resign_controller().await;
     }
 
     /// Transfers the controller role, if this node has it, so that the cluster need not wait for an
     /// election timeout. If there is no other voter, waits for all brokers to apply the committed
     /// metadata, because no node could send it to them later.
-    async fn pass_control_on(self: &Arc<Self>) {
-        let deadline = self.runtime.mono() + HEIR_LIMIT;
+    async fn resign_controller(self: &Arc<Self>) {
+        let deadline = self.runtime.mono() + TRANSFER_TIMEOUT;
         while self.metadata.is_controller() && self.runtime.mono() < deadline {
-            if !self.hand_control_over() {
-                within(&self.runtime, HEIR_LIMIT, self.act_everywhere()).await;
+            if !self.transfer_quorum_leadership() {
+                timeout(&self.runtime, TRANSFER_TIMEOUT, self.await_propagation()).await;
                 return;
             }
-            within(&self.runtime, 2 * SEARCH_PAUSE, self.metadata.news()).await;
+            timeout(&self.runtime, 2 * RETRY_BACKOFF, self.metadata.next_event()).await;
         }
     }
 
     /// Asks the voter with the most up-to-date log to take over. Returns false if there is no other
     /// voter.
-    pub(crate) fn hand_control_over(&self) -> bool {
+    pub(crate) fn transfer_quorum_leadership(&self) -> bool {
         let status = self.metadata.quorum().status();
         let me = self.metadata.broker();
         let others = status.members.iter();
         let others = others.filter(|one| one.is_voter && one.id != me);
-        let heir = others.max_by_key(|one| (one.matched, one.heard));
-        heir.map(|heir| self.metadata.quorum().transfer(heir.id))
+        let successor = others.max_by_key(|one| (one.matched, one.last_contact));
+        successor
+            .map(|successor| self.metadata.quorum().transfer(successor.id))
             .is_some()
     }
 
     /// Spawns the background tasks of a cluster member.
-    pub(crate) fn take_part(self: &Arc<Self>) {
-        if self.cluster.is_alone() {
+    pub(crate) fn spawn_cluster_tasks(self: &Arc<Self>) {
+        if self.cluster.is_single_node() {
             return;
         }
         let runtime = &self.runtime;
         runtime.spawn("heartbeat", Arc::clone(self).heartbeat());
         runtime.spawn("follow-metadata", Arc::clone(self).follow_metadata());
-        runtime.spawn("groom", Arc::clone(self).groom());
-        runtime.spawn("wishes", Arc::clone(self).pass_wishes_on());
-        runtime.spawn("seal", Arc::clone(self).tell_sealed());
+        runtime.spawn("leader-balancer", Arc::clone(self).run_leader_balancer());
+        runtime.spawn("alter-isr", Arc::clone(self).run_alter_isr());
+        runtime.spawn("seal", Arc::clone(self).report_sealed_segments());
         runtime.spawn("scrub", Arc::clone(self).scrub());
         runtime.spawn("repair", Arc::clone(self).repair());
         runtime.spawn("voter", Arc::clone(self).become_voter());
-        self.copy_from_leaders();
+        self.start_fetchers();
     }
 
     /// The advertised host and port of `broker`.

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use highwater_protocol_peer::Hello;
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_runtime::{Net, NetError, Runtime};
 use highwater_types::BrokerId;
 
 use super::handshake::{self, Failed, is_loopback_address};
 use super::input::Input;
-use super::{Identity, PeerError, Refusal};
+use super::{HandshakeError, Identity, PeerError};
 
 /// An authenticated connection to another node.
 pub(super) struct Dialed<R: Runtime> {
@@ -22,7 +22,7 @@ pub(super) struct Dialed<R: Runtime> {
 /// Connects to `address` within `limit`. If `expected` is given, any other node is rejected.
 ///
 /// # Errors
-/// [`PeerError::Unreachable`] and [`PeerError::Refused`].
+/// [`PeerError::Unreachable`] and [`PeerError::Rejected`].
 pub(super) async fn dial<R: Runtime>(
     runtime: &R,
     me: &Identity,
@@ -32,7 +32,7 @@ pub(super) async fn dial<R: Runtime>(
 ) -> Result<Dialed<R>, PeerError> {
     let dialed = async {
         if me.secret.is_none() && !is_loopback_address(address) {
-            return Err(Failed::Refused(Refusal::NeedsSecret));
+            return Err(Failed::Rejected(HandshakeError::NeedsSecret));
         }
         let (reader, mut output) = runtime.net().connect(address, limit).await?;
         let mut input = Input::new(reader);
@@ -43,7 +43,7 @@ pub(super) async fn dial<R: Runtime>(
             hello,
         })
     };
-    let dialed = within(runtime, limit, dialed).await;
+    let dialed = timeout(runtime, limit, dialed).await;
     let address = address.to_owned();
     match dialed.unwrap_or(Err(Failed::Net(NetError::TimedOut))) {
         Ok(dialed) => Ok(dialed),
@@ -53,6 +53,6 @@ pub(super) async fn dial<R: Runtime>(
             }
             Err(PeerError::Unreachable { address, reason })
         }
-        Err(Failed::Refused(reason)) => Err(PeerError::Refused { address, reason }),
+        Err(Failed::Rejected(reason)) => Err(PeerError::Rejected { address, reason }),
     }
 }

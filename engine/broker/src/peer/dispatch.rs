@@ -4,37 +4,40 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use highwater_metadata::state::{AlterRefused, InSyncChange as Change, Loss};
-use highwater_protocol_peer::{AlterRefusal, Call, InSyncChange, Notice, PeerRefusal, Reply};
+use highwater_metadata::state::{AlterIsrError, Loss};
+use highwater_protocol_peer::{AlterIsrErrorCode, Call, Notice, PeerRejection, Reply};
 use highwater_runtime::Runtime;
+use highwater_types::IsrChange;
 
 use crate::Broker;
-use crate::controller::refused;
-use crate::membership::bootstrap::Gate;
+use crate::controller::commit_rejection;
+use crate::membership::bootstrap::PeerDispatcher;
 use crate::peer::{Caller, Service};
 
-impl<R: Runtime> Service for Gate<R> {
+impl<R: Runtime> Service for PeerDispatcher<R> {
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
         let (gate, from) = (Arc::clone(self), *from);
         // Positions must be applied in arrival order, so they are recorded before the first await.
         if let (Call::Fetch(fetch), Some(broker)) = (&call, self.broker.get()) {
-            broker.take_positions(&from, &fetch.positions, &fetch.forgotten);
+            broker.record_positions(&from, &fetch.positions, &fetch.forgotten);
         }
         async move {
             match (gate.broker.get(), call) {
-                (Some(broker), call) => broker.answer(&from, call).await,
-                (None, Call::Look) if gate.was_empty && gate.is_missed.load(Ordering::Relaxed) => {
+                (Some(broker), call) => broker.handle_peer_call(&from, call).await,
+                (None, Call::Discover)
+                    if gate.was_empty && gate.is_expected_member.load(Ordering::Relaxed) =>
+                {
                     let why = "this node is a member of an unlisted cluster".to_owned();
-                    Reply::Refused(PeerRefusal::Impossible(why))
+                    Reply::Rejected(PeerRejection::Impossible(why))
                 }
-                (None, Call::Look) if gate.was_empty => Reply::Seen {
+                (None, Call::Discover) if gate.was_empty => Reply::Discovered {
                     node: gate.node,
                     cluster: None,
                     leader: None,
                 },
                 (None, _) => {
                     let why = "the node is starting".to_owned();
-                    Reply::Refused(PeerRefusal::Unavailable(why))
+                    Reply::Rejected(PeerRejection::Unavailable(why))
                 }
             }
         }
@@ -46,49 +49,49 @@ impl<R: Runtime> Service for Gate<R> {
         };
         match notice {
             Notice::Quorum(message) => broker.metadata.quorum().receive(from.node, message),
-            Notice::Progress(positions) => broker.take_positions(from, &positions, &[]),
+            Notice::Progress(positions) => broker.record_positions(from, &positions, &[]),
         }
     }
 
-    fn gone(self: &Arc<Self>, from: &Caller) {
+    fn disconnected(self: &Arc<Self>, from: &Caller) {
         if let Some(broker) = self.broker.get() {
-            broker.forget_supply(from);
-            broker.look_after(from.node, from.incarnation);
+            broker.close_follower_session(from);
+            broker.probe_broker(from.node, from.incarnation);
         }
     }
 }
 
 impl<R: Runtime> Broker<R> {
     /// Handles a request from another node or from this one.
-    pub(crate) async fn answer(self: &Arc<Self>, from: &Caller, call: Call) -> Reply {
+    pub(crate) async fn handle_peer_call(self: &Arc<Self>, from: &Caller, call: Call) -> Reply {
         let needs_controller = !matches!(
             call,
-            Call::Look
+            Call::Discover
                 | Call::Fetch(_)
                 | Call::Forward { .. }
                 | Call::Segment(_)
                 | Call::Records { .. }
-                | Call::Ends(_)
+                | Call::LogEndOffsets(_)
         );
         if needs_controller && !self.metadata.is_controller() {
             if let Call::Join { node, address, .. } = &call {
-                self.meet(*node, address);
+                self.learn_peer_address(*node, address);
             }
-            return Reply::Refused(PeerRefusal::NotController(self.metadata.controller()));
+            return Reply::Rejected(PeerRejection::NotController(self.metadata.controller()));
         }
         match call {
-            Call::Look => self.seen(),
+            Call::Discover => self.handle_discover(),
             Call::Join {
                 node,
                 address,
                 voter,
-            } => self.take_in(from, node, &address, voter).await,
-            Call::Register(registration) => self.take_registration(from, registration).await,
-            Call::Heartbeat(beat) => self.take_heartbeat(beat).await,
-            Call::Alter(changes) => self.take_wishes(from, changes).await,
+            } => self.add_member(from, node, &address, voter).await,
+            Call::Register(registration) => self.handle_registration(from, registration).await,
+            Call::Heartbeat(beat) => self.handle_heartbeat(beat).await,
+            Call::AlterIsr(changes) => self.handle_alter_isr(from, changes).await,
             Call::ProducerIds => match self.metadata.allocate_producer_ids().await {
                 Ok((first, end)) => Reply::ProducerIds { first, end },
-                Err(error) => refused(error),
+                Err(error) => commit_rejection(error),
             },
             Call::Forward { client, frame } => {
                 let mut frontends = self.frontends.iter();
@@ -96,26 +99,31 @@ impl<R: Runtime> Broker<R> {
                     Some(response) => response.await,
                     None => {
                         let why = "no front end handles the forwarded request".to_owned();
-                        Reply::Refused(PeerRefusal::Impossible(why))
+                        Reply::Rejected(PeerRejection::Impossible(why))
                     }
                 }
             }
-            Call::Fetch(fetch) => self.supply(from, &fetch).await,
-            Call::Sealed(reports) => self.take_sealed(from, reports).await,
-            Call::Segment(fetch) => self.give_segment(fetch).await,
+            Call::Fetch(fetch) => self.handle_follower_fetch(from, &fetch).await,
+            Call::Sealed(reports) => self.handle_sealed_reports(from, reports).await,
+            Call::Segment(fetch) => self.handle_segment_fetch(fetch).await,
             Call::Records {
                 topic,
                 partition,
                 from,
-            } => self.give_records((topic, partition), from),
-            Call::Lost(partitions) => self.take_lost(from, partitions, Loss::Memory).await,
-            Call::Unread(partitions) => self.take_lost(from, partitions, Loss::Sight).await,
-            Call::Ends(partitions) => self.give_ends(&partitions),
-            Call::Behind { ahead, partitions } => self.take_behind(from, ahead, partitions).await,
+            } => self.handle_records_fetch((topic, partition), from),
+            Call::Lost(partitions) => self.handle_data_loss(from, partitions, Loss::Partial).await,
+            Call::Unreadable(partitions) => {
+                self.handle_data_loss(from, partitions, Loss::Unreadable)
+                    .await
+            }
+            Call::LogEndOffsets(partitions) => self.handle_log_end_offsets(&partitions),
+            Call::Behind { ahead, partitions } => {
+                self.handle_shorter_logs(from, ahead, partitions).await
+            }
         }
     }
 
-    fn seen(&self) -> Reply {
+    fn handle_discover(&self) -> Reply {
         let state = self.metadata.state();
         let leader = self.metadata.controller().and_then(|leader| {
             let address = match &self.cluster.peers {
@@ -125,7 +133,7 @@ impl<R: Runtime> Broker<R> {
             };
             Some((leader, address?))
         });
-        Reply::Seen {
+        Reply::Discovered {
             node: self.metadata.broker(),
             cluster: state
                 .has_cluster_id()
@@ -141,37 +149,27 @@ impl<R: Runtime> Broker<R> {
         current == Some(from.incarnation)
     }
 
-    async fn take_wishes(&self, from: &Caller, wishes: Vec<InSyncChange>) -> Reply {
+    async fn handle_alter_isr(&self, from: &Caller, changes: Vec<IsrChange>) -> Reply {
         if !self.is_registered(from) {
-            return Reply::Refused(PeerRefusal::StaleIncarnation);
+            return Reply::Rejected(PeerRejection::StaleIncarnation);
         }
-        let changes: Vec<Change> = wishes
-            .into_iter()
-            .map(|wish| Change {
-                topic: wish.topic,
-                partition: wish.partition,
-                leader_epoch: wish.leader_epoch,
-                partition_epoch: wish.partition_epoch,
-                in_sync: wish.in_sync,
-            })
-            .collect();
-        match self.metadata.alter_in_sync(from.node, &changes).await {
+        match self.metadata.alter_isr(from.node, &changes).await {
             Ok(answers) => Reply::Altered(
                 answers
                     .into_iter()
-                    .map(|answer| answer.map_err(refusal))
+                    .map(|answer| answer.map_err(alter_isr_error_code))
                     .collect(),
             ),
-            Err(error) => refused(error),
+            Err(error) => commit_rejection(error),
         }
     }
 }
 
-pub(crate) fn refusal(refused: AlterRefused) -> AlterRefusal {
+pub(crate) fn alter_isr_error_code(refused: AlterIsrError) -> AlterIsrErrorCode {
     match refused {
-        AlterRefused::Unknown => AlterRefusal::Unknown,
-        AlterRefused::Fenced => AlterRefusal::Fenced,
-        AlterRefused::Outdated => AlterRefusal::Outdated,
-        AlterRefused::Ineligible => AlterRefusal::Ineligible,
+        AlterIsrError::Unknown => AlterIsrErrorCode::Unknown,
+        AlterIsrError::Fenced => AlterIsrErrorCode::Fenced,
+        AlterIsrError::Outdated => AlterIsrErrorCode::Outdated,
+        AlterIsrError::Ineligible => AlterIsrErrorCode::Ineligible,
     }
 }

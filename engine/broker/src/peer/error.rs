@@ -22,11 +22,11 @@ pub enum PeerError {
     },
     /// The handshake failed and nothing was sent: an operator must act.
     #[error("handshake with {address} failed: {reason}")]
-    Refused {
+    Rejected {
         /// The node's address.
         address: String,
         /// Why the handshake failed.
-        reason: Refusal,
+        reason: HandshakeError,
     },
     /// The connection closed; the call may or may not have been executed.
     #[error("connection to {address} lost, the request may have been executed: {reason}")]
@@ -34,7 +34,7 @@ pub enum PeerError {
         /// The node's address, or the remote address of an inbound connection.
         address: String,
         /// Why the connection closed.
-        reason: Ended,
+        reason: CloseReason,
     },
     /// No response arrived in time.
     #[error("{address} did not respond within {limit:?}")]
@@ -59,13 +59,13 @@ pub enum PeerError {
 
 impl PeerError {
     /// Whether the call may have been executed despite the error.
-    pub fn may_have_acted(&self) -> bool {
+    pub fn may_have_executed(&self) -> bool {
         match self {
             Self::Broken { .. } => true,
             Self::TimedOut { sent, .. } => *sent,
             Self::NoAddress(_)
             | Self::Unreachable { .. }
-            | Self::Refused { .. }
+            | Self::Rejected { .. }
             | Self::Busy { .. }
             | Self::TooLarge(_) => false,
         }
@@ -74,29 +74,29 @@ impl PeerError {
 
 /// Why an established connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Ended {
+pub enum CloseReason {
     /// The peer closed the connection or died.
     #[error("closed by the peer")]
     Closed,
     /// Nothing arrives, not even pings: the peer or the network is down.
     #[error("the peer stopped sending")]
-    Silent,
+    ReadTimeout,
     /// The peer does not read.
     #[error("the peer stopped reading")]
-    Stuck,
+    WriteTimeout,
     /// The peer sent a malformed frame.
     #[error("{0}")]
-    Damaged(BadFrame),
+    Malformed(BadFrame),
     /// A frame in the wrong direction: a call from the accepting side, or a reply from the
     /// connecting side.
     #[error("the peer sent an unexpected kind of frame")]
-    WrongPart,
+    UnexpectedFrame,
     /// The node's address changed.
     #[error("the node's address changed")]
     Moved,
     /// No call or notice used the connection for a minute.
     #[error("the connection was idle")]
-    Unused,
+    Idle,
     /// This node dropped the connection.
     #[error("closed by this node")]
     Dropped,
@@ -104,22 +104,22 @@ pub enum Ended {
 
 /// Why a handshake was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum HandshakeError {
     /// The other side does not speak the peer protocol.
     #[error(
         "the other side does not speak the peer protocol; nodes connect to each other on a \
          separate port, not on the client port"
     )]
-    NoNode,
+    NotAPeer,
     /// The address is this node's own.
     #[error(
         "this node connected to itself: its own address is listed for another node, or it was \
          started with the wrong node id"
     )]
-    Oneself,
+    SelfConnection,
     /// Two nodes have the same id.
     #[error("another node also has node id {0}; start one of them with a unique id")]
-    SameNumber(BrokerId),
+    DuplicateId(BrokerId),
     /// The nodes have no protocol version in common.
     #[error(
         "node {node} supports peer protocol versions {} to {} and this node {} to {}; \

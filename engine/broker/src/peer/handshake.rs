@@ -22,7 +22,7 @@ use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
 
 use super::input::Input;
-use super::{Identity, Refusal};
+use super::{HandshakeError, Identity};
 
 const PROOF_BYTES: usize = 32;
 
@@ -30,7 +30,7 @@ const PROOF_BYTES: usize = 32;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
     Net(NetError),
-    Refused(Refusal),
+    Rejected(HandshakeError),
 }
 
 impl From<NetError> for Failed {
@@ -39,9 +39,9 @@ impl From<NetError> for Failed {
     }
 }
 
-impl From<Refusal> for Failed {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
+impl From<HandshakeError> for Failed {
+    fn from(refusal: HandshakeError) -> Self {
+        Self::Rejected(refusal)
     }
 }
 
@@ -75,12 +75,12 @@ pub(super) async fn connect<R: Runtime>(
     let their_proof = read::<PROOF_BYTES>(input).await?;
     let expected_proof = self::proof(me, Side::Acceptor, &sent, &got);
     if accepted != [1] || expected_proof.verify_slice(&their_proof).is_err() {
-        return Err(Refusal::OtherSecret(theirs.node).into());
+        return Err(HandshakeError::OtherSecret(theirs.node).into());
     }
     match expected {
         Some(expected) if expected != theirs.node => {
             let found = theirs.node;
-            Err(Refusal::OtherNode { expected, found }.into())
+            Err(HandshakeError::OtherNode { expected, found }.into())
         }
         _ => Ok(theirs),
     }
@@ -104,7 +104,7 @@ pub(super) async fn accept<R: Runtime>(
     send(output, &[&sent]).await?;
     let theirs = check(&mine, &got)?;
     if me.secret.is_none() && !is_loopback(from.ip()) {
-        return Err(Refusal::NeedsSecret.into());
+        return Err(HandshakeError::NeedsSecret.into());
     }
     let their_proof = read::<PROOF_BYTES>(input).await?;
     // The connector proves first, so that an unauthenticated client gets no proof against which to
@@ -112,12 +112,12 @@ pub(super) async fn accept<R: Runtime>(
     let expected = proof(me, Side::Connector, &got, &sent);
     if expected.verify_slice(&their_proof).is_err() {
         send(output, &[&[0; 1 + PROOF_BYTES]]).await?;
-        return Err(Refusal::OtherSecret(theirs.node).into());
+        return Err(HandshakeError::OtherSecret(theirs.node).into());
     }
     let proof = proof(me, Side::Acceptor, &got, &sent).finalize();
     send(output, &[&[1], &proof.into_bytes()]).await?;
     if theirs.has_cluster() && me.cluster.load(Ordering::Relaxed) == 0 {
-        me.is_missed.store(true, Ordering::Relaxed);
+        me.is_expected_member.store(true, Ordering::Relaxed);
     }
     Ok(theirs)
 }
@@ -156,29 +156,29 @@ fn hello<R: Runtime>(runtime: &R, me: &Identity) -> Hello {
 
 /// Validates the peer's hello. Both ends check the same two hellos, so neither has to send the
 /// reason for a rejection.
-fn check(mine: &Hello, theirs: &[u8; HELLO_BYTES]) -> Result<Hello, Refusal> {
-    let theirs = Hello::decode(theirs).ok_or(Refusal::NoNode)?;
+fn check(mine: &Hello, theirs: &[u8; HELLO_BYTES]) -> Result<Hello, HandshakeError> {
+    let theirs = Hello::decode(theirs).ok_or(HandshakeError::NotAPeer)?;
     let node = theirs.node;
     if node == mine.node {
         return Err(if theirs.incarnation == mine.incarnation {
-            Refusal::Oneself
+            HandshakeError::SelfConnection
         } else {
-            Refusal::SameNumber(node)
+            HandshakeError::DuplicateId(node)
         });
     }
     if mine.common_version(&theirs).is_none() {
-        return Err(Refusal::Versions {
+        return Err(HandshakeError::Versions {
             node,
             theirs: (theirs.oldest, theirs.version),
             ours: (mine.oldest, mine.version),
         });
     }
     if theirs.is_of_other_cluster(mine.cluster) {
-        return Err(Refusal::OtherCluster(node));
+        return Err(HandshakeError::OtherCluster(node));
     }
     match (theirs.has_secret, mine.has_secret) {
-        (true, false) => Err(Refusal::NoSecretHere(node)),
-        (false, true) => Err(Refusal::NoSecretThere(node)),
+        (true, false) => Err(HandshakeError::NoSecretHere(node)),
+        (false, true) => Err(HandshakeError::NoSecretThere(node)),
         _ => Ok(theirs),
     }
 }
@@ -210,8 +210,8 @@ async fn send(output: &mut impl Writer, parts: &[&[u8]]) -> Result<(), NetError>
 /// Reads a hello, failing at the first byte that does not match the magic.
 async fn read_hello(input: &mut Input<impl Reader>) -> Result<[u8; HELLO_BYTES], Failed> {
     loop {
-        if !Hello::may_start_with(input.arrived()) {
-            return Err(Refusal::NoNode.into());
+        if !Hello::may_start_with(input.buffered()) {
+            return Err(HandshakeError::NotAPeer.into());
         }
         match input.take() {
             Some(hello) => return Ok(hello),

@@ -21,12 +21,12 @@ pub(crate) struct Identity {
     pub cluster: Arc<AtomicU64>,
     /// Whether a member of a cluster connected while this node had no cluster; shared by all
     /// clones.
-    pub is_missed: Arc<AtomicBool>,
+    pub is_expected_member: Arc<AtomicBool>,
 }
 
 impl Identity {
     /// Sets the cluster id. From now on, nodes of other clusters are rejected.
-    pub(crate) fn belong_to(&self, id: &str) {
+    pub(crate) fn set_cluster_id(&self, id: &str) {
         let hash = Sha256::digest(id);
         let mark = hash
             .first_chunk()

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use highwater_protocol_peer::{PEER_LEN_BYTES, peer_frame_len};
 use highwater_runtime::{NetError, Reader};
 
-use super::Ended;
+use super::CloseReason;
 
 /// Minimum size of a socket read: many small frames, or the start of a large one.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -35,7 +35,7 @@ impl<I: Reader> Input<I> {
     }
 
     /// The buffered bytes.
-    pub(super) fn arrived(&self) -> &[u8] {
+    pub(super) fn buffered(&self) -> &[u8] {
         &self.bytes
     }
 
@@ -60,12 +60,12 @@ impl<I: Reader> Input<I> {
     /// read.
     ///
     /// # Errors
-    /// [`Ended`]: drop the connection.
-    pub(super) async fn frame(&mut self, mut heard: impl FnMut()) -> Result<Bytes, Ended> {
+    /// [`CloseReason`]: drop the connection.
+    pub(super) async fn frame(&mut self, mut heard: impl FnMut()) -> Result<Bytes, CloseReason> {
         loop {
             let mut needed = PEER_LEN_BYTES;
             if let Some(prefix) = self.bytes.first_chunk() {
-                needed += peer_frame_len(*prefix).map_err(Ended::Damaged)?;
+                needed += peer_frame_len(*prefix).map_err(CloseReason::Malformed)?;
                 if self.bytes.len() >= needed {
                     return Ok(self.take_frame(needed));
                 }
@@ -75,7 +75,9 @@ impl<I: Reader> Input<I> {
             let missing = needed - self.bytes.len();
             let hint = self.last_frame_len.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let room = missing.min(self.bytes.len()).max(hint);
-            self.read(missing, room).await.map_err(|_| Ended::Closed)?;
+            self.read(missing, room)
+                .await
+                .map_err(|_| CloseReason::Closed)?;
             heard();
         }
     }

@@ -15,9 +15,9 @@ const UNUSED_TICKS: u32 = 30;
 
 /// A connection's activity since the last tick, and its counts of inactive ticks.
 #[derive(Debug, Default)]
-pub(super) struct Pulse {
+pub(super) struct Keepalive {
     /// Bytes were received.
-    pub heard: bool,
+    pub received: bool,
     /// Bytes were sent.
     pub wrote: bool,
     /// A write waits for the other side to read.
@@ -31,37 +31,37 @@ pub(super) struct Pulse {
 
 /// The outcome of a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Beat {
+pub(super) enum TickOutcome {
     /// Both directions work.
-    Fine,
+    Healthy,
     /// Nothing was sent: send a ping to show that this side is alive.
     Ping,
-    /// Like [`Beat::Ping`], and the connection has been idle for [`UNUSED_TICKS`].
-    Unused,
+    /// Like [`TickOutcome::Ping`], and the connection has been idle for [`UNUSED_TICKS`].
+    Idle,
     /// The peer has stopped sending, even pings.
-    Silent,
+    ReadTimeout,
     /// The peer has stopped reading.
-    Stuck,
+    WriteTimeout,
 }
 
-impl Pulse {
+impl Keepalive {
     /// Advances the state by one [`TICK`].
-    pub(super) fn tick(&mut self) -> Beat {
+    pub(super) fn tick(&mut self) -> TickOutcome {
         let wrote = take(&mut self.wrote);
         let count = |ticks: u32, goes_on: bool| if goes_on { ticks + 1 } else { 0 };
-        self.quiet_ticks = count(self.quiet_ticks, !take(&mut self.heard));
+        self.quiet_ticks = count(self.quiet_ticks, !take(&mut self.received));
         self.stuck_ticks = count(self.stuck_ticks, self.is_writing && !wrote);
         self.unused_ticks = count(self.unused_ticks, !take(&mut self.used));
         if self.quiet_ticks >= DEAD_TICKS {
-            Beat::Silent
+            TickOutcome::ReadTimeout
         } else if self.stuck_ticks >= DEAD_TICKS {
-            Beat::Stuck
+            TickOutcome::WriteTimeout
         } else if wrote || self.is_writing {
-            Beat::Fine
+            TickOutcome::Healthy
         } else if self.unused_ticks >= UNUSED_TICKS {
-            Beat::Unused
+            TickOutcome::Idle
         } else {
-            Beat::Ping
+            TickOutcome::Ping
         }
     }
 }
@@ -70,33 +70,36 @@ impl Pulse {
 mod tests {
     use super::*;
 
-    /// Ticks until the outcome is neither [`Beat::Fine`] nor [`Beat::Ping`].
-    fn ends(mut step: impl FnMut(&mut Pulse)) -> (usize, Beat) {
-        let mut pulse = Pulse::default();
+    /// Ticks until the outcome is neither [`TickOutcome::Healthy`] nor [`TickOutcome::Ping`].
+    fn ends(mut step: impl FnMut(&mut Keepalive)) -> (usize, TickOutcome) {
+        let mut pulse = Keepalive::default();
         for tick in 1..100 {
             step(&mut pulse);
             match pulse.tick() {
-                Beat::Fine | Beat::Ping => {}
+                TickOutcome::Healthy | TickOutcome::Ping => {}
                 beat => return (tick, beat),
             }
         }
-        (100, Beat::Fine)
+        (100, TickOutcome::Healthy)
     }
 
     #[test]
     fn a_peer_that_sends_nothing_is_dead_after_four_ticks() {
-        assert_eq!(ends(|pulse| pulse.wrote = true), (4, Beat::Silent));
+        assert_eq!(
+            ends(|pulse| pulse.wrote = true),
+            (4, TickOutcome::ReadTimeout)
+        );
     }
 
     #[test]
     fn a_peer_that_reads_nothing_is_dead_after_four_ticks() {
-        let got = ends(|pulse| (pulse.heard, pulse.is_writing) = (true, true));
-        assert_eq!(got, (4, Beat::Stuck));
-        let slow = |pulse: &mut Pulse| {
-            (pulse.heard, pulse.is_writing, pulse.wrote) = (true, true, true);
+        let got = ends(|pulse| (pulse.received, pulse.is_writing) = (true, true));
+        assert_eq!(got, (4, TickOutcome::WriteTimeout));
+        let slow = |pulse: &mut Keepalive| {
+            (pulse.received, pulse.is_writing, pulse.wrote) = (true, true, true);
             pulse.used = true;
         };
-        assert_eq!(ends(slow), (100, Beat::Fine));
+        assert_eq!(ends(slow), (100, TickOutcome::Healthy));
     }
 
     #[test]
@@ -105,8 +108,8 @@ mod tests {
         let mut pinged = false;
         let (ticks, beat) = ends(|pulse| {
             pinged = !pinged;
-            (pulse.heard, pulse.wrote) = (true, !pinged);
+            (pulse.received, pulse.wrote) = (true, !pinged);
         });
-        assert_eq!((ticks, beat), (31, Beat::Unused));
+        assert_eq!((ticks, beat), (31, TickOutcome::Idle));
     }
 }

@@ -9,9 +9,9 @@ use highwater_protocol_peer::{Call, Frame, Notice, Reply};
 use highwater_runtime::Runtime;
 
 use super::dial::Dialed;
-use super::run::{run, watch};
-use super::wire::{Message, NOTICES_BYTES_MAX, Waiting, Wire};
-use super::{Ended, PeerError};
+use super::run::{run, spawn_keepalive};
+use super::wire::{Message, NOTICES_BYTES_MAX, PendingCall, Wire};
+use super::{CloseReason, PeerError};
 
 /// A peer connection with a single owner. Dropping it closes the connection.
 ///
@@ -35,7 +35,7 @@ impl<R: Runtime> Link<R> {
         runtime.spawn("peer link", {
             let runtime = runtime.clone();
             async move {
-                watch(&runtime, Arc::clone(&wire));
+                spawn_keepalive(&runtime, Arc::clone(&wire));
                 run_caller(&wire, dialed).await;
             }
         });
@@ -51,37 +51,37 @@ impl<R: Runtime> Link<R> {
         call: Call,
         limit: Duration,
     ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
-        let asked = self.ask(call);
+        let asked = self.send_call(call);
         let runtime = self.runtime.clone();
-        async move { asked?.answer(&runtime, limit).await }
+        async move { asked?.response(&runtime, limit).await }
     }
 
     /// Like [`Link::call`], but waits up to `limit_max` while a large response keeps arriving.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(crate) fn call_for_much(
+    pub(crate) fn call_bulk(
         &self,
         call: Call,
         limit: Duration,
         limit_max: Duration,
     ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
-        let asked = self.ask(call);
+        let asked = self.send_call(call);
         let runtime = self.runtime.clone();
-        async move { asked?.long_answer(&runtime, limit, limit_max).await }
+        async move { asked?.bulk_response(&runtime, limit, limit_max).await }
     }
 
-    fn ask(&self, call: Call) -> Result<Waiting, PeerError> {
+    fn send_call(&self, call: Call) -> Result<PendingCall, PeerError> {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         let message = Message::new(&Frame::Call { id, call })?;
-        self.wire.ask(message)
+        self.wire.send_call(message)
     }
 
     /// Sends a notice. Returns false if it was dropped because the send queue is full or the
     /// connection has failed. A queued notice is delivered unless the connection fails.
     pub(crate) fn notify(&self, notice: Notice) -> bool {
         Message::new(&Frame::Notice(notice))
-            .is_ok_and(|message| self.wire.tell(message, NOTICES_BYTES_MAX))
+            .is_ok_and(|message| self.wire.send(message, NOTICES_BYTES_MAX))
     }
 }
 
@@ -94,13 +94,13 @@ impl<R: Runtime> Link<R> {
 
     /// Resolves once the connection has closed.
     pub(crate) async fn broken(&self) {
-        self.wire.gone().await;
+        self.wire.closed().await;
     }
 }
 
 impl<R: Runtime> Drop for Link<R> {
     fn drop(&mut self) {
-        self.wire.end(self.wire.broken(Ended::Dropped));
+        self.wire.end(self.wire.broken(CloseReason::Dropped));
     }
 }
 
@@ -108,10 +108,10 @@ impl<R: Runtime> Drop for Link<R> {
 pub(super) async fn run_caller<R: Runtime>(wire: &Wire, dialed: Dialed<R>) {
     run(wire, dialed.input, dialed.output, |frame, _| match frame {
         Frame::Reply { id, reply } => {
-            wire.answer(id, reply);
+            wire.complete_call(id, reply);
             Ok(())
         }
-        _ => Err(Ended::WrongPart),
+        _ => Err(CloseReason::UnexpectedFrame),
     })
     .await;
 }

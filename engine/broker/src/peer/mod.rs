@@ -27,7 +27,7 @@ mod tests;
 mod wire;
 
 pub use error::PeerError;
-pub(crate) use error::{Ended, Refusal};
+pub(crate) use error::{CloseReason, HandshakeError};
 pub(crate) use handshake::is_loopback_address;
 pub(crate) use identity::{Identity, Secret};
 pub(crate) use link::Link;

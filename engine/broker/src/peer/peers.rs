@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use highwater_protocol_peer::{Call, Frame, Notice, Reply};
-use highwater_runtime::task::{Either, first};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{NetError, Runtime};
 use highwater_types::BrokerId;
 
 use super::dial::{Dialed, dial};
-use super::home::{Pause, Wanted, make_links};
+use super::home::{Backoff, ConnectRequest, run_connector};
 use super::link::run_caller;
-use super::wire::{Message, NOTICES_BYTES_MAX, Waiting, Wire};
-use super::{Ended, Identity, Link, PeerError};
+use super::wire::{Message, NOTICES_BYTES_MAX, PendingCall, Wire};
+use super::{CloseReason, Identity, Link, PeerError};
 
 /// The outbound connections to all other nodes, shared by all cores.
 ///
@@ -31,19 +31,19 @@ pub struct Peers<R: Runtime> {
     nodes: Mutex<BTreeMap<BrokerId, Node>>,
     /// Connection requests. At most one per node is pending: the next is sent only after the
     /// previous connection has closed.
-    wanted: UnboundedSender<Wanted>,
-    said_too_large: AtomicBool,
+    connect_requests: UnboundedSender<ConnectRequest>,
+    logged_too_large: AtomicBool,
 }
 
 struct Node {
     address: String,
     /// An alternative address, tried in turn with `address`.
-    other: Option<String>,
+    alternate_address: Option<String>,
     /// The current or most recent connection.
     wire: Option<Arc<Wire>>,
     /// The number of connections opened so far.
     links: u64,
-    pause: Arc<Pause>,
+    backoff: Arc<Backoff>,
 }
 
 /// The result of [`Peers::probe`].
@@ -55,15 +55,15 @@ pub(crate) enum Probe {
         incarnation: u64,
     },
     /// The host is up but the port is closed at every known address: the process is down.
-    Refused,
+    PortClosed,
     /// Any other outcome: the node may still be alive.
-    Silent,
+    Unknown,
 }
 
 impl Node {
     /// Switches to the alternative address, if there is one, after a failed attempt.
-    fn turn(&mut self) {
-        if let Some(other) = &mut self.other {
+    fn switch_address(&mut self) {
+        if let Some(other) = &mut self.alternate_address {
             std::mem::swap(&mut self.address, other);
         }
     }
@@ -73,35 +73,35 @@ impl<R: Runtime> Peers<R> {
     /// Creates a pool for `me` with no known addresses. Shared connections run on the calling core.
     pub(crate) fn new(runtime: R, me: Identity) -> Arc<Self> {
         let (wanted, links) = unbounded();
-        let home = make_links(runtime.clone(), me.clone(), links);
+        let home = run_connector(runtime.clone(), me.clone(), links);
         runtime.spawn("peer links", home);
         Arc::new(Self {
             runtime,
             me,
             ids: AtomicU64::new(1),
             nodes: Mutex::default(),
-            wanted,
-            said_too_large: AtomicBool::new(false),
+            connect_requests: wanted,
+            logged_too_large: AtomicBool::new(false),
         })
     }
 
-    /// Sets this node's cluster id: see [`Identity::belong_to`].
-    pub(crate) fn belong_to(&self, id: &str) {
-        self.me.belong_to(id);
+    /// Sets this node's cluster id: see [`Identity::set_cluster_id`].
+    pub(crate) fn set_cluster_id(&self, id: &str) {
+        self.me.set_cluster_id(id);
     }
 
     /// Whether a member of a cluster connected to this node while it had no cluster.
-    pub(crate) fn are_missing_this(&self) -> bool {
-        self.me.is_missed.load(Ordering::Relaxed)
+    pub(crate) fn is_expected_member(&self) -> bool {
+        self.me.is_expected_member.load(Ordering::Relaxed)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Node>> {
-        self.nodes.lock().expect("no panic holds this lock")
+        self.nodes.lock().expect("the lock is not poisoned")
     }
 
     /// Sets the address (`host:port`) of `node`, and closes the shared connection if the address
     /// changed.
-    pub(crate) fn know(&self, node: BrokerId, address: &str) {
+    pub(crate) fn set_address(&self, node: BrokerId, address: &str) {
         let mut nodes = self.lock();
         if nodes
             .get(&node)
@@ -111,29 +111,31 @@ impl<R: Runtime> Peers<R> {
         }
         let known = Node {
             address: address.to_owned(),
-            other: None,
+            alternate_address: None,
             wire: None,
             // Connection ids for one node are never reused.
             links: nodes.get(&node).map_or(0, |known| known.links),
-            pause: Arc::default(),
+            backoff: Arc::default(),
         };
         let old = nodes.insert(node, known);
         drop(nodes);
         if let Some(wire) = old.and_then(|old| old.wire) {
-            wire.end(wire.broken(Ended::Moved));
+            wire.end(wire.broken(CloseReason::Moved));
         }
     }
 
     /// Adds `address` as an alternative for `node`: the configured list may be older or newer than
     /// the address that the node registered.
-    pub(crate) fn may_be_at(&self, node: BrokerId, address: &str) {
+    pub(crate) fn add_address(&self, node: BrokerId, address: &str) {
         let mut nodes = self.lock();
         match nodes.get_mut(&node) {
             None => {
                 drop(nodes);
-                self.know(node, address);
+                self.set_address(node, address);
             }
-            Some(known) if known.address != address => known.other = Some(address.to_owned()),
+            Some(known) if known.address != address => {
+                known.alternate_address = Some(address.to_owned())
+            }
             Some(_) => {}
         }
     }
@@ -159,9 +161,9 @@ impl<R: Runtime> Peers<R> {
         call: Call,
         limit: Duration,
     ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
-        let asked = self.ask(to, call);
+        let asked = self.send_call(to, call);
         let runtime = self.runtime.clone();
-        async move { asked?.answer(&runtime, limit).await }
+        async move { asked?.response(&runtime, limit).await }
     }
 
     /// Sends one call to whichever node listens at `address`, over a new connection. `limit`
@@ -178,8 +180,8 @@ impl<R: Runtime> Peers<R> {
         let message = Message::new(&Frame::Call { id: 0, call })?;
         let dialed = dial(&self.runtime, &self.me, address, None, limit).await?;
         let wire = Arc::new(Wire::new(address.to_owned(), false));
-        let mut answer = pin!(wire.ask(message)?.answer(&self.runtime, limit));
-        match first(answer.as_mut(), run_caller(&wire, dialed)).await {
+        let mut answer = pin!(wire.send_call(message)?.response(&self.runtime, limit));
+        match select_biased(answer.as_mut(), run_caller(&wire, dialed)).await {
             Either::First(answer) => answer,
             // The connection has closed, so the response or its error is ready.
             Either::Second(()) => answer.await,
@@ -193,7 +195,7 @@ impl<R: Runtime> Peers<R> {
             Ok(message) => message,
             Err(error) => {
                 // Logged once, because the same notice is resent repeatedly.
-                if !self.said_too_large.swap(true, Ordering::Relaxed) {
+                if !self.logged_too_large.swap(true, Ordering::Relaxed) {
                     self.runtime
                         .log(format_args!("cannot send metadata to node {to}: {error}"));
                 }
@@ -201,13 +203,13 @@ impl<R: Runtime> Peers<R> {
             }
         };
         if let Ok(wire) = self.wire(to) {
-            wire.tell(message, NOTICES_BYTES_MAX);
+            wire.send(message, NOTICES_BYTES_MAX);
         }
     }
 
     /// The id of the connection that the next call to `to` will use. Calls sent over an earlier
     /// connection may have been lost.
-    pub fn link_to(&self, to: BrokerId) -> u64 {
+    pub fn connection_id(&self, to: BrokerId) -> u64 {
         // Opens a new connection if the last one has closed. A missing address is reported by the
         // call itself.
         drop(self.wire(to));
@@ -217,7 +219,7 @@ impl<R: Runtime> Peers<R> {
     /// Opens a dedicated connection to `to` within `limit`. It runs on the caller's core.
     ///
     /// # Errors
-    /// [`PeerError::NoAddress`], [`PeerError::Unreachable`], [`PeerError::Refused`].
+    /// [`PeerError::NoAddress`], [`PeerError::Unreachable`], [`PeerError::Rejected`].
     pub(crate) async fn dial(&self, to: BrokerId, limit: Duration) -> Result<Link<R>, PeerError> {
         let (address, dialed) = self.connect(to, limit).await?;
         Ok(Link::new(&self.runtime, address, dialed))
@@ -228,11 +230,11 @@ impl<R: Runtime> Peers<R> {
         let has_other = || {
             self.lock()
                 .get(&to)
-                .is_some_and(|node| node.other.is_some())
+                .is_some_and(|node| node.alternate_address.is_some())
         };
         match self.probe_one(to, limit).await {
             // The failed attempt switched to the node's other address.
-            Probe::Refused if has_other() => self.probe_one(to, limit).await,
+            Probe::PortClosed if has_other() => self.probe_one(to, limit).await,
             found => found,
         }
     }
@@ -245,8 +247,8 @@ impl<R: Runtime> Peers<R> {
             Err(PeerError::Unreachable {
                 reason: NetError::Refused,
                 ..
-            }) => Probe::Refused,
-            Err(_) => Probe::Silent,
+            }) => Probe::PortClosed,
+            Err(_) => Probe::Unknown,
         }
     }
 
@@ -261,17 +263,17 @@ impl<R: Runtime> Peers<R> {
             && let Some(node) = self.lock().get_mut(&to)
             && node.address == address
         {
-            node.turn();
+            node.switch_address();
         }
         Ok((address, dialed?))
     }
 
-    fn ask(&self, to: BrokerId, call: Call) -> Result<Waiting, PeerError> {
+    fn send_call(&self, to: BrokerId, call: Call) -> Result<PendingCall, PeerError> {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         let message = Message::new(&Frame::Call { id, call })?;
-        match self.wire(to)?.ask(message.clone()) {
+        match self.wire(to)?.send_call(message.clone()) {
             // The connection closed after the lookup, and nothing of this call was sent.
-            Err(PeerError::Broken { .. }) => self.wire(to)?.ask(message),
+            Err(PeerError::Broken { .. }) => self.wire(to)?.send_call(message),
             asked => asked,
         }
     }
@@ -287,21 +289,21 @@ impl<R: Runtime> Peers<R> {
             },
             None => None,
         };
-        if let Some(PeerError::Unreachable { address, .. } | PeerError::Refused { address, .. }) =
+        if let Some(PeerError::Unreachable { address, .. } | PeerError::Rejected { address, .. }) =
             ended
             && address == node.address
         {
-            node.turn();
+            node.switch_address();
         }
         let wire = Arc::new(Wire::new(node.address.clone(), true));
         node.wire = Some(Arc::clone(&wire));
         node.links += 1;
         // Fails only if the core that runs the connections has stopped, and the process with it.
-        let _ = self.wanted.unbounded_send(Wanted {
+        let _ = self.connect_requests.unbounded_send(ConnectRequest {
             node: to,
             address: node.address.clone(),
             wire: Arc::clone(&wire),
-            pause: Arc::clone(&node.pause),
+            backoff: Arc::clone(&node.backoff),
         });
         Ok(wire)
     }
@@ -311,7 +313,7 @@ impl<R: Runtime> Drop for Peers<R> {
     fn drop(&mut self) {
         let nodes = std::mem::take(&mut *self.lock());
         for wire in nodes.into_values().filter_map(|node| node.wire) {
-            wire.end(wire.broken(Ended::Dropped));
+            wire.end(wire.broken(CloseReason::Dropped));
         }
     }
 }

@@ -7,10 +7,10 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use highwater_protocol_peer::Frame;
-use highwater_runtime::task::{Either, first};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 
-use super::Ended;
+use super::CloseReason;
 use super::input::Input;
 use super::keepalive::TICK;
 use super::wire::Wire;
@@ -24,18 +24,18 @@ pub(super) async fn run<I: Reader, O: Writer>(
     wire: &Wire,
     mut input: Input<I>,
     mut output: O,
-    take: impl FnMut(Frame, usize) -> Result<(), Ended>,
+    take: impl FnMut(Frame, usize) -> Result<(), CloseReason>,
 ) {
-    let gone = poll_fn(|cx| wire.poll_gone(cx));
+    let gone = poll_fn(|cx| wire.poll_closed(cx));
     let work = either(read(wire, &mut input, take), write(wire, &mut output));
-    if let Either::Second(reason) = first(gone, work).await {
+    if let Either::Second(reason) = select_biased(gone, work).await {
         wire.end(wire.broken(reason));
     }
 }
 
 /// Runs the keepalive check of `wire` every [`TICK`] until it closes. This is a separate task,
 /// because the connection's task wakes often and would reset the timer each time.
-pub(super) fn watch<R: Runtime>(runtime: &R, wire: Arc<Wire>) {
+pub(super) fn spawn_keepalive<R: Runtime>(runtime: &R, wire: Arc<Wire>) {
     let clock = runtime.clone();
     runtime.spawn("peer pulse", async move {
         loop {
@@ -50,10 +50,10 @@ pub(super) fn watch<R: Runtime>(runtime: &R, wire: Arc<Wire>) {
 async fn read(
     wire: &Wire,
     input: &mut Input<impl Reader>,
-    mut take: impl FnMut(Frame, usize) -> Result<(), Ended>,
-) -> Ended {
+    mut take: impl FnMut(Frame, usize) -> Result<(), CloseReason>,
+) -> CloseReason {
     loop {
-        let frame = match input.frame(|| wire.heard()).await {
+        let frame = match input.frame(|| wire.record_read()).await {
             Ok(frame) => frame,
             Err(ended) => return ended,
         };
@@ -61,7 +61,7 @@ async fn read(
         let taken = match Frame::decode(frame) {
             Ok(Frame::Ping) => Ok(()),
             Ok(frame) => take(frame, len),
-            Err(bad) => Err(Ended::Damaged(bad)),
+            Err(bad) => Err(CloseReason::Malformed(bad)),
         };
         if let Err(ended) = taken {
             return ended;
@@ -69,11 +69,11 @@ async fn read(
     }
 }
 
-async fn write(wire: &Wire, output: &mut impl Writer) -> Ended {
+async fn write(wire: &Wire, output: &mut impl Writer) -> CloseReason {
     loop {
         let parts = wire.next().await;
         if write_steps(wire, output, parts).await.is_err() {
-            return Ended::Closed;
+            return CloseReason::Closed;
         }
     }
 }
@@ -89,7 +89,7 @@ async fn write_steps(
         while part.len() >= room {
             step.push(part.split_to(room));
             output.write_all(&mut step).await?;
-            wire.wrote();
+            wire.record_write();
             room = STEP_BYTES;
         }
         if !part.is_empty() {
@@ -101,7 +101,7 @@ async fn write_steps(
         return Ok(());
     }
     output.write_all(&mut step).await?;
-    wire.wrote();
+    wire.record_write();
     Ok(())
 }
 

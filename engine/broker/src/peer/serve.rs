@@ -12,23 +12,23 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use highwater_protocol_peer::{
-    Call, Frame, Hello, Notice, PEER_FRAME_BYTES_MAX, PeerRefusal, Reply,
+    Call, Frame, Hello, Notice, PEER_FRAME_BYTES_MAX, PeerRejection, Reply,
 };
-use highwater_runtime::task::{Either, first, oneshot, within};
+use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
 use highwater_runtime::{Listener, NetError, Reader, Runtime, Writer};
 use highwater_types::BrokerId;
 
 use super::handshake::{self, Failed};
 use super::input::Input;
-use super::run::{run, watch};
+use super::run::{run, spawn_keepalive};
 use super::wire::{CALLS_MAX, Message, Wire};
-use super::{Ended, Identity, Refusal};
+use super::{CloseReason, HandshakeError, Identity};
 
 /// Timeout for the handshake of a new connection.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum number of concurrent handshakes. Beyond it, the oldest connections are closed.
-const STRANGERS_MAX: usize = 256;
+const HANDSHAKES_MAX: usize = 256;
 
 /// Limit on the bytes of one connection's in-flight calls; further calls are rejected.
 const CALLS_BYTES_MAX: usize = 4 * PEER_FRAME_BYTES_MAX;
@@ -55,7 +55,7 @@ pub(crate) trait Service: 'static {
 
     /// Called once when a connection closes, even if it carried nothing. None of its calls or
     /// notices starts afterwards.
-    fn gone(self: &Arc<Self>, from: &Caller);
+    fn disconnected(self: &Arc<Self>, from: &Caller);
 }
 
 /// Identifies an inbound connection and the node that opened it.
@@ -77,12 +77,12 @@ pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
     mut listener: L,
     service: Arc<S>,
 ) {
-    let door = Rc::new(Door {
+    let door = Rc::new(Acceptor {
         runtime: runtime.clone(),
         me,
         service,
-        told: Cell::new(None),
-        strangers: RefCell::default(),
+        logged_at: Cell::new(None),
+        handshakes: RefCell::default(),
     });
     let mut number = 0;
     loop {
@@ -92,10 +92,11 @@ pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
                 let sent_away = door.queue(number);
                 let door = Rc::clone(&door);
                 runtime.spawn("peer connection", async move {
-                    let let_in = first(door.let_in(reader, writer, from), sent_away).await;
-                    door.strangers.borrow_mut().remove(&number);
+                    let let_in =
+                        select_biased(door.authenticate(reader, writer, from), sent_away).await;
+                    door.handshakes.borrow_mut().remove(&number);
                     if let Either::First(Some((hello, input, output))) = let_in {
-                        door.answer(hello, from, input, output).await;
+                        door.serve_connection(hello, from, input, output).await;
                     }
                 });
             }
@@ -105,35 +106,35 @@ pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
     }
 }
 
-struct Door<R: Runtime, S: Service> {
+struct Acceptor<R: Runtime, S: Service> {
     runtime: R,
     me: Identity,
     service: Arc<S>,
     /// When a rejected connection was last logged.
-    told: Cell<Option<Duration>>,
+    logged_at: Cell<Option<Duration>>,
     /// Connections that are in the handshake, in arrival order.
-    strangers: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
+    handshakes: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
 }
 
-impl<R: Runtime, S: Service> Door<R, S> {
+impl<R: Runtime, S: Service> Acceptor<R, S> {
     /// Registers a pending handshake, and closes the oldest if there are too many: a real node
     /// finishes within milliseconds. The receiver resolves when this connection must close.
     fn queue(&self, number: u64) -> oneshot::Receiver<()> {
         let (stays, sent_away) = oneshot::channel();
-        let mut strangers = self.strangers.borrow_mut();
+        let mut strangers = self.handshakes.borrow_mut();
         strangers.insert(number, stays);
-        if strangers.len() > STRANGERS_MAX {
+        if strangers.len() > HANDSHAKES_MAX {
             strangers.pop_first();
             drop(strangers);
-            self.log_now_and_then(format_args!(
-                "more than {STRANGERS_MAX} connections to the peer port have not completed the \
+            self.log_rate_limited(format_args!(
+                "more than {HANDSHAKES_MAX} connections to the peer port have not completed the \
                  handshake: closing the oldest"
             ));
         }
         sent_away
     }
 
-    async fn let_in<I: Reader, O: Writer>(
+    async fn authenticate<I: Reader, O: Writer>(
         &self,
         reader: I,
         mut output: O,
@@ -141,31 +142,35 @@ impl<R: Runtime, S: Service> Door<R, S> {
     ) -> Option<(Hello, Input<I>, O)> {
         let mut input = Input::new(reader);
         let accepted = handshake::accept(&self.runtime, &self.me, from, &mut input, &mut output);
-        match within(&self.runtime, HANDSHAKE_LIMIT, accepted).await? {
+        match timeout(&self.runtime, HANDSHAKE_LIMIT, accepted).await? {
             Ok(hello) => Some((hello, input, output)),
-            Err(Failed::Refused(reason)) => {
-                self.log_refused(from, reason);
+            Err(Failed::Rejected(reason)) => {
+                self.log_rejected(from, reason);
                 None
             }
             Err(Failed::Net(_)) => None,
         }
     }
 
-    fn log_refused(&self, from: SocketAddr, reason: Refusal) {
-        self.log_now_and_then(format_args!(
+    fn log_rejected(&self, from: SocketAddr, reason: HandshakeError) {
+        self.log_rate_limited(format_args!(
             "rejected a connection from {from} to the peer port: {reason}"
         ));
     }
 
-    fn log_now_and_then(&self, line: std::fmt::Arguments<'_>) {
+    fn log_rate_limited(&self, line: std::fmt::Arguments<'_>) {
         let now = self.runtime.mono();
-        if self.told.get().is_none_or(|told| now >= told + LOG_PAUSE) {
-            self.told.set(Some(now));
+        if self
+            .logged_at
+            .get()
+            .is_none_or(|told| now >= told + LOG_PAUSE)
+        {
+            self.logged_at.set(Some(now));
             self.runtime.log(line);
         }
     }
 
-    async fn answer<I: Reader, O: Writer>(
+    async fn serve_connection<I: Reader, O: Writer>(
         &self,
         hello: Hello,
         from: SocketAddr,
@@ -178,15 +183,15 @@ impl<R: Runtime, S: Service> Door<R, S> {
             connection: self.runtime.draw("peer connection"),
         };
         let wire = Arc::new(Wire::new(from.to_string(), false));
-        watch(&self.runtime, Arc::clone(&wire));
+        spawn_keepalive(&self.runtime, Arc::clone(&wire));
         let load = Rc::new(Cell::new(Load::default()));
         run(&wire, input, output, |frame, len| {
             // This node may have joined a cluster since the handshake.
             if hello.is_of_other_cluster(self.me.cluster.load(Ordering::Relaxed)) {
-                return Err(Ended::Dropped);
+                return Err(CloseReason::Dropped);
             }
             match frame {
-                Frame::Call { id, call } => match Open::new(&load, len) {
+                Frame::Call { id, call } => match CallPermit::new(&load, len) {
                     Some(open) => {
                         let reply = self.service.call(&caller, call);
                         let wire = Arc::clone(&wire);
@@ -198,12 +203,12 @@ impl<R: Runtime, S: Service> Door<R, S> {
                     None => send_reply(&wire, id, too_many()),
                 },
                 Frame::Notice(notice) => self.service.notice(&caller, notice),
-                Frame::Ping | Frame::Reply { .. } => return Err(Ended::WrongPart),
+                Frame::Ping | Frame::Reply { .. } => return Err(CloseReason::UnexpectedFrame),
             }
             Ok(())
         })
         .await;
-        self.service.gone(&caller);
+        self.service.disconnected(&caller);
     }
 }
 
@@ -219,16 +224,16 @@ fn start<R: Runtime>(runtime: &R, task: impl Future<Output = ()> + 'static) {
 
 fn too_many() -> Reply {
     let why = "too many requests from this node are in flight".to_owned();
-    Reply::Refused(PeerRefusal::Unavailable(why))
+    Reply::Rejected(PeerRejection::Unavailable(why))
 }
 
 fn send_reply(wire: &Wire, id: u64, reply: Reply) {
     let message = Message::new(&Frame::Reply { id, reply }).unwrap_or_else(|error| {
-        let reply = Reply::Refused(PeerRefusal::Impossible(error.to_string()));
+        let reply = Reply::Rejected(PeerRejection::Impossible(error.to_string()));
         Message::new(&Frame::Reply { id, reply }).expect("a rejection fits into a frame")
     });
-    if !wire.tell(message, REPLIES_BYTES_MAX) {
-        wire.end(wire.broken(Ended::Stuck));
+    if !wire.send(message, REPLIES_BYTES_MAX) {
+        wire.end(wire.broken(CloseReason::WriteTimeout));
     }
 }
 
@@ -240,12 +245,12 @@ struct Load {
 }
 
 /// One call's share of the [`Load`], released on drop.
-struct Open {
+struct CallPermit {
     load: Rc<Cell<Load>>,
     bytes: usize,
 }
 
-impl Open {
+impl CallPermit {
     /// Returns `None` if the connection is at its limit.
     fn new(load: &Rc<Cell<Load>>, bytes: usize) -> Option<Self> {
         let Load { calls, bytes: held } = load.get();
@@ -261,7 +266,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for CallPermit {
     fn drop(&mut self) {
         let Load { calls, bytes } = self.load.get();
         self.load.set(Load {

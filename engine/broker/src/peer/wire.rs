@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_protocol_peer::{Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, Reply};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{oneshot, within};
+use highwater_runtime::task::{oneshot, timeout};
 
-use super::keepalive::{Beat, Pulse};
-use super::{Ended, PeerError};
+use super::keepalive::{Keepalive, TickOutcome};
+use super::{CloseReason, PeerError};
 
 /// Send queue limit in bytes for notices; a notice that would exceed it is dropped.
 pub(super) const NOTICES_BYTES_MAX: usize = 16 << 20;
@@ -26,7 +26,7 @@ pub(super) const CALLS_MAX: usize = 4096;
 /// Approximate bytes handed to the socket at once: many small frames, or one large one.
 const WRITE_BYTES: usize = 256 << 10;
 
-type Answer = Result<Reply, PeerError>;
+type CallResult = Result<Reply, PeerError>;
 
 /// An encoded frame.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl Message {
 pub(super) struct Wire {
     address: String,
     /// Whether the connection closes after a minute of inactivity. The next caller opens a new one.
-    ends_unused: bool,
+    closes_when_idle: bool,
     state: Mutex<State>,
 }
 
@@ -62,8 +62,8 @@ pub(super) struct Wire {
 struct State {
     queue: VecDeque<Message>,
     queue_bytes: usize,
-    open: BTreeMap<u64, oneshot::Sender<Answer>>,
-    pulse: Pulse,
+    open: BTreeMap<u64, oneshot::Sender<CallResult>>,
+    keepalive: Keepalive,
     /// The number of socket reads so far.
     reads: u64,
     /// Why the connection closed. All in-flight and later calls fail with this error.
@@ -97,17 +97,17 @@ impl Wire {
     pub(super) fn new(address: String, ends_unused: bool) -> Self {
         Self {
             address,
-            ends_unused,
+            closes_when_idle: ends_unused,
             state: Mutex::default(),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic holds this lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// The error that callers get when the connection closes for `reason`.
-    pub(super) fn broken(&self, reason: Ended) -> PeerError {
+    pub(super) fn broken(&self, reason: CloseReason) -> PeerError {
         let address = self.address.clone();
         PeerError::Broken { address, reason }
     }
@@ -116,7 +116,7 @@ impl Wire {
     ///
     /// # Errors
     /// [`PeerError::Busy`], or the error that closed the connection. Nothing was sent.
-    pub(super) fn ask(self: &Arc<Self>, message: Message) -> Result<Waiting, PeerError> {
+    pub(super) fn send_call(self: &Arc<Self>, message: Message) -> Result<PendingCall, PeerError> {
         let id = message.id.expect("a call has an id");
         let mut state = self.lock();
         if let Some(ended) = &state.ended {
@@ -128,26 +128,30 @@ impl Wire {
         }
         let (sender, answer) = oneshot::channel();
         state.open.insert(id, sender);
-        state.pulse.used = true;
+        state.keepalive.used = true;
         state.push(message);
         let wire = Arc::clone(self);
-        Ok(Waiting { wire, id, answer })
+        Ok(PendingCall {
+            wire,
+            id,
+            response: answer,
+        })
     }
 
     /// Queues a message that expects no response. Returns false if the connection has closed or the
     /// queue would exceed `bytes_max`.
-    pub(super) fn tell(&self, message: Message, bytes_max: usize) -> bool {
+    pub(super) fn send(&self, message: Message, bytes_max: usize) -> bool {
         let mut state = self.lock();
         let takes = state.ended.is_none() && state.has_room(&message, bytes_max);
         if takes {
-            state.pulse.used = true;
+            state.keepalive.used = true;
             state.push(message);
         }
         takes
     }
 
     /// Delivers a reply to its caller, which may have timed out.
-    pub(super) fn answer(&self, id: u64, reply: Reply) {
+    pub(super) fn complete_call(&self, id: u64, reply: Reply) {
         let sender = self.lock().open.remove(&id);
         if let Some(sender) = sender {
             let _ = sender.send(Ok(reply));
@@ -155,7 +159,7 @@ impl Wire {
     }
 
     /// Cancels a call. Returns false if it had not been sent yet, and so never will be.
-    fn forget(&self, id: u64) -> bool {
+    fn cancel_call(&self, id: u64) -> bool {
         let mut state = self.lock();
         if state.open.remove(&id).is_none() {
             return true;
@@ -200,7 +204,7 @@ impl Wire {
     }
 
     /// Resolves once the connection has closed.
-    pub(super) async fn gone(&self) {
+    pub(super) async fn closed(&self) {
         let (sender, receiver) = oneshot::channel();
         {
             let mut state = self.lock();
@@ -213,8 +217,8 @@ impl Wire {
         let _ = receiver.await;
     }
 
-    /// Like [`Wire::gone`], for the connection's task.
-    pub(super) fn poll_gone(&self, cx: &Context<'_>) -> Poll<()> {
+    /// Like [`Wire::closed`], for the connection's task.
+    pub(super) fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.lock();
         if state.ended.is_some() {
             return Poll::Ready(());
@@ -227,7 +231,7 @@ impl Wire {
     pub(super) async fn next(&self) -> Vec<Bytes> {
         poll_fn(|cx| {
             let mut state = self.lock();
-            state.pulse.is_writing = !state.queue.is_empty();
+            state.keepalive.is_writing = !state.queue.is_empty();
             if state.queue.is_empty() {
                 state.task = Some(cx.waker().clone());
                 return Poll::Pending;
@@ -246,15 +250,15 @@ impl Wire {
     }
 
     /// Records that bytes were received.
-    pub(super) fn heard(&self) {
+    pub(super) fn record_read(&self) {
         let mut state = self.lock();
-        state.pulse.heard = true;
+        state.keepalive.received = true;
         state.reads += 1;
     }
 
     /// Records that bytes were sent.
-    pub(super) fn wrote(&self) {
-        self.lock().pulse.wrote = true;
+    pub(super) fn record_write(&self) {
+        self.lock().keepalive.wrote = true;
     }
 
     /// Runs the keepalive check: sends a ping if nothing else was sent, and closes a dead
@@ -264,16 +268,16 @@ impl Wire {
         if state.ended.is_some() {
             return false;
         }
-        state.pulse.used |= !state.open.is_empty();
-        let reason = match state.pulse.tick() {
-            Beat::Unused if self.ends_unused => Ended::Unused,
-            Beat::Silent => Ended::Silent,
-            Beat::Stuck => Ended::Stuck,
-            Beat::Ping | Beat::Unused => {
+        state.keepalive.used |= !state.open.is_empty();
+        let reason = match state.keepalive.tick() {
+            TickOutcome::Idle if self.closes_when_idle => CloseReason::Idle,
+            TickOutcome::ReadTimeout => CloseReason::ReadTimeout,
+            TickOutcome::WriteTimeout => CloseReason::WriteTimeout,
+            TickOutcome::Ping | TickOutcome::Idle => {
                 state.push(Message::new(&Frame::Ping).expect("a ping is small"));
                 return true;
             }
-            Beat::Fine => return true,
+            TickOutcome::Healthy => return true,
         };
         Self::end_locked(state, self.broken(reason));
         false
@@ -281,61 +285,61 @@ impl Wire {
 }
 
 /// An in-flight call. Dropping it cancels the call.
-pub(super) struct Waiting {
+pub(super) struct PendingCall {
     wire: Arc<Wire>,
     id: u64,
-    answer: oneshot::Receiver<Answer>,
+    response: oneshot::Receiver<CallResult>,
 }
 
 /// Pings arrive while a caller waits. More reads than this within one timeout mean that a response
 /// is arriving.
 const PINGS_MAX: u64 = 5;
 
-impl Waiting {
+impl PendingCall {
     /// Waits at most `limit` for the response.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(super) async fn answer<R: Runtime>(mut self, runtime: &R, limit: Duration) -> Answer {
-        match within(runtime, limit, &mut self.answer).await {
+    pub(super) async fn response<R: Runtime>(mut self, runtime: &R, limit: Duration) -> CallResult {
+        match timeout(runtime, limit, &mut self.response).await {
             Some(answer) => answer.expect("a call completes or fails with its connection"),
             None => Err(PeerError::TimedOut {
                 address: self.wire.address.clone(),
                 limit,
-                sent: self.wire.forget(self.id),
+                sent: self.wire.cancel_call(self.id),
             }),
         }
     }
 }
 
-impl Waiting {
-    /// Like [`Waiting::answer`], but waits up to `limit_max` while a large response is arriving
+impl PendingCall {
+    /// Like [`PendingCall::response`], but waits up to `limit_max` while a large response is arriving
     /// over a slow link.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(super) async fn long_answer<R: Runtime>(
+    pub(super) async fn bulk_response<R: Runtime>(
         mut self,
         runtime: &R,
         limit: Duration,
         limit_max: Duration,
-    ) -> Answer {
+    ) -> CallResult {
         let until = runtime.mono() + limit_max.saturating_sub(limit);
         loop {
             let reads = self.wire.lock().reads;
-            if let Some(answer) = within(runtime, limit, &mut self.answer).await {
+            if let Some(answer) = timeout(runtime, limit, &mut self.response).await {
                 return answer.expect("a call completes or fails with its connection");
             }
             let comes = self.wire.lock().reads > reads + PINGS_MAX;
             if !comes || runtime.mono() > until {
-                return self.answer(runtime, Duration::ZERO).await;
+                return self.response(runtime, Duration::ZERO).await;
             }
         }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingCall {
     fn drop(&mut self) {
-        self.wire.forget(self.id);
+        self.wire.cancel_call(self.id);
     }
 }

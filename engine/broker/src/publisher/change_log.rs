@@ -13,7 +13,7 @@ impl<R: Runtime> Broker<R> {
     /// Logs what `record` changes. Called before the change takes effect, while the catalog still
     /// has the name of a deleted topic.
     pub(crate) fn log_change(&self, record: &MetadataRecord) {
-        if !self.cluster.is_alone() && !self.metadata.is_controller() {
+        if !self.cluster.is_single_node() && !self.metadata.is_controller() {
             return;
         }
         match record {

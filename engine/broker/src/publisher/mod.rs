@@ -16,7 +16,7 @@ impl<R: Runtime> Broker<R> {
     /// have taken effect.
     ///
     /// The work runs in its own task, so a client disconnect cannot leave a topic half created.
-    pub async fn act_on_changes(self: &Arc<Self>) {
+    pub async fn publish_metadata(self: &Arc<Self>) {
         let (done, acted) = oneshot::channel();
         let broker = Arc::clone(self);
         self.runtime.spawn("metadata-changes", async move {
@@ -31,7 +31,7 @@ impl<R: Runtime> Broker<R> {
             drop(changes);
             // Wakes the heartbeat task, which reports the progress. The controller responds to
             // admin requests only after all live brokers have applied the change.
-            broker.metadata.tell_acted();
+            broker.metadata.notify_published();
             // The caller may have been cancelled; the changes have taken effect regardless.
             let _ = done.send(());
         });

@@ -13,7 +13,7 @@ use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 
 use crate::Broker;
-use crate::catalog::{Catalog, Place, TopicEntry};
+use crate::catalog::{Catalog, HostedPartition, TopicEntry};
 
 /// Approximate limit on the number of remembered names of deleted topics.
 const DELETED_MAX: usize = 10_000;
@@ -44,7 +44,7 @@ impl<R: Runtime> Broker<R> {
                         && broker.id != self.metadata.broker()
                         && !broker.address.is_empty()
                     {
-                        peers.know(broker.id, &broker.address);
+                        peers.set_address(broker.id, &broker.address);
                     }
                     self.broker_changed(broker.id);
                     brokers_came = true;
@@ -61,7 +61,7 @@ impl<R: Runtime> Broker<R> {
                 | MetadataRecord::SegmentsSealed { .. } => {}
             }
         }
-        if commits.iter().any(|commit| commit.everything) {
+        if commits.iter().any(|commit| commit.is_snapshot) {
             // This node was behind and installed a snapshot: anything may have changed.
             let state = self.metadata.state();
             changed.extend(state.topics().map(|topic| topic.id));
@@ -69,24 +69,27 @@ impl<R: Runtime> Broker<R> {
             state
                 .brokers()
                 .for_each(|broker| self.broker_changed(broker.id));
-            self.know_members();
+            self.learn_member_addresses();
             (settings_changed, brokers_came) = (true, true);
         }
         if settings_changed {
             self.broker_configured();
         }
-        let (live, gone) = self.live_and_gone(changed.clone());
+        let (live, gone) = self.split_live_and_deleted(changed.clone());
         self.delete_topics(gone).await;
-        self.bring_in_line(live).await;
-        self.copy_from_leaders();
-        self.count_again(|topic| brokers_came || changed.contains(&topic));
+        self.reconcile_topics(live).await;
+        self.start_fetchers();
+        self.reapply_positions(|topic| brokers_came || changed.contains(&topic));
         self.frontends
             .notify(|frontend| frontend.leadership_changed());
     }
 
     /// Splits `changed` into topics that exist in the metadata and topics to delete: deleted ones,
     /// and older topics whose name has been reused.
-    fn live_and_gone(&self, changed: BTreeSet<TopicId>) -> (Vec<Arc<Topic>>, BTreeSet<TopicId>) {
+    fn split_live_and_deleted(
+        &self,
+        changed: BTreeSet<TopicId>,
+    ) -> (Vec<Arc<Topic>>, BTreeSet<TopicId>) {
         let (state, catalog) = (self.metadata.state(), self.catalog());
         let (mut live, mut gone) = (Vec::new(), BTreeSet::new());
         for id in changed {
@@ -102,7 +105,7 @@ impl<R: Runtime> Broker<R> {
         (live, gone)
     }
 
-    async fn bring_in_line(&self, topics: Vec<Arc<Topic>>) {
+    async fn reconcile_topics(&self, topics: Vec<Arc<Topic>>) {
         let (mut changed, mut made, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for topic in topics {
             let settings = self.metadata.topic_settings(&topic);
@@ -122,33 +125,35 @@ impl<R: Runtime> Broker<R> {
             let before = entry.partitions.len();
             entry
                 .partitions
-                .resize(topic.partitions.len(), Place::Elsewhere);
+                .resize(topic.partitions.len(), HostedPartition::None);
             let mut differs = before != entry.partitions.len();
             for (index, state) in topic.partitions.iter().enumerate() {
                 let wanted = state.replicas.contains(&self.metadata.broker());
                 match (&entry.partitions[index], wanted) {
-                    (Place::Here(partition), true) => partition.assume(state),
-                    (Place::Elsewhere, true) => {
-                        let place = self.make_partition(&entry, index, state).await;
-                        made.extend(place.here().cloned());
+                    (HostedPartition::Online(partition), true) => {
+                        partition.apply_partition_state(state)
+                    }
+                    (HostedPartition::None, true) => {
+                        let place = self.create_partition(&entry, index, state).await;
+                        made.extend(place.online().cloned());
                         entry.partitions[index] = place;
                         differs = true;
                     }
-                    (Place::Here(partition), false) => {
+                    (HostedPartition::Online(partition), false) => {
                         partition.delete();
-                        partition.ended().await;
+                        partition.await_deleted().await;
                         moved.push((partition_name(&topic.name, index), topic.id));
-                        entry.partitions[index] = Place::Elsewhere;
+                        entry.partitions[index] = HostedPartition::None;
                         differs = true;
                     }
-                    (Place::Missing, false) => {
+                    (HostedPartition::Offline, false) => {
                         // Otherwise the unreadable directory would still exist if the partition
                         // were reassigned back.
                         moved.push((partition_name(&topic.name, index), topic.id));
-                        entry.partitions[index] = Place::Elsewhere;
+                        entry.partitions[index] = HostedPartition::None;
                         differs = true;
                     }
-                    (Place::Missing, true) | (Place::Elsewhere, false) => {}
+                    (HostedPartition::Offline, true) | (HostedPartition::None, false) => {}
                 }
             }
             if differs {
@@ -163,21 +168,21 @@ impl<R: Runtime> Broker<R> {
         if !changed.is_empty() {
             self.change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
         }
-        self.delete_folders(&moved).await;
+        self.delete_partition_dirs(&moved).await;
     }
 
     /// Creates this broker's replica of a partition. It is not durable yet.
-    async fn make_partition(
+    async fn create_partition(
         &self,
         entry: &TopicEntry<R>,
         index: usize,
         state: &PartitionState,
-    ) -> Place<R> {
+    ) -> HostedPartition<R> {
         let config = self.partition_config(&entry.settings);
         let name = partition_name(&entry.name, index);
         match self.create_log(&name, entry.id, config.log.clone()).await {
             Ok((mut log, recovery)) => {
-                let deleted = self.deleted.lock().expect("no panic holds this lock");
+                let deleted = self.deleted.lock().expect("the lock is not poisoned");
                 if deleted.contains(&entry.name) {
                     let next = self.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
@@ -185,14 +190,14 @@ impl<R: Runtime> Broker<R> {
                 drop(deleted);
                 let (runtime, kv, me) = (&self.runtime, self.kv.as_ref(), self.metadata.broker());
                 let partition = Partition::new(me, runtime, kv, log, config);
-                partition.lacks(&recovery);
-                partition.assume(state);
-                Place::Here(partition)
+                partition.record_loss(&recovery);
+                partition.apply_partition_state(state);
+                HostedPartition::Online(partition)
             }
             Err(error) => {
                 self.runtime
                     .log(format_args!("cannot create partition {name}: {error}"));
-                Place::Missing
+                HostedPartition::Offline
             }
         }
     }
@@ -201,7 +206,7 @@ impl<R: Runtime> Broker<R> {
     /// removed, partitions drop the follower positions that it reported.
     fn broker_changed(&self, id: BrokerId) {
         let state = self.metadata.state();
-        if state.broker(id).is_none_or(|broker| broker.fenced) && !self.cluster.is_alone() {
+        if state.broker(id).is_none_or(|broker| broker.fenced) && !self.cluster.is_single_node() {
             let catalog = self.catalog();
             catalog
                 .partitions()
@@ -219,9 +224,9 @@ impl<R: Runtime> Broker<R> {
         if taken.is_empty() {
             return;
         }
-        let mut folders = Vec::new();
+        let mut dirs = Vec::new();
         {
-            let mut deleted = self.deleted.lock().expect("no panic holds this lock");
+            let mut deleted = self.deleted.lock().expect("the lock is not poisoned");
             if deleted.len() >= DELETED_MAX {
                 deleted.clear();
             }
@@ -230,30 +235,32 @@ impl<R: Runtime> Broker<R> {
         for entry in &taken {
             self.frontends
                 .notify(|frontend| frontend.topic_deleted(entry.id));
-            entry.here().for_each(|partition| partition.delete());
+            entry
+                .online_partitions()
+                .for_each(|partition| partition.delete());
         }
-        for partition in taken.iter().flat_map(|entry| entry.here()) {
-            partition.ended().await;
+        for partition in taken.iter().flat_map(|entry| entry.online_partitions()) {
+            partition.await_deleted().await;
         }
         for entry in &taken {
             let places = entry.partitions.iter().enumerate();
-            let here = places.filter(|(_, place)| !matches!(place, Place::Elsewhere));
-            folders.extend(here.map(|(index, _)| (partition_name(&entry.name, index), entry.id)));
+            let here = places.filter(|(_, place)| !matches!(place, HostedPartition::None));
+            dirs.extend(here.map(|(index, _)| (partition_name(&entry.name, index), entry.id)));
         }
-        self.delete_folders(&folders).await;
+        self.delete_partition_dirs(&dirs).await;
     }
 
-    async fn delete_folders(&self, folders: &[(TopicPartition, TopicId)]) {
-        if folders.is_empty() {
+    async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
+        if dirs.is_empty() {
             return;
         }
-        for (name, topic) in folders {
+        for (name, topic) in dirs {
             if let Some(kv) = &self.kv {
                 // Leftover entries take space but are never used.
-                let _ = highwater_log::forget_partition(kv, *topic, name.partition);
+                let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
             }
         }
-        for (name, error) in self.data_dir.delete_partitions(folders).await {
+        for (name, error) in self.data_dir.delete_partitions(dirs).await {
             self.log_leftover(&name, &error);
         }
         if let Err(error) = self.data_dir.remove_deleted() {
@@ -277,7 +284,7 @@ impl<R: Runtime> Broker<R> {
     /// Applies changed broker settings, which are the defaults of every topic, too.
     pub(crate) fn broker_configured(&self) {
         let settings = self.metadata.broker_settings();
-        *self.settings.lock().expect("no panic holds this lock") = Arc::new(settings);
+        *self.settings.lock().expect("the lock is not poisoned") = Arc::new(settings);
         let state = self.metadata.state();
         let catalog = self.catalog();
         let entries = catalog.topics().filter_map(|entry| {
@@ -294,7 +301,7 @@ impl<R: Runtime> Broker<R> {
             // Done for every topic: some broker settings act on partitions without being topic
             // settings.
             let config = self.partition_config(&settings);
-            for partition in entry.here() {
+            for partition in entry.online_partitions() {
                 partition.reconfigure(config.clone());
             }
             if entry.settings != settings {
@@ -325,14 +332,14 @@ impl<R: Runtime> Broker<R> {
             min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),
             lag_max: Duration::from_millis(self.settings().replica_lag_ms_max),
             tails: Arc::clone(&self.tails),
-            damage: Arc::clone(&self.cluster.damage),
-            no_room: Arc::clone(&self.no_room),
+            corruption: Arc::clone(&self.cluster.corruption),
+            disk_full: Arc::clone(&self.no_space_to_replicate),
             page_cache: Arc::clone(&self.page_cache),
         }
     }
 
     pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog<R>)) {
-        let mut catalog = self.catalog.lock().expect("no panic holds this lock");
+        let mut catalog = self.catalog.lock().expect("the lock is not poisoned");
         let mut changed = Catalog::clone(&catalog);
         change(&mut changed);
         *catalog = Arc::new(changed);

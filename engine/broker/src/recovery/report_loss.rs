@@ -11,46 +11,51 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::state::Loss;
-use highwater_protocol_peer::{Call, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::Broker;
-use crate::controller::refused;
+use crate::controller::commit_rejection;
 use crate::lifecycle::start::StartReport;
-use crate::membership::registration::{AskError, CALL_LIMIT, why};
+use crate::membership::registration::{CALL_LIMIT, ControllerCallError, rejection_reason};
 use crate::peer::Caller;
 
 /// A report is abandoned after this many unexpected responses.
-const ASKED_MAX: u32 = 100;
+const ATTEMPTS_MAX: u32 = 100;
 
 /// Delay before retrying a log that could not be read.
-const UNREAD_PAUSE: Duration = Duration::from_secs(1);
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Broker<R> {
     /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
     /// once the controller has committed the report, or the report was abandoned.
-    pub(crate) async fn tell_lost(self: &Arc<Self>, report: &StartReport) {
-        if self.cluster.is_alone() || self.runtime.buggify("bug.lost-head-unreported") {
+    pub(crate) async fn report_data_loss(self: &Arc<Self>, report: &StartReport) {
+        if self.cluster.is_single_node() || self.runtime.buggify("bug.lost-head-unreported") {
             // If the file cannot be removed, the next startup removes it.
-            let _ = self.data_dir.forget_doubts().await;
+            let _ = self.data_dir.clear_possible_losses().await;
             return;
         }
-        if report.unread.iter().any(|place| self.others_have(place)) {
+        if report
+            .unreadable
+            .iter()
+            .any(|place| self.has_other_eligible_replica(place))
+        {
             // The I/O error may have been transient.
-            self.runtime.sleep(UNREAD_PAUSE).await;
-            self.open_missing().await;
+            self.runtime.sleep(REOPEN_DELAY).await;
+            self.retry_offline_partitions().await;
         }
         let catalog = self.catalog();
-        let fronts = catalog.partitions().filter(|one| one.lacks_front());
+        let fronts = catalog.partitions().filter(|one| one.has_lost_head());
         let lost: BTreeSet<(TopicId, u32)> = fronts
             .map(|partition| partition.key())
-            .chain(self.data_dir.doubts())
+            .chain(self.data_dir.possible_losses())
             .collect();
         let lost: Vec<(TopicId, u32)> = lost.into_iter().collect();
         let count = lost.len();
-        if count > 0 && self.report_until_heard(&Call::Lost(lost)).await {
-            self.insist(|| self.data_dir.forget_doubts()).await;
+        if count > 0 && self.report_until_committed(&Call::Lost(lost)).await {
+            self.retry_disk_write(|| self.data_dir.clear_possible_losses())
+                .await;
             self.runtime.mark("replica.lost-head");
             self.runtime.log(format_args!(
                 "the disk lost, or may have lost, records of {count} partitions: this broker \
@@ -59,11 +64,13 @@ impl<R: Runtime> Broker<R> {
         }
         let catalog = self.catalog();
         let is_missing = |place: &&(TopicId, u32)| catalog.with_key(**place).is_none();
-        let unread = report.unread.iter().filter(is_missing);
-        let unread = unread.filter(|place| self.others_have(place)).copied();
+        let unread = report.unreadable.iter().filter(is_missing);
+        let unread = unread
+            .filter(|place| self.has_other_eligible_replica(place))
+            .copied();
         let unread: Vec<(TopicId, u32)> = unread.collect();
         let count = unread.len();
-        if count > 0 && self.report_until_heard(&Call::Unread(unread)).await {
+        if count > 0 && self.report_until_committed(&Call::Unreadable(unread)).await {
             self.runtime.mark("replica.unreadable");
             self.runtime.log(format_args!(
                 "cannot open {count} partitions (I/O error): other brokers lead them"
@@ -73,20 +80,24 @@ impl<R: Runtime> Broker<R> {
 
     /// Retries `call` until the controller has committed it, however long there is no controller.
     ///
-    /// Returns false if the broker is stopping, or after [`ASKED_MAX`] unexpected responses, such
+    /// Returns false if the broker is stopping, or after [`ATTEMPTS_MAX`] unexpected responses, such
     /// as those of an older controller.
-    pub(crate) async fn report_until_heard(self: &Arc<Self>, call: &Call) -> bool {
+    pub(crate) async fn report_until_committed(self: &Arc<Self>, call: &Call) -> bool {
         let (mut answer, mut failed) = (String::new(), 0);
-        while failed < ASKED_MAX {
-            answer = match self.ask_controller(call.clone(), CALL_LIMIT).await {
+        while failed < ATTEMPTS_MAX {
+            answer = match self.call_controller(call.clone(), CALL_LIMIT).await {
                 Ok(Reply::Registered { .. }) => return true,
                 // These never count as failures: this broker must not be unfenced as if its
                 // replicas had all committed records.
-                Ok(other @ Reply::Refused(PeerRefusal::Unavailable(_))) => why(&other),
-                Err(error @ (AskError::NoController | AskError::NoMajority)) => error.to_string(),
+                Ok(other @ Reply::Rejected(PeerRejection::Unavailable(_))) => {
+                    rejection_reason(&other)
+                }
+                Err(
+                    error @ (ControllerCallError::NoController | ControllerCallError::NoMajority),
+                ) => error.to_string(),
                 Ok(other) => {
                     failed += 1;
-                    why(&other)
+                    rejection_reason(&other)
                 }
                 Err(error) => {
                     failed += 1;
@@ -96,7 +107,7 @@ impl<R: Runtime> Broker<R> {
             if self.stopping.load(Ordering::Acquire) {
                 return false;
             }
-            self.ask_later().await;
+            self.back_off().await;
         }
         self.runtime.log(format_args!(
             "cannot report this broker's data loss to the controller: {answer}"
@@ -106,27 +117,31 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether another replica is in the ISR or ELR. If this replica is the only one, the partition
     /// stays offline until its disk works again.
-    fn others_have(&self, place: &(TopicId, u32)) -> bool {
+    fn has_other_eligible_replica(&self, place: &(TopicId, u32)) -> bool {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let known = state.partition_by_id(*place);
-        known.is_some_and(|known| known.complete().any(|one| one != me))
+        known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))
     }
 
-    /// Handles [`Call::Lost`] and [`Call::Unread`] on the controller: commits the loss that `from`
+    /// Handles [`Call::Lost`] and [`Call::Unreadable`] on the controller: commits the loss that `from`
     /// reports.
-    pub(crate) async fn take_lost(
+    pub(crate) async fn handle_data_loss(
         &self,
         from: &Caller,
         lost: Vec<(TopicId, u32)>,
         loss: Loss,
     ) -> Reply {
         if !self.is_registered(from) {
-            return Reply::Refused(PeerRefusal::StaleIncarnation);
+            return Reply::Rejected(PeerRejection::StaleIncarnation);
         }
         let lost: BTreeSet<(TopicId, u32)> = lost.into_iter().collect();
-        match self.metadata.lost_records(from.node, &lost, loss).await {
+        match self
+            .metadata
+            .record_lost_records(from.node, &lost, loss)
+            .await
+        {
             Ok(index) => Reply::Registered { index },
-            Err(error) => refused(error),
+            Err(error) => commit_rejection(error),
         }
     }
 }

@@ -23,46 +23,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{Damage, DamageReason, ReplaceError, Replaced};
+use highwater_log::{Corruption, CorruptionKind, ReplaceError, SyncedReplacement};
 use highwater_partition::{Partition, PartitionKey};
-use highwater_protocol_peer::{Call, PeerRefusal, Reply, SealedReport, SegmentFetch};
-use highwater_runtime::task::within;
+use highwater_protocol_peer::{Call, PeerRejection, Reply, SegmentFetch};
+use highwater_runtime::task::timeout;
 use highwater_runtime::{DiskError, Runtime};
-use highwater_types::{BrokerId, Offset, SealedSegment, SegmentNo};
+use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo};
 
 use crate::Broker;
 use crate::peer::{Link, PeerError};
-use crate::repair::rebuild::{Front, Source};
-use crate::repair::scrub::differs;
+use crate::repair::rebuild::{DeletedPrefix, Source};
+use crate::repair::scrub::checksum_mismatch;
 
 /// How often the task checks whether a failed repair is due for a retry.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Initial and maximum backoff before a failed repair is retried.
-const PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+const BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// Delay before a read that failed with an I/O error is retried.
 const READ_PAUSE: Duration = Duration::from_millis(200);
 
 /// Timeouts for connecting and for each response.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
-const PIECE_LIMIT: Duration = Duration::from_secs(10);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Approximate size in bytes of a response to [`Call::Records`].
 const RECORDS_BYTES: usize = 1 << 20;
 
 /// Retry state of a segment that could not be repaired.
-pub(crate) struct GivenUp {
-    again_at: Duration,
-    pause: Duration,
+pub(crate) struct RepairRetry {
+    retry_at: Duration,
+    backoff: Duration,
     /// The other ISR members at the last attempt. A new member is tried immediately: it may have
     /// the only intact copy, and not for long.
     sources: Vec<BrokerId>,
 }
 
 /// The segments that could not be repaired yet.
-pub(crate) type Unrepaired = BTreeMap<(PartitionKey, SegmentNo), GivenUp>;
+pub(crate) type Unrepaired = BTreeMap<(PartitionKey, SegmentNo), RepairRetry>;
 
 /// Why a segment could not be copied from one replica.
 #[derive(Debug, thiserror::Error)]
@@ -72,11 +72,11 @@ pub(crate) enum CopyError {
     #[error("the replica does not have the segment")]
     Absent,
     #[error("the replica rejected the request: {0}")]
-    Refused(String),
+    Rejected(String),
     #[error("the segment is not committed yet")]
     Uncommitted,
     #[error("the replica's copy is {0}")]
-    Damaged(#[from] Damage),
+    Corrupt(#[from] Corruption),
     #[error(transparent)]
     Replace(#[from] ReplaceError),
 }
@@ -84,16 +84,16 @@ pub(crate) enum CopyError {
 impl<R: Runtime> Broker<R> {
     /// Verifies suspected segments and repairs the corrupt ones, until the broker stops.
     pub(crate) async fn repair(self: Arc<Self>) {
-        let bell = Arc::clone(&self.cluster.damage);
+        let ready_set = Arc::clone(&self.cluster.corruption);
         while !self.is_stopping() {
-            within(&self.runtime, TICK, bell.rung()).await;
-            let mut suspects = self.due_again();
-            for key in bell.take() {
+            timeout(&self.runtime, TICK, ready_set.notified()).await;
+            let mut suspects = self.due_repairs();
+            for key in ready_set.take() {
                 let taken = self.catalog().with_key(key).map(|one| one.take_suspects());
                 for no in taken.unwrap_or_default() {
                     // A segment in backoff stays in backoff when a reader hits the corruption
                     // again.
-                    if !self.is_given_up(key, no) && !suspects.contains(&(key, no)) {
+                    if !self.is_awaiting_repair(key, no) && !suspects.contains(&(key, no)) {
                         suspects.push((key, no));
                     }
                 }
@@ -106,40 +106,40 @@ impl<R: Runtime> Broker<R> {
                     None => true,
                 };
                 if let Some(partition) = partition.filter(|_| is_good) {
-                    partition.is_whole(no);
+                    partition.segment_verified(no);
                 }
-                self.note_repaired((key, no), sources, is_good);
+                self.record_repair_outcome((key, no), sources, is_good);
             }
         }
     }
 
     /// Whether segment `no` is corrupt and waiting for a repair retry.
-    pub(crate) fn is_given_up(&self, key: PartitionKey, no: SegmentNo) -> bool {
+    pub(crate) fn is_awaiting_repair(&self, key: PartitionKey, no: SegmentNo) -> bool {
         let unrepaired = self.cluster.unrepaired.lock();
         unrepaired
-            .expect("no panic holds this lock")
+            .expect("the lock is not poisoned")
             .contains_key(&(key, no))
     }
 
     /// The partitions with corrupt segments that are waiting for a repair retry.
     pub(crate) fn unrepaired_partitions(&self) -> BTreeSet<PartitionKey> {
         let unrepaired = self.cluster.unrepaired.lock();
-        let unrepaired = unrepaired.expect("no panic holds this lock");
+        let unrepaired = unrepaired.expect("the lock is not poisoned");
         unrepaired.keys().map(|(key, _)| *key).collect()
     }
 
-    fn due_again(&self) -> Vec<(PartitionKey, SegmentNo)> {
+    fn due_repairs(&self) -> Vec<(PartitionKey, SegmentNo)> {
         let now = self.runtime.mono();
         let unrepaired = self.cluster.unrepaired.lock();
-        let unrepaired = unrepaired.expect("no panic holds this lock");
+        let unrepaired = unrepaired.expect("the lock is not poisoned");
         let due = unrepaired.iter().filter(|((key, _), one)| {
             let is_new = |source: &BrokerId| !one.sources.contains(source);
-            one.again_at <= now || self.other_replicas(*key).iter().any(is_new)
+            one.retry_at <= now || self.other_replicas(*key).iter().any(is_new)
         });
         due.map(|(segment, _)| *segment).collect()
     }
 
-    fn note_repaired(
+    fn record_repair_outcome(
         &self,
         (key, no): (PartitionKey, SegmentNo),
         sources: Vec<BrokerId>,
@@ -147,19 +147,19 @@ impl<R: Runtime> Broker<R> {
     ) {
         let now = self.runtime.mono();
         let unrepaired = self.cluster.unrepaired.lock();
-        let mut unrepaired = unrepaired.expect("no panic holds this lock");
+        let mut unrepaired = unrepaired.expect("the lock is not poisoned");
         if is_good {
             unrepaired.remove(&(key, no));
             return;
         }
-        let before = unrepaired.get(&(key, no)).map(|one| one.pause);
-        let pause = before.map_or(PAUSE, |before| (before * 2).min(PAUSE_MAX));
+        let before = unrepaired.get(&(key, no)).map(|one| one.backoff);
+        let pause = before.map_or(BACKOFF, |before| (before * 2).min(BACKOFF_MAX));
         let again_at = now + pause;
         unrepaired.insert(
             (key, no),
-            GivenUp {
-                again_at,
-                pause,
+            RepairRetry {
+                retry_at: again_at,
+                backoff: pause,
                 sources,
             },
         );
@@ -171,18 +171,18 @@ impl<R: Runtime> Broker<R> {
         partition: &Arc<Partition<R>>,
         no: SegmentNo,
     ) -> bool {
-        let mut found = self.examine(partition, no, Duration::ZERO).await;
+        let mut found = self.verify_segment(partition, no, Duration::ZERO).await;
         if let Some(Err(damage)) = &found
-            && matches!(damage.reason, DamageReason::Disk(_))
+            && matches!(damage.reason, CorruptionKind::Disk(_))
         {
             // The I/O error may be transient.
             self.runtime.sleep(READ_PAUSE).await;
-            found = self.examine(partition, no, Duration::ZERO).await;
+            found = self.verify_segment(partition, no, Duration::ZERO).await;
         }
-        let record = self.on_record(partition, no);
+        let record = self.recorded_segment(partition, no);
         let damage = match (found, record) {
             (None, _) | (Some(Ok(_)), None) => return true,
-            (Some(Ok(content)), Some(record)) => match differs(&content, &record) {
+            (Some(Ok(content)), Some(record)) => match checksum_mismatch(&content, &record) {
                 None => return true,
                 Some(_) if partition.is_leader() => {
                     // After an unclean election the leader's log is authoritative, so the checksum
@@ -192,12 +192,13 @@ impl<R: Runtime> Broker<R> {
                         crc: content.crc,
                         ..record
                     };
-                    self.tell(vec![report(partition, sealed)]).await;
+                    self.send_sealed_reports(vec![report(partition, sealed)])
+                        .await;
                     return true;
                 }
                 // The header was rebuilt, so the checksum cannot match the metadata (see
-                // [`Broker::copy_unrecorded`]). A follower does not report the new one.
-                Some(_) if has_no_birth(partition, no) => return true,
+                // [`Broker::rebuild_with_new_checksum`]). A follower does not report the new one.
+                Some(_) if lacks_creation_time(partition, no) => return true,
                 Some(damage) => damage,
             },
             (Some(Err(damage)), _) => damage,
@@ -206,8 +207,8 @@ impl<R: Runtime> Broker<R> {
         self.runtime.mark("segment.corrupt");
         let name = partition.name();
         let mut why = "no other replica is in sync".to_owned();
-        for front in [Front::Whole, Front::LeftOut] {
-            if front == Front::LeftOut && !is_front_deleted(partition, no) {
+        for front in [DeletedPrefix::Required, DeletedPrefix::Optional] {
+            if front == DeletedPrefix::Optional && !is_prefix_deleted(partition, no) {
                 break;
             }
             for replica in self.other_replicas(partition.key()) {
@@ -224,8 +225,11 @@ impl<R: Runtime> Broker<R> {
                 }
             }
         }
-        if let Some(start) = partition.outlived(damage.from)
-            && partition.trim(Some(start), PIECE_LIMIT).await.is_ok()
+        if let Some(start) = partition.followers_start_after(damage.from)
+            && partition
+                .delete_records(Some(start), CHUNK_TIMEOUT)
+                .await
+                .is_ok()
         {
             self.runtime.mark("segment.corrupt-deleted");
             self.runtime.log(format_args!(
@@ -235,14 +239,20 @@ impl<R: Runtime> Broker<R> {
             let range = partition.sealed_range(no);
             return range.is_none_or(|(_, end)| end <= start);
         }
-        self.unrepaired(partition, no, &damage, &why);
+        self.log_unrepaired(partition, no, &damage, &why);
         false
     }
 
-    fn unrepaired(&self, partition: &Partition<R>, no: SegmentNo, damage: &Damage, why: &str) {
+    fn log_unrepaired(
+        &self,
+        partition: &Partition<R>,
+        no: SegmentNo,
+        damage: &Corruption,
+        why: &str,
+    ) {
         let name = partition.name();
         // Logged only on the first failure.
-        if !self.is_given_up(partition.key(), no) {
+        if !self.is_awaiting_repair(partition.key(), no) {
             self.runtime.mark("segment.unrepaired");
             self.runtime.log(format_args!(
                 "{name}/{no}.msg is {damage}. Repair failed and will be retried; the corrupt \
@@ -267,40 +277,44 @@ impl<R: Runtime> Broker<R> {
         partition: &Arc<Partition<R>>,
         no: SegmentNo,
         record: Option<SealedSegment>,
-        (replica, front): (BrokerId, Front),
+        (replica, front): (BrokerId, DeletedPrefix),
     ) -> Result<(), CopyError> {
         let peers = self.cluster.peers.as_ref().expect("a cluster has peers");
         let link = peers.dial(replica, DIAL_LIMIT).await?;
         let source = Source {
             link: &link,
             partition,
-            front,
+            prefix: front,
         };
-        if front == Front::LeftOut {
+        if front == DeletedPrefix::Optional {
             self.runtime.mark("segment.head-skipped");
-            return self.copy_unrecorded(&source, no, record.is_some()).await;
+            return self
+                .rebuild_with_new_checksum(&source, no, record.is_some())
+                .await;
         }
         let same = match record {
-            Some(record) => copied(&link, partition, record).await,
+            Some(record) => download_segment(&link, partition, record).await,
             None => Err(CopyError::Absent),
         };
         let new = match (same, record) {
             // The other replica's file may be corrupt at other positions: combine the intact
             // batches of both.
             (Err(error), Some(record)) if !matches!(error, CopyError::Peer(_)) => {
-                match source.gathered(record).await {
+                match source.rebuild(record).await {
                     // The corrupt header held the segment's creation time, so the file described in
                     // the metadata cannot be reproduced.
-                    Err(CopyError::Replace(ReplaceError::Other { .. }))
-                        if has_no_birth(partition, no) =>
+                    Err(CopyError::Replace(ReplaceError::Mismatch { .. }))
+                        if lacks_creation_time(partition, no) =>
                     {
                         self.runtime.mark("segment.header-rebuilt");
-                        return self.copy_unrecorded(&source, no, true).await;
+                        return self.rebuild_with_new_checksum(&source, no, true).await;
                     }
                     found => found,
                 }
             }
-            (Err(CopyError::Absent), None) => source.gathered(source.summed(no).await?).await,
+            (Err(CopyError::Absent), None) => {
+                source.rebuild(source.compute_checksum(no).await?).await
+            }
             (same, _) => same,
         };
         partition.replace(no, new?)?;
@@ -310,78 +324,79 @@ impl<R: Runtime> Broker<R> {
 
     /// Rebuilds segment `no` from the other replica's batches although the result cannot match the
     /// checksum in the metadata. A leader then reports the new checksum.
-    async fn copy_unrecorded(
+    async fn rebuild_with_new_checksum(
         self: &Arc<Self>,
         source: &Source<'_, R>,
         no: SegmentNo,
         is_on_record: bool,
     ) -> Result<(), CopyError> {
-        let wanted = source.summed(no).await?;
-        let new = source.gathered(wanted).await?;
+        let wanted = source.compute_checksum(no).await?;
+        let new = source.rebuild(wanted).await?;
         source.partition.replace(no, new)?;
         source.partition.sync_now().await;
         if is_on_record && source.partition.is_leader() {
-            self.tell(vec![report(source.partition, wanted)]).await;
+            self.send_sealed_reports(vec![report(source.partition, wanted)])
+                .await;
         }
         Ok(())
     }
 
     /// Handles [`Call::Records`]: returns whole batches starting at `from`, regardless of segment
     /// boundaries.
-    pub(crate) fn give_records(&self, key: PartitionKey, from: Offset) -> Reply {
+    pub(crate) fn handle_records_fetch(&self, key: PartitionKey, from: Offset) -> Reply {
         let partition = self.catalog().with_key(key).cloned();
         let found = partition.map(|one| one.with_log(|log| log.repair_read(from, RECORDS_BYTES)));
         match found {
-            Some(Ok(bytes)) => Reply::Piece(bytes),
-            Some(Err(error)) => Reply::Refused(PeerRefusal::Unavailable(error.to_string())),
+            Some(Ok(bytes)) => Reply::Chunk(bytes),
+            Some(Err(error)) => Reply::Rejected(PeerRejection::Unavailable(error.to_string())),
             None => {
                 let why = "there is no such partition".to_owned();
-                Reply::Refused(PeerRefusal::Impossible(why))
+                Reply::Rejected(PeerRejection::Impossible(why))
             }
         }
     }
 
     /// Handles [`Call::Segment`]: returns raw bytes of a sealed segment file. The receiver verifies
     /// them.
-    pub(crate) async fn give_segment(&self, fetch: SegmentFetch) -> Reply {
+    pub(crate) async fn handle_segment_fetch(&self, fetch: SegmentFetch) -> Reply {
         let unavailable = |error: DiskError| {
             let why = error.to_string();
-            Reply::Refused(PeerRefusal::Unavailable(why))
+            Reply::Rejected(PeerRejection::Unavailable(why))
         };
         let key = (fetch.topic, fetch.partition);
         let place = (fetch.no, fetch.start, fetch.end);
         let partition = self.catalog().with_key(key).cloned();
-        let piece = partition.map(|one| one.with_log(|log| log.piece(place, fetch.at)));
+        let piece = partition.map(|one| one.with_log(|log| log.read_chunk(place, fetch.at)));
         match piece {
             Some(Ok(Some(piece))) => match piece.await {
-                Ok(bytes) => Reply::Piece(bytes.into()),
+                Ok(bytes) => Reply::Chunk(bytes.into()),
                 Err(error) => unavailable(error),
             },
             Some(Err(error)) => unavailable(error),
             Some(Ok(None)) | None => {
                 let why = "there is no such segment".to_owned();
-                Reply::Refused(PeerRefusal::Impossible(why))
+                Reply::Rejected(PeerRejection::Impossible(why))
             }
         }
     }
 }
 
 /// Builds a replacement for the segment described by `record` from another replica's segment file.
-async fn copied<R: Runtime>(
+async fn download_segment<R: Runtime>(
     link: &Link<R>,
     partition: &Partition<R>,
     record: SealedSegment,
-) -> Result<Replaced<R::Disk>, CopyError> {
+) -> Result<SyncedReplacement<R::Disk>, CopyError> {
     let mut new = partition.replacement(record)?;
-    while !new.is_whole() {
+    while !new.is_complete() {
         let place = (record.no, record.start, record.end);
-        new.add(&piece(link, partition, place, new.at()).await?)?;
+        new.add(&fetch_chunk(link, partition, place, new.at()).await?)?;
     }
     Ok(new.finish().await?)
 }
 
 /// Fetches the next chunk of another replica's segment file, starting at byte `at`.
-async fn piece<R: Runtime>(
+async fn fetch_chunk<R: Runtime>(
     link: &Link<R>,
     partition: &Partition<R>,
     (no, start, end): (SegmentNo, Offset, Offset),
@@ -396,12 +411,12 @@ async fn piece<R: Runtime>(
         end,
         at,
     };
-    answered(link, Call::Segment(fetch)).await
+    request_chunk(link, Call::Segment(fetch)).await
 }
 
 /// Whether the creation time of segment `no` is unknown because its header was unreadable at
 /// startup.
-fn has_no_birth<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
+fn lacks_creation_time<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
     partition.with_log(|log| {
         log.segments()
             .any(|one| one.no == no && one.created_ms == 0)
@@ -409,16 +424,19 @@ fn has_no_birth<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
 }
 
 /// Whether this broker leads the partition and the log start offset lies inside segment `no`.
-fn is_front_deleted<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
+fn is_prefix_deleted<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
     let start = partition.offsets().start;
     let range = partition.sealed_range(no);
     partition.is_leader() && range.is_some_and(|(from, end)| from < start && start < end)
 }
 
-pub(crate) async fn answered<R: Runtime>(link: &Link<R>, call: Call) -> Result<Bytes, CopyError> {
-    match link.call(call, PIECE_LIMIT).await? {
-        Reply::Piece(bytes) if !bytes.is_empty() => Ok(bytes),
-        Reply::Refused(PeerRefusal::Unavailable(why)) => Err(CopyError::Refused(why)),
+pub(crate) async fn request_chunk<R: Runtime>(
+    link: &Link<R>,
+    call: Call,
+) -> Result<Bytes, CopyError> {
+    match link.call(call, CHUNK_TIMEOUT).await? {
+        Reply::Chunk(bytes) if !bytes.is_empty() => Ok(bytes),
+        Reply::Rejected(PeerRejection::Unavailable(why)) => Err(CopyError::Rejected(why)),
         _ => Err(CopyError::Absent),
     }
 }

@@ -15,7 +15,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::{Content, ContentCheck, Replaced};
+use highwater_log::{SegmentDigest, SegmentVerifier, SyncedReplacement};
 use highwater_partition::Partition;
 use highwater_protocol_peer::Call;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, StagedBatch};
@@ -23,23 +23,23 @@ use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
 
 use crate::peer::Link;
-use crate::repair::{CopyError, answered};
+use crate::repair::{CopyError, request_chunk};
 
 /// How a rebuild treats records below the log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Front {
+pub(crate) enum DeletedPrefix {
     /// One of the two replicas must have them.
-    Whole,
+    Required,
     /// If neither replica has them, a placeholder batch covers their offsets.
-    LeftOut,
+    Optional,
 }
 
-impl fmt::Display for Front {
+impl fmt::Display for DeletedPrefix {
     /// The suffix of the log line for a segment that was repaired in this mode.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Whole => "",
-            Self::LeftOut => ", omitting deleted records that no replica has",
+            Self::Required => "",
+            Self::Optional => ", omitting deleted records that no replica has",
         })
     }
 }
@@ -48,21 +48,21 @@ impl fmt::Display for Front {
 pub(crate) struct Source<'a, R: Runtime> {
     pub(crate) link: &'a Link<R>,
     pub(crate) partition: &'a Arc<Partition<R>>,
-    pub(crate) front: Front,
+    pub(crate) prefix: DeletedPrefix,
 }
 
 impl<R: Runtime> Source<'_, R> {
     /// Computes the size and checksum that segment `no` will have when rebuilt from this source. A
     /// replacement file needs both before its first byte is written.
-    pub(crate) async fn summed(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
+    pub(crate) async fn compute_checksum(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
         let range = self.partition.sealed_range(no);
         let (start, end) = range.ok_or(CopyError::Absent)?;
-        let mut check = ContentCheck::new(start, end);
+        let mut check = SegmentVerifier::new(start, end);
         check.add(&self.header(no, end)?)?;
         while !check.is_done() {
             check.add(&self.records(check.next()).await?)?;
         }
-        let Content { bytes, crc, .. } = check.finish()?;
+        let SegmentDigest { bytes, crc, .. } = check.finish()?;
         Ok(SealedSegment {
             no,
             start,
@@ -73,14 +73,14 @@ impl<R: Runtime> Source<'_, R> {
     }
 
     /// Builds a replacement file for the segment `wanted`.
-    pub(crate) async fn gathered(
+    pub(crate) async fn rebuild(
         &self,
         wanted: SealedSegment,
-    ) -> Result<Replaced<R::Disk>, CopyError> {
+    ) -> Result<SyncedReplacement<R::Disk>, CopyError> {
         let header = self.header(wanted.no, wanted.end)?;
         let mut new = self.partition.replacement(wanted)?;
         new.add(&header)?;
-        while !new.is_whole() {
+        while !new.is_complete() {
             new.add(&self.records(new.next()).await?)?;
         }
         Ok(new.finish().await?)
@@ -97,7 +97,7 @@ impl<R: Runtime> Source<'_, R> {
 
     /// Returns at least one whole batch, starting at `from`.
     async fn records(&self, from: Offset) -> Result<Bytes, CopyError> {
-        let records = self.found(from).await?;
+        let records = self.read_batches(from).await?;
         // A log that was truncated inside the batch at `from` does not have that batch.
         (!records.is_empty())
             .then_some(records)
@@ -106,25 +106,25 @@ impl<R: Runtime> Source<'_, R> {
 
     /// Reads batches starting at `from`. At or above the log start offset the other replica is
     /// tried first; below it, the intact local batches are.
-    async fn found(&self, from: Offset) -> Result<Bytes, CopyError> {
+    async fn read_batches(&self, from: Offset) -> Result<Bytes, CopyError> {
         let start = self.partition.offsets().start;
         let own = || {
             let own = self.partition.with_log(|log| log.repair_read(from, 1));
             own.ok().filter(|own| !own.is_empty())
         };
         if from >= start {
-            return match self.other(from).await {
+            return match self.read_remote(from).await {
                 // The other replica cannot read its batch either; the local one may be intact.
-                Err(CopyError::Refused(why)) => own().ok_or(CopyError::Refused(why)),
+                Err(CopyError::Rejected(why)) => own().ok_or(CopyError::Rejected(why)),
                 found => found,
             };
         }
         if let Some(own) = own() {
             return Ok(own);
         }
-        match self.other(from).await {
-            Err(CopyError::Refused(_)) if self.front == Front::LeftOut => {
-                let next = self.other(start).await?;
+        match self.read_remote(from).await {
+            Err(CopyError::Rejected(_)) if self.prefix == DeletedPrefix::Optional => {
+                let next = self.read_remote(start).await?;
                 placeholder(from, &next).ok_or(CopyError::Absent)
             }
             found => found,
@@ -132,14 +132,14 @@ impl<R: Runtime> Source<'_, R> {
     }
 
     /// Fetches the other replica's batches starting at `from`.
-    async fn other(&self, from: Offset) -> Result<Bytes, CopyError> {
+    async fn read_remote(&self, from: Offset) -> Result<Bytes, CopyError> {
         let (topic, partition) = self.partition.key();
         let call = Call::Records {
             topic,
             partition,
             from,
         };
-        answered(self.link, call).await
+        request_chunk(self.link, call).await
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_log::{Content, Damage, DamageReason};
+use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
 use highwater_runtime::Runtime;
 use highwater_types::{Position, SealedSegment, SegmentNo};
@@ -54,10 +54,10 @@ impl<R: Runtime> Broker<R> {
                 if self.is_stopping() || self.settings().scrub_interval_s == 0 {
                     return;
                 }
-                let is_good = match self.examine(&partition, no, PACE).await {
+                let is_good = match self.verify_segment(&partition, no, PACE).await {
                     Some(Ok(content)) => {
-                        let record = self.on_record(&partition, no);
-                        record.is_none_or(|record| differs(&content, &record).is_none())
+                        let record = self.recorded_segment(&partition, no);
+                        record.is_none_or(|record| checksum_mismatch(&content, &record).is_none())
                     }
                     Some(Err(_)) => false,
                     None => true,
@@ -71,20 +71,20 @@ impl<R: Runtime> Broker<R> {
 
     /// Reads a sealed segment from disk and verifies all its frames, sleeping for `pace` after each
     /// MiB. Returns `None` if the segment no longer exists.
-    pub(crate) async fn examine(
+    pub(crate) async fn verify_segment(
         &self,
         partition: &Partition<R>,
         no: SegmentNo,
         pace: Duration,
-    ) -> Option<Result<Content, Damage>> {
+    ) -> Option<Result<SegmentDigest, Corruption>> {
         let (from, _) = partition.sealed_range(no)?;
-        let mut reading = match partition.with_log(|log| log.reading(no)) {
+        let mut reading = match partition.with_log(|log| log.begin_scrub(no)) {
             Ok(reading) => reading?,
             Err(error) => {
-                return Some(Err(Damage {
+                return Some(Err(Corruption {
                     from,
                     at: Position(0),
-                    reason: DamageReason::Disk(error),
+                    reason: CorruptionKind::Disk(error),
                 }));
             }
         };
@@ -104,7 +104,7 @@ impl<R: Runtime> Broker<R> {
 
     /// The metadata entry for segment `no`. Returns `None` also if the local segment has a
     /// different number or offset range; only its frame checksums can then reveal corruption.
-    pub(crate) fn on_record(
+    pub(crate) fn recorded_segment(
         &self,
         partition: &Partition<R>,
         no: SegmentNo,
@@ -119,12 +119,15 @@ impl<R: Runtime> Broker<R> {
 
 /// Compares the size and checksum of a segment whose frames are all valid with its metadata entry,
 /// and returns the mismatch, if any.
-pub(crate) fn differs(content: &Content, record: &SealedSegment) -> Option<Damage> {
+pub(crate) fn checksum_mismatch(
+    content: &SegmentDigest,
+    record: &SealedSegment,
+) -> Option<Corruption> {
     let same = (content.bytes, content.crc) == (record.bytes, record.crc);
-    (!same).then_some(Damage {
+    (!same).then_some(Corruption {
         from: record.start,
         at: Position(0),
-        reason: DamageReason::Differs {
+        reason: CorruptionKind::ChecksumMismatch {
             expected: record.crc,
             found: content.crc,
         },

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{InSyncWish, Partition, PartitionKey, Status, WishAnswer};
-use highwater_protocol_peer::{AlterRefusal, Call, InSyncChange, Reply};
+use highwater_partition::{AlterIsrOutcome, Partition, PartitionKey, Status};
+use highwater_protocol_peer::{AlterIsrErrorCode, Call, Reply};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::within;
-use highwater_types::BrokerId;
+use highwater_runtime::task::timeout;
+use highwater_types::{BrokerId, IsrChange};
 
 use crate::Broker;
-use crate::catalog::{Place, TopicEntry};
+use crate::catalog::{HostedPartition, TopicEntry};
 
 /// How often all partitions are checked for ISR changes: a lagging follower triggers no
 /// notification.
@@ -25,38 +25,43 @@ const LIMIT: Duration = Duration::from_secs(3);
 const FULL_PAUSE: Duration = Duration::from_secs(10);
 
 /// The maximum number of ISR changes in one request.
-const WISHES_MAX: usize = 10_000;
+const CHANGES_MAX: usize = 10_000;
 
 impl<R: Runtime> Broker<R> {
     /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
     /// follower has caught up, otherwise every [`INTERVAL`].
-    pub(crate) async fn pass_wishes_on(self: Arc<Self>) {
-        let bell = Arc::clone(&self.cluster.wishes);
+    pub(crate) async fn run_alter_isr(self: Arc<Self>) {
+        let ready_set = Arc::clone(&self.cluster.isr_changes);
         let mut swept = self.runtime.mono();
         let mut full_at = None;
         while !self.is_stopping() {
             let left = (swept + INTERVAL).saturating_sub(self.runtime.mono());
-            within(&self.runtime, left, bell.rung()).await;
-            let rung = bell.take();
+            timeout(&self.runtime, left, ready_set.notified()).await;
+            let rung = ready_set.take();
             let catalog = self.catalog();
-            let mut wishes = Vec::new();
+            let mut proposals = Vec::new();
             let state = self.metadata.state();
             // The controller rejects the whole change if it includes a fenced or leaving broker.
             let stays = |id| {
                 let broker = state.broker(id);
                 broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
             };
-            let wish_of = |partition: &Arc<Partition<R>>| {
-                let wish = partition.wish(stays)?;
-                Some((Arc::clone(partition), wish))
+            let proposal_of = |partition: &Arc<Partition<R>>| {
+                let change = partition.next_isr_change(stays)?;
+                Some((Arc::clone(partition), change))
             };
             let is_sweep = self.runtime.mono() >= swept + INTERVAL;
             if is_sweep {
                 swept = self.runtime.mono();
-                wishes.extend(catalog.partitions().filter_map(wish_of).take(WISHES_MAX));
+                proposals.extend(
+                    catalog
+                        .partitions()
+                        .filter_map(proposal_of)
+                        .take(CHANGES_MAX),
+                );
             } else {
                 let partitions = rung.iter().filter_map(|key| catalog.with_key(*key));
-                wishes.extend(partitions.filter_map(wish_of).take(WISHES_MAX));
+                proposals.extend(partitions.filter_map(proposal_of).take(CHANGES_MAX));
             }
             drop(catalog);
             if is_sweep {
@@ -69,8 +74,8 @@ impl<R: Runtime> Broker<R> {
                 }
                 self.resign_from_unwritable(is_full).await;
             }
-            if !wishes.is_empty() {
-                self.pass_on(wishes).await;
+            if !proposals.is_empty() {
+                self.submit_isr_changes(proposals).await;
             }
         }
     }
@@ -78,7 +83,7 @@ impl<R: Runtime> Broker<R> {
     /// Raises leader epochs until every log accepts its leadership, and skips the producer ids that
     /// the logs contain. After a restore, a single-node broker's metadata can be older than its
     /// logs.
-    pub(crate) async fn outgrow_logs(&self) {
+    pub(crate) async fn advance_metadata_past_logs(&self) {
         let catalog = self.catalog();
         let end = self.metadata.producer_ids_end();
         let newest =
@@ -92,19 +97,22 @@ impl<R: Runtime> Broker<R> {
             let catalog = self.catalog();
             let behind = catalog.partitions();
             let behind: Vec<_> = behind
-                .filter_map(|partition| Some((Arc::clone(partition), partition.wish(|_| true)?)))
+                .filter_map(|partition| {
+                    Some((Arc::clone(partition), partition.next_isr_change(|_| true)?))
+                })
                 .collect();
-            let changes: Vec<_> = behind.iter().map(|(_, wish)| change(wish)).collect();
-            let altered = self
-                .metadata
-                .alter_in_sync(self.metadata.broker(), &changes);
+            let changes: Vec<_> = behind
+                .iter()
+                .map(|(_, change)| IsrChange::clone(change))
+                .collect();
+            let altered = self.metadata.alter_isr(self.metadata.broker(), &changes);
             if behind.is_empty() || altered.await.is_err() {
                 return;
             }
             let state = self.metadata.state();
             for (partition, _) in behind {
                 if let Some(wanted) = state.partition(partition.name()) {
-                    partition.assume(wanted);
+                    partition.apply_partition_state(wanted);
                 }
             }
         }
@@ -112,30 +120,30 @@ impl<R: Runtime> Broker<R> {
 
     /// Resigns from partitions that this broker leads but cannot write to.
     async fn resign_from_unwritable(self: &Arc<Self>, is_full: bool) {
-        let changes = self.unwritable_and_led(is_full);
+        let changes = self.unwritable_resignations(is_full);
         if !changes.is_empty() {
             self.runtime.mark("partition.unwritable-resigned");
             // The metadata shows the result. If nothing changed, the next periodic check retries.
-            let _ = self.alter(changes).await;
+            let _ = self.send_alter_isr(changes).await;
         }
     }
 
     /// Returns resignations for partitions that another live replica can lead: those that could not
     /// be opened, those whose followers are blocked by local corruption, and with `is_full` all of
     /// them.
-    fn unwritable_and_led(&self, is_full: bool) -> Vec<InSyncChange> {
+    fn unwritable_resignations(&self, is_full: bool) -> Vec<IsrChange> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there =
             |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
-        let stuck = self.stuck();
+        let stuck = self.blocked_by_corruption();
         let catalog = self.catalog();
         let lacks_any = |entry: &&Arc<TopicEntry<R>>| {
             let is_stuck = stuck.iter().any(|(topic, _)| *topic == entry.id);
-            is_stuck || entry.partitions.iter().any(Place::is_missing)
+            is_stuck || entry.partitions.iter().any(HostedPartition::is_offline)
         };
         // A partition that resigned on its own may have lost records with its disk.
-        let is_complete = |place: &Place<R>| {
-            let here = place.here();
+        let is_complete = |place: &HostedPartition<R>| {
+            let here = place.online();
             here.is_some_and(|one| one.is_leader() && one.status() == Status::Online)
         };
         let mut changes = Vec::new();
@@ -143,12 +151,12 @@ impl<R: Runtime> Broker<R> {
             let known = state.topic_by_id(entry.id);
             let known = known.iter().flat_map(|topic| &topic.partitions);
             for ((place, known), partition) in entry.partitions.iter().zip(known).zip(0..) {
-                let is_useless = place.is_missing() || stuck.contains(&(entry.id, partition));
+                let is_useless = place.is_offline() || stuck.contains(&(entry.id, partition));
                 let mut eligible = known.eligible.iter().filter(|_| is_useless);
-                let has_heir = known.in_sync.iter().any(is_there) || eligible.any(is_there);
+                let has_successor = known.in_sync.iter().any(is_there) || eligible.any(is_there);
                 let others = known.in_sync.iter().filter(|id| **id != me);
-                if known.leader == Some(me) && (is_full || is_useless) && has_heir {
-                    changes.push(InSyncChange {
+                if known.leader == Some(me) && (is_full || is_useless) && has_successor {
+                    changes.push(IsrChange {
                         topic: entry.id,
                         partition,
                         leader_epoch: known.leader_epoch,
@@ -161,13 +169,13 @@ impl<R: Runtime> Broker<R> {
                 }
             }
         }
-        changes.truncate(WISHES_MAX);
+        changes.truncate(CHANGES_MAX);
         changes
     }
 
     /// Partitions that this broker leads and whose followers wait for uncommitted records that are
     /// corrupt here. No other replica has these records, so only a new leader can make progress.
-    fn stuck(&self) -> BTreeSet<PartitionKey> {
+    fn blocked_by_corruption(&self) -> BTreeSet<PartitionKey> {
         let unrepaired = self.unrepaired_partitions();
         let catalog = self.catalog();
         let is_stuck = |key: &PartitionKey| {
@@ -179,53 +187,46 @@ impl<R: Runtime> Broker<R> {
 
     /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR
     /// change, which the controller accepts only from the current leader.
-    pub async fn certainly_leads(self: &Arc<Self>, key: PartitionKey) -> bool {
+    pub async fn confirm_leadership(self: &Arc<Self>, key: PartitionKey) -> bool {
         let state = self.metadata.state();
         let topic = state.topic_by_id(key.0);
         let Some(known) = topic.and_then(|topic| topic.partitions.get(key.1 as usize)) else {
             return false;
         };
-        let same = InSyncChange {
+        let same = IsrChange {
             topic: key.0,
             partition: key.1,
             leader_epoch: known.leader_epoch,
             partition_epoch: known.partition_epoch,
             in_sync: known.in_sync.iter().map(|id| (*id, 0)).collect(),
         };
-        let answers = self.alter(vec![same]).await;
+        let answers = self.send_alter_isr(vec![same]).await;
         answers.is_some_and(|answers| answers == [Ok(())])
     }
 
     /// Sends `changes` to the controller and returns the result of each, or `None` if no response
     /// arrived in time.
-    async fn alter(
+    async fn send_alter_isr(
         self: &Arc<Self>,
-        changes: Vec<InSyncChange>,
-    ) -> Option<Vec<Result<(), AlterRefusal>>> {
-        let asked = self.ask_controller(Call::Alter(changes.clone()), LIMIT);
+        changes: Vec<IsrChange>,
+    ) -> Option<Vec<Result<(), AlterIsrErrorCode>>> {
+        let asked = self.call_controller(Call::AlterIsr(changes.clone()), LIMIT);
         let answers = match asked.await {
             Ok(Reply::Altered(answers)) if answers.len() == changes.len() => answers,
             _ => return None,
         };
         let agreed = changes.iter().zip(&answers);
         // `Fenced`: the leadership has already ended, but that response was lost.
-        let is_over = |answer| matches!(answer, &Ok(()) | &Err(AlterRefusal::Fenced));
+        let is_over = |answer| matches!(answer, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
         let me = self.metadata.broker();
-        let resigns = |change: &InSyncChange| change.in_sync.iter().all(|(id, _)| *id != me);
-        let agreed = agreed.filter(|(change, answer)| resigns(change) && is_over(answer));
-        self.note_given_away(agreed.map(|(change, _)| change));
+        let agreed = agreed.filter(|(change, answer)| change.resigns(me) && is_over(answer));
+        self.record_resignations(agreed.map(|(change, _)| change));
         Some(answers)
     }
 
-    async fn pass_on(self: &Arc<Self>, wishes: Vec<(Arc<Partition<R>>, InSyncWish)>) {
-        let changes = wishes.iter().map(|(_, wish)| InSyncChange {
-            topic: wish.topic,
-            partition: wish.partition,
-            leader_epoch: wish.leader_epoch,
-            partition_epoch: wish.partition_epoch,
-            in_sync: wish.in_sync.clone(),
-        });
-        let mut changes: Vec<InSyncChange> = changes.collect();
+    async fn submit_isr_changes(self: &Arc<Self>, proposals: Vec<(Arc<Partition<R>>, IsrChange)>) {
+        let mut changes: Vec<IsrChange> =
+            proposals.iter().map(|(_, change)| change.clone()).collect();
         if self.runtime.buggify("bug.incarnation-read-late") {
             // Planted bug: sends each member's current incarnation, not the one in which it caught
             // up (KAFKA-15221).
@@ -234,10 +235,10 @@ impl<R: Runtime> Broker<R> {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);
             }
         }
-        let Some(answers) = self.alter(changes).await else {
+        let Some(answers) = self.send_alter_isr(changes).await else {
             self.runtime.mark("isr.no-response");
-            for (partition, wish) in wishes {
-                partition.answered(wish.leader_epoch, WishAnswer::Unanswered);
+            for (partition, change) in proposals {
+                partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);
             }
             return;
         };
@@ -245,30 +246,22 @@ impl<R: Runtime> Broker<R> {
             // Rare case: the metadata changes again before the response is processed.
             self.runtime.sleep(2 * INTERVAL).await;
         }
-        for ((partition, wish), answer) in wishes.into_iter().zip(answers) {
+        for ((partition, change), answer) in proposals.into_iter().zip(answers) {
             let answer = match answer {
-                Ok(()) => WishAnswer::Heard,
-                Err(AlterRefusal::Ineligible) => WishAnswer::Refused,
+                Ok(()) => AlterIsrOutcome::AwaitMetadata,
+                Err(AlterIsrErrorCode::Ineligible) => AlterIsrOutcome::Rejected,
                 // Newer metadata is on its way. Until it arrives, both the old and the proposed ISR
                 // count.
-                Err(AlterRefusal::Unknown | AlterRefusal::Fenced | AlterRefusal::Outdated) => {
-                    WishAnswer::Heard
-                }
+                Err(
+                    AlterIsrErrorCode::Unknown
+                    | AlterIsrErrorCode::Fenced
+                    | AlterIsrErrorCode::Outdated,
+                ) => AlterIsrOutcome::AwaitMetadata,
             };
-            if answer == WishAnswer::Refused {
+            if answer == AlterIsrOutcome::Rejected {
                 self.runtime.mark("isr.rejected");
             }
-            partition.answered(wish.leader_epoch, answer);
+            partition.on_alter_isr_outcome(change.leader_epoch, answer);
         }
-    }
-}
-
-fn change(wish: &InSyncWish) -> highwater_metadata::state::InSyncChange {
-    highwater_metadata::state::InSyncChange {
-        topic: wish.topic,
-        partition: wish.partition,
-        leader_epoch: wish.leader_epoch,
-        partition_epoch: wish.partition_epoch,
-        in_sync: wish.in_sync.clone(),
     }
 }

@@ -11,12 +11,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{Bell, PartitionKey, ReplicaNews as Lacks};
-use highwater_protocol_peer::{Call, News, Notice, ReplicaFetch, ReplicaNews, Reply};
-use highwater_replication::EpochEnd;
+use highwater_partition::{PartitionKey, ReadySet};
+use highwater_protocol_peer::{Call, Notice, PartitionFetchResponse, ReplicaFetch, Reply};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{Either, first};
-use highwater_types::{BrokerId, ReplicaPosition};
+use highwater_runtime::task::{Either, select_biased};
+use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
 
 use crate::Broker;
 use crate::peer::Link;
@@ -39,38 +38,38 @@ const DIAL_LIMIT: Duration = Duration::from_secs(1);
 
 /// Backoff after a failure. A partition that the leader could not read backs off four times as
 /// long.
-const PAUSE: Duration = Duration::from_millis(50);
+const BACKOFF: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Broker<R> {
-    /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's [`Bell`] to
+    /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's [`ReadySet`] to
     /// the partitions that follow that leader.
-    pub(crate) fn copy_from_leaders(self: &Arc<Self>) {
-        if self.cluster.is_alone() {
+    pub(crate) fn start_fetchers(self: &Arc<Self>) {
+        if self.cluster.is_single_node() {
             return;
         }
         let mut copied = self
             .cluster
-            .copied
+            .fetchers
             .lock()
-            .expect("no panic holds this lock");
+            .expect("the lock is not poisoned");
         for partition in self.catalog().partitions() {
-            let Some((leader, _)) = partition.follows() else {
+            let Some((leader, _)) = partition.followed_leader() else {
                 continue;
             };
-            let bell = copied.entry(leader).or_insert_with(|| {
-                let bell = Bell::new();
-                let copy = Arc::clone(self).copy_from(leader, Arc::clone(&bell));
+            let ready_set = copied.entry(leader).or_insert_with(|| {
+                let ready_set = ReadySet::new();
+                let copy = Arc::clone(self).run_fetcher(leader, Arc::clone(&ready_set));
                 self.runtime.spawn("copy", copy);
-                bell
+                ready_set
             });
-            if partition.subscribe(bell) {
-                bell.ring(partition.key());
+            if partition.subscribe(ready_set) {
+                ready_set.notify(partition.key());
             }
         }
     }
 
     /// Fetches from `leader` until no local partition follows it.
-    async fn copy_from(self: Arc<Self>, leader: BrokerId, bell: Arc<Bell>) {
+    async fn run_fetcher(self: Arc<Self>, leader: BrokerId, ready_set: Arc<ReadySet>) {
         let peers = self.cluster.peers.clone().expect("a cluster has peers");
         let mut bytes_max = FETCH_BYTES;
         while !self.is_stopping() {
@@ -79,37 +78,40 @@ impl<R: Runtime> Broker<R> {
                 // `leader` later either finds this task or starts a new one.
                 let mut copied = self
                     .cluster
-                    .copied
+                    .fetchers
                     .lock()
-                    .expect("no panic holds this lock");
+                    .expect("the lock is not poisoned");
                 let catalog = self.catalog();
                 let mut partitions = catalog.partitions();
                 let follows = |(found, _)| found == leader;
-                if !partitions.any(|partition| partition.follows().is_some_and(follows)) {
+                if !partitions.any(|partition| partition.followed_leader().is_some_and(follows)) {
                     copied.remove(&leader);
                     return;
                 }
             }
             match peers.dial(leader, DIAL_LIMIT).await {
-                Ok(link) => self.copy_over(leader, &link, &bell, &mut bytes_max).await,
+                Ok(link) => {
+                    self.fetch_over(leader, &link, &ready_set, &mut bytes_max)
+                        .await
+                }
                 // If the leader is down, the metadata soon names a new one.
-                Err(_) => self.runtime.sleep(PAUSE).await,
+                Err(_) => self.runtime.sleep(BACKOFF).await,
             }
         }
     }
 
     /// Fetches over one connection until it fails or no partition is left to fetch.
-    async fn copy_over(
+    async fn fetch_over(
         self: &Arc<Self>,
         leader: BrokerId,
         link: &Link<R>,
-        bell: &Arc<Bell>,
+        ready_set: &Arc<ReadySet>,
         bytes_max: &mut u32,
     ) {
         let mut followed: BTreeSet<PartitionKey> = BTreeSet::new();
         // The leader has no positions for this connection yet, so all of them are reported.
         for partition in self.catalog().partitions() {
-            bell.ring(partition.key());
+            ready_set.notify(partition.key());
         }
         // Positions sent as notices while a fetch is in flight. Notices may be lost, and the leader
         // sends nothing for a position that it does not know, so the next fetch repeats them.
@@ -118,8 +120,9 @@ impl<R: Runtime> Broker<R> {
         while !self.is_stopping() {
             std::mem::take(&mut noticed)
                 .into_iter()
-                .for_each(|key| bell.ring(key));
-            let (positions, mut forgotten) = self.moved(bell, leader, &mut followed);
+                .for_each(|key| ready_set.notify(key));
+            let (positions, mut forgotten) =
+                self.changed_positions(ready_set, leader, &mut followed);
             forgotten.append(&mut left);
             if followed.is_empty() && positions.is_empty() {
                 return;
@@ -132,49 +135,52 @@ impl<R: Runtime> Broker<R> {
                 positions,
                 forgotten,
             };
-            let answer =
-                link.call_for_much(Call::Fetch(fetch), FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
+            let answer = link.call_bulk(Call::Fetch(fetch), FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
             let mut answer = pin!(answer);
-            let news = loop {
-                match first(answer.as_mut(), bell.rung()).await {
-                    Either::First(Ok(Reply::News(news))) => break news,
+            let update = loop {
+                match select_biased(answer.as_mut(), ready_set.notified()).await {
+                    Either::First(Ok(Reply::Fetched(update))) => break update,
                     Either::First(_) => {
                         // The link may be too slow for responses of this size.
                         *bytes_max = (*bytes_max / 4).max(FETCH_BYTES_MIN);
-                        return self.runtime.sleep(PAUSE).await;
+                        return self.runtime.sleep(BACKOFF).await;
                     }
                     Either::Second(()) => {
-                        let (positions, forgotten) = self.moved(bell, leader, &mut followed);
+                        let (positions, forgotten) =
+                            self.changed_positions(ready_set, leader, &mut followed);
                         left.extend(forgotten);
                         let keys: Vec<_> = positions.iter().map(key_of).collect();
                         noticed.extend(&keys);
                         if !keys.is_empty() && !link.notify(Notice::Progress(positions)) {
                             // The send queue is full: report these positions again.
-                            self.runtime.sleep(PAUSE).await;
-                            keys.into_iter().for_each(|key| bell.ring(key));
+                            self.runtime.sleep(BACKOFF).await;
+                            keys.into_iter().for_each(|key| ready_set.notify(key));
                         }
                     }
                 }
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
-            self.take(news, bell);
+            self.apply_fetch_response(update, ready_set);
         }
     }
 
     /// The positions that have changed since the last call, and the partitions that no longer
     /// follow `leader`.
-    fn moved(
+    fn changed_positions(
         &self,
-        bell: &Arc<Bell>,
+        ready_set: &Arc<ReadySet>,
         leader: BrokerId,
         followed: &mut BTreeSet<PartitionKey>,
     ) -> (Vec<ReplicaPosition>, Vec<PartitionKey>) {
         let catalog = self.catalog();
         let (mut positions, mut forgotten) = (Vec::new(), Vec::new());
-        for key in bell.take() {
+        for key in ready_set.take() {
             let partition = catalog.with_key(key);
-            let follows = partition
-                .is_some_and(|partition| partition.follows().is_some_and(|(it, _)| it == leader));
+            let follows = partition.is_some_and(|partition| {
+                partition
+                    .followed_leader()
+                    .is_some_and(|(it, _)| it == leader)
+            });
             if !follows {
                 if followed.remove(&key) {
                     forgotten.push(key);
@@ -189,40 +195,22 @@ impl<R: Runtime> Broker<R> {
         (positions, forgotten)
     }
 
-    fn take(&self, news: Vec<ReplicaNews>, bell: &Arc<Bell>) {
+    fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>, ready_set: &Arc<ReadySet>) {
         let catalog = self.catalog();
-        for one in news {
+        for one in update {
             let key = (one.topic, one.partition);
             let Some(partition) = catalog.with_key(key) else {
                 continue;
             };
-            let lacks = match one.news {
-                News::Records {
-                    from,
-                    segment,
-                    high_watermark,
-                    log_start,
-                    bytes,
-                } => Lacks::Records {
-                    from,
-                    segment,
-                    high_watermark,
-                    log_start,
-                    bytes,
-                },
-                News::Diverged { epoch, end } => Lacks::Diverged(EpochEnd { epoch, end }),
-                News::OutOfRange { start, end } => Lacks::OutOfRange { start, end },
-                News::NotLeader => Lacks::NotLeader,
-                News::Unavailable => {
-                    let (runtime, bell) = (self.runtime.clone(), Arc::clone(bell));
-                    self.runtime.spawn("copy-again", async move {
-                        runtime.sleep(4 * PAUSE).await;
-                        bell.ring(key);
-                    });
-                    continue;
-                }
-            };
-            partition.take_news(one.leader_epoch, lacks);
+            if one.result == FetchResult::Unavailable {
+                let (runtime, ready_set) = (self.runtime.clone(), Arc::clone(ready_set));
+                self.runtime.spawn("fetcher-retry", async move {
+                    runtime.sleep(4 * BACKOFF).await;
+                    ready_set.notify(key);
+                });
+                continue;
+            }
+            partition.apply_fetch_result(one.leader_epoch, one.result);
         }
     }
 }

@@ -27,7 +27,7 @@ impl Key {
                 topic: input.str()?,
                 partition: input.u32()?,
             },
-            _ => return Err(RecordError::Damaged),
+            _ => return Err(RecordError::Corrupt),
         };
         input.end()?;
         Ok(key)
@@ -116,49 +116,49 @@ impl Input {
         let mut input = Self(bytes.clone());
         match input.u8()? {
             VERSION => Ok(input),
-            0 => Err(RecordError::Damaged),
+            0 => Err(RecordError::Corrupt),
             newer => Err(RecordError::Newer(newer)),
         }
     }
 
     fn u8(&mut self) -> Result<u8, RecordError> {
-        self.0.try_get_u8().map_err(|_| RecordError::Damaged)
+        self.0.try_get_u8().map_err(|_| RecordError::Corrupt)
     }
 
     fn u16(&mut self) -> Result<u16, RecordError> {
-        self.0.try_get_u16().map_err(|_| RecordError::Damaged)
+        self.0.try_get_u16().map_err(|_| RecordError::Corrupt)
     }
 
     fn u32(&mut self) -> Result<u32, RecordError> {
-        self.0.try_get_u32().map_err(|_| RecordError::Damaged)
+        self.0.try_get_u32().map_err(|_| RecordError::Corrupt)
     }
 
     fn i32(&mut self) -> Result<i32, RecordError> {
-        self.0.try_get_i32().map_err(|_| RecordError::Damaged)
+        self.0.try_get_i32().map_err(|_| RecordError::Corrupt)
     }
 
     fn i64(&mut self) -> Result<i64, RecordError> {
-        self.0.try_get_i64().map_err(|_| RecordError::Damaged)
+        self.0.try_get_i64().map_err(|_| RecordError::Corrupt)
     }
 
     fn id(&mut self) -> Result<[u8; 16], RecordError> {
         let mut id = [0; 16];
         self.0
             .try_copy_to_slice(&mut id)
-            .map_err(|_| RecordError::Damaged)?;
+            .map_err(|_| RecordError::Corrupt)?;
         Ok(id)
     }
 
     fn take(&mut self, len: usize) -> Result<Bytes, RecordError> {
         if len > self.0.len() {
-            return Err(RecordError::Damaged);
+            return Err(RecordError::Corrupt);
         }
         // Copy, so that a few bytes of state do not keep the view of a whole segment alive.
         Ok(Bytes::copy_from_slice(&self.0.split_to(len)))
     }
 
     fn str(&mut self) -> Result<Arc<str>, RecordError> {
-        self.opt()?.ok_or(RecordError::Damaged)
+        self.opt()?.ok_or(RecordError::Corrupt)
     }
 
     fn opt(&mut self) -> Result<Option<Arc<str>>, RecordError> {
@@ -167,7 +167,7 @@ impl Input {
             return Ok(None);
         }
         let bytes = self.take(usize::from(len))?;
-        let text = std::str::from_utf8(&bytes).map_err(|_| RecordError::Damaged)?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| RecordError::Corrupt)?;
         Ok(Some(Arc::from(text)))
     }
 
@@ -180,7 +180,7 @@ impl Input {
         if self.0.is_empty() {
             Ok(())
         } else {
-            Err(RecordError::Damaged)
+            Err(RecordError::Corrupt)
         }
     }
 }

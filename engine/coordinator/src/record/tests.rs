@@ -99,17 +99,17 @@ fn truncated_and_extended_records_are_corrupt() {
         for cut in 0..value.len() {
             assert_eq!(
                 decode(value.slice(..cut)),
-                Err(RecordError::Damaged),
+                Err(RecordError::Corrupt),
                 "truncated at {cut}"
             );
         }
         for cut in 0..record.key.len() {
             let got = Key::decode(&record.key.slice(..cut));
-            assert_eq!(got, Err(RecordError::Damaged), "key truncated at {cut}");
+            assert_eq!(got, Err(RecordError::Corrupt), "key truncated at {cut}");
         }
         let mut longer = value.to_vec();
         longer.push(0);
-        assert_eq!(decode(Bytes::from(longer)), Err(RecordError::Damaged));
+        assert_eq!(decode(Bytes::from(longer)), Err(RecordError::Corrupt));
     }
 }
 

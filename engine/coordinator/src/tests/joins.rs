@@ -7,7 +7,7 @@ use crate::*;
 
 #[test]
 fn one_member_joins_syncs_and_heartbeats() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, generation) = world.stable();
     assert_eq!(generation, 1);
     assert_eq!(world.heartbeat(&id, 1), Ok(()));
@@ -17,7 +17,7 @@ fn one_member_joins_syncs_and_heartbeats() {
 
 #[test]
 fn a_first_join_of_version_4_is_given_an_id_to_join_with() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(Join {
         requires_member_id: true,
         ..join("")
@@ -36,7 +36,7 @@ fn a_first_join_of_version_4_is_given_an_id_to_join_with() {
 
 #[test]
 fn a_pending_member_delays_a_rebalance_for_at_most_a_session_timeout() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, _) = world.stable();
     let token = world.join(Join {
         requires_member_id: true,
@@ -45,7 +45,7 @@ fn a_pending_member_delays_a_rebalance_for_at_most_a_session_timeout() {
     world.joined(token);
     let token = world.join(join(&id));
     assert!(
-        !world.answers.contains_key(&token),
+        !world.responses.contains_key(&token),
         "the rebalance waits for the pending member"
     );
     world.pass(10_000);
@@ -54,7 +54,7 @@ fn a_pending_member_delays_a_rebalance_for_at_most_a_session_timeout() {
 
 #[test]
 fn an_unknown_member_id_is_rejected() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(join("nobody"));
     assert_eq!(world.joined(token).error, Some(GroupError::UnknownMember));
     world.stable();
@@ -64,7 +64,7 @@ fn an_unknown_member_id_is_rejected() {
 
 #[test]
 fn session_timeouts_outside_the_range_are_rejected() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     for session_timeout_ms in [-1, 0, 5_999, 1_800_001] {
         let token = world.join(Join {
             session_timeout_ms,
@@ -83,13 +83,13 @@ fn the_initial_delay_is_extended_while_members_arrive() {
         initial_rebalance_delay_ms: 3_000,
         ..Config::default()
     };
-    let mut world = World::with(config);
+    let mut world = Harness::with(config);
     let first = world.join(join(""));
     world.pass(2_000);
     let second = world.join(join(""));
     world.pass(3_000);
     assert!(
-        !world.answers.contains_key(&first),
+        !world.responses.contains_key(&first),
         "the second member extended the wait"
     );
     world.pass(1_000);
@@ -102,7 +102,7 @@ fn the_initial_delay_is_extended_while_members_arrive() {
 
 #[test]
 fn a_new_member_starts_a_rebalance_and_both_get_assignments_of_one_generation() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (old, _) = world.stable();
     let newcomer = world.join(join(""));
     assert_eq!(
@@ -116,7 +116,7 @@ fn a_new_member_starts_a_rebalance_and_both_get_assignments_of_one_generation() 
     let new = newcomer.member_id.to_string();
     let follower = world.sync(&new, 2, &[]);
     assert!(
-        !world.answers.contains_key(&follower),
+        !world.responses.contains_key(&follower),
         "it waits for the leader"
     );
     let leader = world.sync(&old, 2, &[(&old, "0"), (&new, "1")]);
@@ -127,12 +127,12 @@ fn a_new_member_starts_a_rebalance_and_both_get_assignments_of_one_generation() 
 
 #[test]
 fn an_assignment_is_handed_out_only_when_its_record_is_durable() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(join(""));
     let answer = world.joined(token);
     world.syncs_at_once = false;
     let token = world.sync(&answer.member_id, 1, &[(&answer.member_id, "all")]);
-    assert!(!world.answers.contains_key(&token));
+    assert!(!world.responses.contains_key(&token));
     assert_eq!(world.state(), GroupState::CompletingRebalance);
     world.sync_all();
     assert_eq!(world.synced(token), Ok(Bytes::from("all")));
@@ -140,27 +140,27 @@ fn an_assignment_is_handed_out_only_when_its_record_is_durable() {
 
 #[test]
 fn an_assignment_that_is_not_written_starts_the_rebalance_again() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(join(""));
     let id = world.joined(token).member_id.to_string();
-    world.refuses = true;
+    world.fails_appends = true;
     let token = world.sync(&id, 1, &[(&id, "all")]);
     assert_eq!(world.synced(token), Err(GroupError::NotWritten));
     assert_eq!(world.state(), GroupState::PreparingRebalance);
-    world.refuses = false;
+    world.fails_appends = false;
     let token = world.join(join(&id));
     assert_eq!(world.joined(token).generation, 2);
 }
 
 #[test]
 fn an_assignment_that_is_not_durable_in_time_starts_the_rebalance_again() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(join(""));
     let id = world.joined(token).member_id.to_string();
     world.syncs_at_once = false;
     let token = world.sync(&id, 1, &[(&id, "all")]);
     world.pass(4_999);
-    assert!(!world.answers.contains_key(&token));
+    assert!(!world.responses.contains_key(&token));
     world.pass(1);
     assert_eq!(world.synced(token), Err(GroupError::NotWritten));
     let token = world.join(join(&id));
@@ -175,7 +175,7 @@ fn an_assignment_that_is_not_durable_in_time_starts_the_rebalance_again() {
 
 #[test]
 fn a_session_timeout_removes_the_member_and_starts_a_rebalance() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (old, _) = world.stable();
     let newcomer = world.join(join(""));
     let rejoin = world.join(join(&old));
@@ -199,10 +199,10 @@ fn a_session_timeout_removes_the_member_and_starts_a_rebalance() {
 
 #[test]
 fn members_keep_their_sessions_after_a_coordinator_outage() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, generation) = world.stable();
-    world.pass_unseen(60_000);
-    world.handle(Event::Reached);
+    world.pass_without_timers(60_000);
+    world.handle(Event::Reachable);
     world.pass(1_000);
     assert_eq!(world.heartbeat(&id, generation), Ok(()));
     world.pass(60_000);
@@ -215,7 +215,7 @@ fn members_keep_their_sessions_after_a_coordinator_outage() {
 
 #[test]
 fn the_last_member_to_leave_leaves_an_empty_group() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, _) = world.stable();
     assert_eq!(
         world.leave(identity("nobody")),
@@ -231,7 +231,7 @@ fn the_last_member_to_leave_leaves_an_empty_group() {
 
 #[test]
 fn members_that_do_not_sync_in_time_are_dropped() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(Join {
         rebalance_timeout_ms: 8_000,
         ..join("")
@@ -245,7 +245,7 @@ fn members_that_do_not_sync_in_time_are_dropped() {
 
 #[test]
 fn a_lost_join_response_is_sent_again() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(join(""));
     let id = world.joined(token).member_id.to_string();
     let token = world.join(join(&id));
@@ -265,7 +265,7 @@ fn a_lost_join_response_is_sent_again() {
 
 #[test]
 fn incompatible_protocols_are_rejected_and_votes_select_the_protocol() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let protocols = |names: &[&str]| {
         let own = |name: &&str| Protocol {
             name: text(name),
@@ -310,7 +310,7 @@ fn a_full_group_rejects_another_member() {
         group_size_max: 1,
         ..Config::default()
     };
-    let mut world = World::with(config);
+    let mut world = Harness::with(config);
     world.stable();
     let token = world.join(join(""));
     let answer = world.joined(token);
@@ -320,7 +320,7 @@ fn a_full_group_rejects_another_member() {
     );
 }
 
-fn fixed(member: &str) -> Join {
+fn static_join(member: &str) -> Join {
     Join {
         instance_id: Some(text("i")),
         ..join(member)
@@ -329,12 +329,12 @@ fn fixed(member: &str) -> Join {
 
 #[test]
 fn a_rejoining_static_member_keeps_the_generation_and_fences_its_old_id() {
-    let mut world = World::new();
-    let token = world.join(fixed(""));
+    let mut world = Harness::new();
+    let token = world.join(static_join(""));
     let old = world.joined(token).member_id.to_string();
     let token = world.sync(&old, 1, &[(&old, "all")]);
     world.synced(token).unwrap();
-    let token = world.join(fixed(""));
+    let token = world.join(static_join(""));
     let answer = world.joined(token);
     assert_eq!(
         (answer.error, answer.generation, answer.skip_assignment),
@@ -354,13 +354,13 @@ fn a_rejoining_static_member_keeps_the_generation_and_fences_its_old_id() {
 
 #[test]
 fn a_rejoining_static_leader_on_an_old_client_is_not_reported_as_leader() {
-    let mut world = World::new();
-    let token = world.join(fixed(""));
+    let mut world = Harness::new();
+    let token = world.join(static_join(""));
     let old = world.joined(token).member_id.to_string();
     world.sync(&old, 1, &[(&old, "all")]);
     let token = world.join(Join {
         may_skip_assignment: false,
-        ..fixed("")
+        ..static_join("")
     });
     let answer = world.joined(token);
     assert_eq!((&*answer.leader, answer.members.len()), (&*old, 0));
@@ -368,8 +368,8 @@ fn a_rejoining_static_leader_on_an_old_client_is_not_reported_as_leader() {
 
 #[test]
 fn a_static_member_may_be_removed_by_its_instance_alone() {
-    let mut world = World::new();
-    let token = world.join(fixed(""));
+    let mut world = Harness::new();
+    let token = world.join(static_join(""));
     let old = world.joined(token).member_id.to_string();
     world.sync(&old, 1, &[(&old, "all")]);
     let by_instance = Identity {
@@ -382,7 +382,7 @@ fn a_static_member_may_be_removed_by_its_instance_alone() {
 
 #[test]
 fn a_restart_keeps_members_generation_and_assignments() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, generation) = world.stable();
     world.restart();
     assert_eq!(world.heartbeat(&id, generation), Ok(()));
@@ -398,7 +398,7 @@ fn a_restart_keeps_members_generation_and_assignments() {
 
 #[test]
 fn waiting_requests_fail_when_the_coordinator_is_unloaded() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, _) = world.stable();
     let waiting = world.join(join(""));
     world.syncs_at_once = false;
@@ -411,15 +411,15 @@ fn waiting_requests_fail_when_the_coordinator_is_unloaded() {
     let mut effects = Vec::new();
     world
         .coordinator
-        .handle(world.now, Event::Lost, &mut effects);
-    let refused = JoinAnswer::refused(GroupError::Moved, text("x"));
+        .handle(world.now, Event::Unload, &mut effects);
+    let refused = JoinResponse::rejected(GroupError::NotCoordinator, text("x"));
     let joins = effects.iter().filter(|effect| {
-        matches!(effect, Effect::Answer(of, Answer::Join(answer))
+        matches!(effect, Effect::Respond(of, Response::Join(answer))
             if *of == waiting && answer.error == refused.error)
     });
     assert_eq!(joins.count(), 1);
-    let moved = Answer::Commit(vec![Err(GroupError::Moved)]);
-    assert!(effects.contains(&Effect::Answer(token, moved)));
+    let moved = Response::Commit(vec![Err(GroupError::NotCoordinator)]);
+    assert!(effects.contains(&Effect::Respond(token, moved)));
 }
 
 #[test]
@@ -428,10 +428,10 @@ fn member_metadata_and_group_record_sizes_are_bounded() {
         initial_rebalance_delay_ms: 0,
         member_bytes_max: 100,
         group_bytes_max: 300,
-        promised_max: 1,
+        pending_members_max: 1,
         ..Config::default()
     };
-    let mut world = World::with(config);
+    let mut world = Harness::with(config);
     let metadata = Bytes::from(vec![0; 100]);
     let large = vec![Protocol {
         name: text("range"),

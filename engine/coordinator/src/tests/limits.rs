@@ -5,7 +5,7 @@ use crate::*;
 
 #[test]
 fn the_id_of_a_member_with_the_longest_name_fits_into_a_string() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let name = text(&"\u{fffd}".repeat(i16::MAX as usize / 3));
     let token = world.join(Join {
         client_id: name.clone(),
@@ -19,7 +19,7 @@ fn the_id_of_a_member_with_the_longest_name_fits_into_a_string() {
 
 #[test]
 fn a_member_with_too_many_protocols_is_rejected() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let names = |count: usize| Join {
         protocols: (0..count)
             .map(|number| Protocol {
@@ -38,7 +38,7 @@ fn a_member_with_too_many_protocols_is_rejected() {
 
 #[test]
 fn groups_without_a_record_are_limited() {
-    let mut world = World::with(Config {
+    let mut world = Harness::with(Config {
         unwritten_groups_max: 2,
         ..Config::default()
     });
@@ -47,7 +47,7 @@ fn groups_without_a_record_are_limited() {
         requires_member_id: true,
         ..join("")
     };
-    let begin = |world: &mut World, name| {
+    let begin = |world: &mut Harness, name| {
         let token = world.join(named(name));
         world.joined(token).error
     };
@@ -71,8 +71,8 @@ fn groups_without_a_record_are_limited() {
 #[test]
 fn members_of_all_groups_share_a_metadata_size_limit() {
     let own = join("").bytes();
-    let mut world = World::with(Config {
-        told_bytes_max: 2 * own,
+    let mut world = Harness::with(Config {
+        all_members_bytes_max: 2 * own,
         ..Config::default()
     });
     let named = |name: &str| Join {
@@ -92,7 +92,7 @@ fn members_of_all_groups_share_a_metadata_size_limit() {
 
 #[test]
 fn a_fully_rejected_commit_creates_no_group() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let mut refused = commit("", -1, "t", 5);
     refused.offsets[0].metadata = text(&"m".repeat(5_000));
     let results = world.commit(refused);

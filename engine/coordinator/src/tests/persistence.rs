@@ -9,7 +9,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 #[test]
 fn commits_without_group_management_need_an_empty_group() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     assert_eq!(
         world.commit(commit("", 3, "t", 5)),
         Err(GroupError::IllegalGeneration)
@@ -35,7 +35,7 @@ fn commits_without_group_management_need_an_empty_group() {
 
 #[test]
 fn nothing_is_committed_between_join_and_sync() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(join(""));
     let id = world.joined(token).member_id.to_string();
     assert_eq!(
@@ -46,7 +46,7 @@ fn nothing_is_committed_between_join_and_sync() {
 
 #[test]
 fn a_commit_is_accepted_while_members_rejoin() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, _) = world.stable();
     world.join(join(""));
     assert_eq!(world.state(), GroupState::PreparingRebalance);
@@ -55,16 +55,16 @@ fn a_commit_is_accepted_while_members_rejoin() {
 
 #[test]
 fn a_commit_is_acknowledged_and_visible_once_its_record_is_durable() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.syncs_at_once = false;
     let token = world.token();
     world.handle(Event::Commit(token, commit("", -1, "t", 5)));
-    assert!(!world.answers.contains_key(&token));
+    assert!(!world.responses.contains_key(&token));
     assert_eq!(world.offset("t"), None);
     world.sync_all();
     assert_eq!(
-        world.answers.remove(&token),
-        Some(Answer::Commit(vec![Ok(())]))
+        world.responses.remove(&token),
+        Some(Response::Commit(vec![Ok(())]))
     );
     assert_eq!(world.offset("t"), Some(5));
     world.restart();
@@ -73,9 +73,9 @@ fn a_commit_is_acknowledged_and_visible_once_its_record_is_durable() {
 
 #[test]
 fn a_failed_commit_returns_an_error_and_changes_nothing() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "t", 5)).unwrap();
-    world.refuses = true;
+    world.fails_appends = true;
     assert_eq!(
         world.commit(commit("", -1, "t", 6)),
         Err(GroupError::NotWritten)
@@ -85,7 +85,7 @@ fn a_failed_commit_returns_an_error_and_changes_nothing() {
 
 #[test]
 fn long_metadata_is_rejected_for_its_partition_only() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let mut both = commit("", -1, "t", 5);
     both.offsets.push(CommitOffset {
         partition: 1,
@@ -94,14 +94,14 @@ fn long_metadata_is_rejected_for_its_partition_only() {
     both.offsets[0].metadata = text(&"x".repeat(4_097));
     let token = world.token();
     world.handle(Event::Commit(token, both));
-    let expected = Answer::Commit(vec![Err(GroupError::MetadataTooLarge), Ok(())]);
-    assert_eq!(world.answers.remove(&token), Some(expected));
+    let expected = Response::Commit(vec![Err(GroupError::MetadataTooLarge), Ok(())]);
+    assert_eq!(world.responses.remove(&token), Some(expected));
     assert_eq!(world.coordinator.offsets("g").count(), 1);
 }
 
 #[test]
 fn offsets_expire_a_week_after_the_group_became_empty() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let token = world.join(Join {
         session_timeout_ms: 1_800_000,
         ..join("")
@@ -132,7 +132,7 @@ fn offsets_expire_a_week_after_the_group_became_empty() {
 
 #[test]
 fn offsets_without_group_management_expire_a_week_after_their_commit() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.pass(4 * DAY_MS);
     world.commit(commit("", -1, "b", 6)).unwrap();
@@ -142,7 +142,7 @@ fn offsets_without_group_management_expire_a_week_after_their_commit() {
 
 #[test]
 fn a_commit_may_set_its_own_retention() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let brief = Commit {
         retention_ms: Some(1_000),
         ..commit("", -1, "t", 5)
@@ -154,7 +154,7 @@ fn a_commit_may_set_its_own_retention() {
 
 #[test]
 fn deleting_a_topic_deletes_its_offsets_including_pending_commits() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.commit(commit("", -1, "b", 6)).unwrap();
     world.syncs_at_once = false;
@@ -169,24 +169,24 @@ fn deleting_a_topic_deletes_its_offsets_including_pending_commits() {
 
 #[test]
 fn a_failed_deletion_of_topic_offsets_is_retried() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
-    world.refuses = true;
+    world.fails_appends = true;
     world.handle(Event::TopicsDeleted(vec![topic_id("a")]));
     assert_eq!(world.offset("a"), Some(5));
-    world.refuses = false;
+    world.fails_appends = false;
     world.pass(600_000);
     assert_eq!(world.offset("a"), None);
 }
 
 #[test]
 fn a_retried_deletion_skips_offsets_committed_since() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "a", 5)).unwrap();
     world.commit(commit("", -1, "b", 6)).unwrap();
-    world.refuses = true;
+    world.fails_appends = true;
     world.handle(Event::TopicsDeleted(vec![topic_id("a"), topic_id("b")]));
-    world.refuses = false;
+    world.fails_appends = false;
     world.commit(commit("", -1, "a", 7)).unwrap();
     world.pass(600_000);
     assert_eq!((world.offset("a"), world.offset("b")), (Some(7), None));
@@ -194,20 +194,20 @@ fn a_retried_deletion_skips_offsets_committed_since() {
 
 #[test]
 fn only_an_empty_group_is_deleted() {
-    let mut world = World::new();
-    let delete = |world: &mut World| {
+    let mut world = Harness::new();
+    let delete = |world: &mut Harness| {
         let token = world.token();
         world.handle(Event::DeleteGroup(token, text("g")));
-        world.answers.remove(&token)
+        world.responses.remove(&token)
     };
-    let not_found = Answer::DeleteGroup(Err(GroupError::GroupNotFound));
+    let not_found = Response::DeleteGroup(Err(GroupError::GroupNotFound));
     assert_eq!(delete(&mut world), Some(not_found));
     let (id, _) = world.stable();
     world.commit(commit(&id, 1, "t", 5)).unwrap();
-    let not_empty = Answer::DeleteGroup(Err(GroupError::GroupNotEmpty));
+    let not_empty = Response::DeleteGroup(Err(GroupError::GroupNotEmpty));
     assert_eq!(delete(&mut world), Some(not_empty));
     world.leave(identity(&id)).unwrap();
-    assert_eq!(delete(&mut world), Some(Answer::DeleteGroup(Ok(()))));
+    assert_eq!(delete(&mut world), Some(Response::DeleteGroup(Ok(()))));
     assert_eq!((world.state(), world.offset("t")), (GroupState::Dead, None));
     world.restart();
     assert_eq!((world.state(), world.offset("t")), (GroupState::Dead, None));
@@ -215,7 +215,7 @@ fn only_an_empty_group_is_deleted() {
 
 #[test]
 fn a_group_joined_during_its_deletion_continues_without_offsets() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "t", 5)).unwrap();
     world.syncs_at_once = false;
     let deletion = world.token();
@@ -223,8 +223,8 @@ fn a_group_joined_during_its_deletion_continues_without_offsets() {
     let token = world.join(join(""));
     world.sync_all();
     assert_eq!(
-        world.answers.remove(&deletion),
-        Some(Answer::DeleteGroup(Ok(())))
+        world.responses.remove(&deletion),
+        Some(Response::DeleteGroup(Ok(())))
     );
     assert_eq!(world.offset("t"), None);
     assert_eq!(world.joined(token).generation, 1);
@@ -232,7 +232,7 @@ fn a_group_joined_during_its_deletion_continues_without_offsets() {
 
 #[test]
 fn offsets_of_a_subscribed_topic_are_not_deleted() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     world.commit(commit("", -1, "t", 5)).unwrap();
     world.commit(commit("", -1, "u", 6)).unwrap();
     world.stable();
@@ -245,15 +245,15 @@ fn offsets_of_a_subscribed_topic_are_not_deleted() {
     world.handle(Event::DeleteOffsets(token, delete));
     let results = vec![Err(GroupError::SubscribedToTopic), Ok(()), Ok(())];
     assert_eq!(
-        world.answers.remove(&token),
-        Some(Answer::DeleteOffsets(Ok(results)))
+        world.responses.remove(&token),
+        Some(Response::DeleteOffsets(Ok(results)))
     );
     assert_eq!((world.offset("t"), world.offset("u")), (Some(5), None));
 }
 
 #[test]
 fn a_rewrite_contains_the_full_state_including_pending_appends() {
-    let mut world = World::new();
+    let mut world = Harness::new();
     let (id, _) = world.stable();
     world.commit(commit(&id, 1, "t", 5)).unwrap();
     world.syncs_at_once = false;
@@ -276,7 +276,7 @@ fn a_partial_rewrite_reverts_nothing() {
         |token| Event::Commit(token, commit("", -1, "t", 6)),
         |token| Event::DeleteGroup(token, text("g")),
     ] {
-        let mut world = World::new();
+        let mut world = Harness::new();
         for topic in ["t", "u", "v"] {
             world.commit(commit("", -1, topic, 5)).unwrap();
         }

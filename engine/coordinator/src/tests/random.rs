@@ -50,7 +50,7 @@ struct Seen {
 
 fn run(seed: u64) {
     let draw = &mut Draw(seed);
-    let mut world = World::new();
+    let mut world = Harness::new();
     let mut clients: Vec<Client> = (0..4)
         .map(|i| Client {
             instance: (i == 3).then(|| "i".to_owned()),
@@ -90,7 +90,7 @@ fn run(seed: u64) {
             14 if draw.one_in(3) => world.handle(Event::Rewrite),
             15 if draw.one_in(8) => {
                 world.restart();
-                world.answers.clear();
+                world.responses.clear();
                 commits.clear();
                 for client in &mut clients {
                     (client.joining, client.syncing) = (None, None);
@@ -123,7 +123,7 @@ fn forget(client: &mut Client) {
     };
 }
 
-fn act_join(world: &mut World, client: &mut Client, draw: &mut Draw) {
+fn act_join(world: &mut Harness, client: &mut Client, draw: &mut Draw) {
     if client.joining.is_some() && !draw.one_in(5) {
         return;
     }
@@ -137,7 +137,7 @@ fn act_join(world: &mut World, client: &mut Client, draw: &mut Draw) {
     client.syncing = None;
 }
 
-fn act_sync(world: &mut World, client: &mut Client) {
+fn act_sync(world: &mut Harness, client: &mut Client) {
     if client.joining.is_some() || client.syncing.is_some() || client.generation == 0 {
         return;
     }
@@ -153,30 +153,30 @@ fn act_sync(world: &mut World, client: &mut Client) {
 }
 
 fn collect(
-    world: &mut World,
+    world: &mut Harness,
     clients: &mut [Client],
     seen: &mut Seen,
     commits: &mut BTreeMap<Token, i64>,
     seed: u64,
 ) {
     for client in clients {
-        if let Some(Answer::Join(answer)) = client
+        if let Some(Response::Join(answer)) = client
             .joining
-            .and_then(|token| world.answers.remove(&token))
+            .and_then(|token| world.responses.remove(&token))
         {
             client.joining = None;
             take_join(client, &answer, seen, seed);
         }
-        if let Some(Answer::Sync(answer)) = client
+        if let Some(Response::Sync(answer)) = client
             .syncing
-            .and_then(|token| world.answers.remove(&token))
+            .and_then(|token| world.responses.remove(&token))
         {
             client.syncing = None;
             take_sync(client, answer, seen, seed);
         }
     }
-    for (token, answer) in std::mem::take(&mut world.answers) {
-        let Answer::Commit(results) = answer else {
+    for (token, answer) in std::mem::take(&mut world.responses) {
+        let Response::Commit(results) = answer else {
             continue;
         };
         let offset = commits.remove(&token).expect("a commit gets one response");
@@ -195,7 +195,7 @@ fn collect(
     );
 }
 
-fn take_join(client: &mut Client, answer: &JoinAnswer, seen: &mut Seen, seed: u64) {
+fn take_join(client: &mut Client, answer: &JoinResponse, seen: &mut Seen, seed: u64) {
     match answer.error {
         None => {}
         Some(GroupError::MemberIdRequired) => {
@@ -242,7 +242,7 @@ fn take_join(client: &mut Client, answer: &JoinAnswer, seen: &mut Seen, seed: u6
 
 fn take_sync(
     client: &mut Client,
-    answer: Result<SyncAnswer, GroupError>,
+    answer: Result<SyncResponse, GroupError>,
     seen: &mut Seen,
     seed: u64,
 ) {

@@ -8,7 +8,7 @@ use highwater_types::TopicId;
 
 use crate::*;
 
-pub(crate) struct World {
+pub(crate) struct Harness {
     pub(crate) coordinator: Coordinator,
     /// All appended records, each with the id of its append.
     pub(crate) log: Vec<(AppendId, Record)>,
@@ -16,9 +16,9 @@ pub(crate) struct World {
     pub(crate) last: Option<AppendId>,
     pub(crate) durable: Option<AppendId>,
     pub(crate) syncs_at_once: bool,
-    pub(crate) refuses: bool,
+    pub(crate) fails_appends: bool,
     pub(crate) now: Now,
-    pub(crate) answers: BTreeMap<Token, Answer>,
+    pub(crate) responses: BTreeMap<Token, Response>,
     pub(crate) trims: Vec<AppendId>,
     tokens: u64,
     /// The offset added to this coordinator's append ids, which restart at 0 after each restart.
@@ -88,7 +88,7 @@ pub(crate) fn commit(member: &str, generation: i32, topic: &str, offset: i64) ->
     }
 }
 
-impl World {
+impl Harness {
     pub(crate) fn new() -> Self {
         let config = Config {
             initial_rebalance_delay_ms: 0,
@@ -108,9 +108,9 @@ impl World {
             last: None,
             durable: None,
             syncs_at_once: true,
-            refuses: false,
+            fails_appends: false,
             now,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             trims: Vec::new(),
             tokens: 0,
             base: 0,
@@ -129,11 +129,11 @@ impl World {
         let mut refused = None;
         for effect in effects {
             match effect {
-                Effect::Answer(token, answer) => {
-                    let before = self.answers.insert(token, answer);
+                Effect::Respond(token, answer) => {
+                    let before = self.responses.insert(token, answer);
                     assert!(before.is_none(), "{token:?} got two responses");
                 }
-                Effect::Append(id, _) if self.refuses => {
+                Effect::Append(id, _) if self.fails_appends => {
                     assert!(refused.is_none(), "one event of a test appends once");
                     refused = Some(id);
                 }
@@ -143,7 +143,7 @@ impl World {
                         .extend(records.into_iter().map(|record| (id, record)));
                     self.last = Some(id);
                 }
-                Effect::Trim(id) => {
+                Effect::DeleteBefore(id) => {
                     let id = AppendId(self.base + id.0);
                     self.trims.push(id);
                     self.log.retain(|(of, _)| *of >= id);
@@ -151,7 +151,7 @@ impl World {
             }
         }
         if let Some(id) = refused {
-            return self.handle(Event::Refused(id));
+            return self.handle(Event::AppendFailed(id));
         }
         if self.syncs_at_once {
             self.sync_all();
@@ -226,7 +226,7 @@ impl World {
     }
 
     /// Advances time without firing timers.
-    pub(crate) fn pass_unseen(&mut self, ms: u64) {
+    pub(crate) fn pass_without_timers(&mut self, ms: u64) {
         self.advance_to(self.now.mono_ms + ms);
     }
 
@@ -249,9 +249,9 @@ impl World {
     }
 
     /// Takes the response to a JoinGroup request, which must have arrived.
-    pub(crate) fn joined(&mut self, token: Token) -> JoinAnswer {
-        match self.answers.remove(&token) {
-            Some(Answer::Join(answer)) => answer,
+    pub(crate) fn joined(&mut self, token: Token) -> JoinResponse {
+        match self.responses.remove(&token) {
+            Some(Response::Join(answer)) => answer,
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -272,8 +272,8 @@ impl World {
     }
 
     pub(crate) fn synced(&mut self, token: Token) -> Result<Bytes, GroupError> {
-        match self.answers.remove(&token) {
-            Some(Answer::Sync(answer)) => answer.map(|answer| answer.assignment),
+        match self.responses.remove(&token) {
+            Some(Response::Sync(answer)) => answer.map(|answer| answer.assignment),
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -289,8 +289,8 @@ impl World {
                 generation,
             },
         ));
-        match self.answers.remove(&token) {
-            Some(Answer::Heartbeat(answer)) => answer,
+        match self.responses.remove(&token) {
+            Some(Response::Heartbeat(answer)) => answer,
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -302,8 +302,8 @@ impl World {
             members: vec![member],
         };
         self.handle(Event::Leave(token, leave));
-        match self.answers.remove(&token) {
-            Some(Answer::Leave(results)) => results[0],
+        match self.responses.remove(&token) {
+            Some(Response::Leave(results)) => results[0],
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -311,8 +311,8 @@ impl World {
     pub(crate) fn commit(&mut self, commit: Commit) -> Result<(), GroupError> {
         let token = self.token();
         self.handle(Event::Commit(token, commit));
-        match self.answers.remove(&token) {
-            Some(Answer::Commit(results)) => results[0],
+        match self.responses.remove(&token) {
+            Some(Response::Commit(results)) => results[0],
             other => panic!("{token:?} has {other:?}"),
         }
     }

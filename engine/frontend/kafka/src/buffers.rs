@@ -15,20 +15,20 @@ const POOLED_BYTES_MIN: usize = 64 << 10;
 const POOLED_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum total capacity of the free buffers, in bytes.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const FREE_BYTES_MAX: usize = 16 << 20;
 
 /// A broker's pool of response buffers. Clones share the pool.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buffers {
-    kept: Arc<Mutex<Kept>>,
+    free_list: Arc<Mutex<FreeList>>,
 }
 
 /// The free buffers. The most recently returned is reused first, as it may still be in the CPU
 /// cache.
 #[derive(Debug, Default)]
-struct Kept {
+struct FreeList {
     free: Vec<BytesMut>,
-    /// Total capacity of `free`; at most [`KEPT_BYTES_MAX`].
+    /// Total capacity of `free`; at most [`FREE_BYTES_MAX`].
     bytes: usize,
     /// The minimum length of `free` since the last [`Buffers::release_idle`]: the number of buffers
     /// that stayed idle.
@@ -39,7 +39,7 @@ struct Kept {
 #[derive(Debug)]
 pub(crate) struct Buffer {
     bytes: BytesMut,
-    home: Buffers,
+    pool: Buffers,
 }
 
 impl Buffers {
@@ -56,7 +56,7 @@ impl Buffers {
         };
         Buffer {
             bytes: kept.unwrap_or_else(|| BytesMut::with_capacity(make())),
-            home: self.clone(),
+            pool: self.clone(),
         }
     }
 
@@ -69,12 +69,12 @@ impl Buffers {
         kept.unneeded = kept.free.len();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().expect("no panic holds this lock")
+    fn lock(&self) -> MutexGuard<'_, FreeList> {
+        self.free_list.lock().expect("the lock is not poisoned")
     }
 }
 
-impl Kept {
+impl FreeList {
     fn take(&mut self, bytes: usize) -> Option<BytesMut> {
         let fits = |buffer: &BytesMut| buffer.capacity() >= bytes;
         let buffer = self.free.remove(self.free.iter().rposition(fits)?);
@@ -83,8 +83,8 @@ impl Kept {
         Some(buffer)
     }
 
-    fn give(&mut self, buffer: BytesMut) {
-        if self.bytes + buffer.capacity() <= KEPT_BYTES_MAX {
+    fn put(&mut self, buffer: BytesMut) {
+        if self.bytes + buffer.capacity() <= FREE_BYTES_MAX {
             self.bytes += buffer.capacity();
             self.free.push(buffer);
         }
@@ -123,7 +123,7 @@ impl Drop for Buffer {
         let mut bytes = std::mem::take(&mut self.bytes);
         if (POOLED_BYTES_MIN..=POOLED_BYTES_MAX).contains(&bytes.capacity()) {
             bytes.clear();
-            self.home.lock().give(bytes);
+            self.pool.lock().put(bytes);
         }
     }
 }

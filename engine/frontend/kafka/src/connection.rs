@@ -21,16 +21,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Arrival, Broker, Next};
+use highwater_broker::{Broker, Next, PartialRequest};
 use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
-use highwater_runtime::task::{Either, first, let_others_run, within};
+use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 
 use crate::KafkaFrontend;
 use crate::dispatch::{Reply, dispatch};
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
-const WAITING_MAX: usize = 64;
+const PENDING_RESPONSES_MAX: usize = 64;
 
 /// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -40,7 +40,7 @@ const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Timeout for sending a response.
-const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The connection yields to other tasks on the core after this many consecutive requests and
 /// responses.
@@ -54,7 +54,7 @@ const FETCH: [u8; 2] = [0, 1];
 
 type Pending = Pin<Box<dyn Future<Output = Reply>>>;
 
-enum Answer {
+enum QueuedResponse {
     Ready(Vec<Bytes>),
     Waiting(Pending),
 }
@@ -72,7 +72,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         writer,
         peer,
         input: Input::default(),
-        answers: VecDeque::new(),
+        responses: VecDeque::new(),
     };
     connection.run().await;
 }
@@ -83,7 +83,7 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     writer: O,
     peer: SocketAddr,
     input: Input,
-    answers: VecDeque<Answer>,
+    responses: VecDeque<QueuedResponse>,
 }
 
 /// Received bytes that have not been consumed as a frame yet.
@@ -95,7 +95,7 @@ struct Input {
     /// large batches are not copied.
     last_frame_len: usize,
     /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
-    arrival: Option<Arrival>,
+    arrival: Option<PartialRequest>,
 }
 
 /// The connection must be closed, without an error response.
@@ -109,7 +109,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             // requests must not monopolize the core.
             steps = steps.wrapping_add(1);
             if steps.is_multiple_of(STEPS_MAX) {
-                let_others_run().await;
+                yield_now().await;
             }
         }
         // Batches may have been appended although their responses were not sent. The producer sees
@@ -120,10 +120,12 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     /// Sends the responses that are ready, then waits for the next response or request frame.
     async fn step(&mut self) -> Result<(), Closed> {
         self.send_ready().await?;
-        let room = self.answers.len() < WAITING_MAX;
-        let waiting = match self.answers.front_mut() {
-            Some(Answer::Waiting(pending)) => Some(pending),
-            Some(Answer::Ready(_)) => unreachable!("ready responses at the front were sent"),
+        let room = self.responses.len() < PENDING_RESPONSES_MAX;
+        let waiting = match self.responses.front_mut() {
+            Some(QueuedResponse::Waiting(pending)) => Some(pending),
+            Some(QueuedResponse::Ready(_)) => {
+                unreachable!("ready responses at the front were sent")
+            }
             None => None,
         };
         let idle = Duration::from_millis(self.frontend.broker.settings().connections_max_idle_ms);
@@ -135,38 +137,38 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
                 idle,
             )
             .await?;
-            return self.take(frame).await;
+            return self.handle_frame(frame).await;
         };
         if !room {
             let reply = pending.await;
-            return self.settle(reply);
+            return self.complete_front(reply);
         }
         // The client is waiting for a response, so the connection does not count as idle.
-        let idle = idle.max(PROGRESS_LIMIT);
+        let idle = idle.max(SEND_TIMEOUT);
         let frame = next_frame(
             &self.frontend.broker,
             &mut self.reader,
             &mut self.input,
             idle,
         );
-        match first(pending, frame).await {
-            Either::First(reply) => self.settle(reply),
+        match select_biased(pending, frame).await {
+            Either::First(reply) => self.complete_front(reply),
             Either::Second(frame) => {
                 let frame = frame?;
                 if !frame.starts_with(&PRODUCE) {
                     self.send_all().await?;
                 }
-                self.take(frame).await
+                self.handle_frame(frame).await
             }
         }
     }
 
     /// Waits for every outstanding response and sends it.
     async fn send_all(&mut self) -> Result<(), Closed> {
-        while let Some(front) = self.answers.front_mut() {
-            if let Answer::Waiting(pending) = front {
+        while let Some(front) = self.responses.front_mut() {
+            if let QueuedResponse::Waiting(pending) = front {
                 let reply = pending.await;
-                self.settle(reply)?;
+                self.complete_front(reply)?;
             }
             self.send_ready().await?;
         }
@@ -174,13 +176,13 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     }
 
     /// Dispatches a request frame and queues its response.
-    async fn take(&mut self, frame: Bytes) -> Result<(), Closed> {
+    async fn handle_frame(&mut self, frame: Bytes) -> Result<(), Closed> {
         let is_fetch = frame.starts_with(&FETCH);
         let reply = dispatch(&self.frontend, self.peer, frame);
         let reply = if is_fetch {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.
-            match first(reply, self.input.gone(&mut self.reader)).await {
+            match select_biased(reply, self.input.wait_for_disconnect(&mut self.reader)).await {
                 Either::First(reply) => reply,
                 Either::Second(()) => return Err(Closed),
             }
@@ -188,22 +190,22 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             reply.await
         };
         match reply {
-            Reply::Now(parts) => self.answers.push_back(Answer::Ready(parts)),
-            Reply::Later(pending) => self.answers.push_back(Answer::Waiting(pending)),
-            Reply::Silent => {}
+            Reply::Now(parts) => self.responses.push_back(QueuedResponse::Ready(parts)),
+            Reply::Later(pending) => self.responses.push_back(QueuedResponse::Waiting(pending)),
+            Reply::NoResponse => {}
             Reply::Close => return Err(Closed),
         }
         Ok(())
     }
 
     /// Replaces the pending response at the front of the queue with `reply`.
-    fn settle(&mut self, reply: Reply) -> Result<(), Closed> {
-        let front = self.answers.front_mut().expect("a response is pending");
+    fn complete_front(&mut self, reply: Reply) -> Result<(), Closed> {
+        let front = self.responses.front_mut().expect("a response is pending");
         match reply {
-            Reply::Now(parts) => *front = Answer::Ready(parts),
-            Reply::Later(pending) => *front = Answer::Waiting(pending),
-            Reply::Silent => {
-                self.answers.pop_front();
+            Reply::Now(parts) => *front = QueuedResponse::Ready(parts),
+            Reply::Later(pending) => *front = QueuedResponse::Waiting(pending),
+            Reply::NoResponse => {
+                self.responses.pop_front();
             }
             Reply::Close => return Err(Closed),
         }
@@ -213,8 +215,8 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     /// Sends all ready responses at the front of the queue in one write.
     async fn send_ready(&mut self) -> Result<(), Closed> {
         let mut parts = Vec::new();
-        while let Some(Answer::Ready(_)) = self.answers.front() {
-            let Some(Answer::Ready(ready)) = self.answers.pop_front() else {
+        while let Some(QueuedResponse::Ready(_)) = self.responses.front() {
+            let Some(QueuedResponse::Ready(ready)) = self.responses.pop_front() else {
                 unreachable!("the front was just checked")
             };
             parts.extend(ready);
@@ -228,7 +230,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             .response_memory()
             .hold(parts.iter().map(Bytes::len).sum());
         let runtime = self.frontend.broker.runtime();
-        match within(runtime, PROGRESS_LIMIT, self.writer.write_all(&mut parts)).await {
+        match timeout(runtime, SEND_TIMEOUT, self.writer.write_all(&mut parts)).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(Closed),
         }
@@ -258,7 +260,9 @@ async fn next_frame<R: Runtime>(
             idle
         } else {
             let now = broker.runtime().mono();
-            let arrival = input.arrival.get_or_insert_with(|| Arrival::begin(now));
+            let arrival = input
+                .arrival
+                .get_or_insert_with(|| PartialRequest::begin(now));
             match arrival.next(broker.request_memory(), now, arrived, needed) {
                 Next::Read(limit) => limit,
                 Next::Pause(pause) => {
@@ -268,7 +272,7 @@ async fn next_frame<R: Runtime>(
                 Next::Close => return Err(Closed),
             }
         };
-        match within(broker.runtime(), limit, input.read(reader, needed)).await {
+        match timeout(broker.runtime(), limit, input.read(reader, needed)).await {
             Some(Ok(count)) if count > 0 => {}
             None if arrived > 0 => {}
             Some(_) | None => return Err(Closed),
@@ -291,7 +295,7 @@ impl Input {
 
     /// Completes when the client closes the connection. Buffers any bytes that arrive meanwhile;
     /// after [`READ_BYTES_MIN`] bytes it stops reading and never completes.
-    async fn gone(&mut self, reader: &mut impl Reader) {
+    async fn wait_for_disconnect(&mut self, reader: &mut impl Reader) {
         while self.bytes.len() < READ_BYTES_MIN {
             let more = self.bytes.len() + 1;
             if !matches!(self.read(reader, more).await, Ok(count) if count > 0) {

@@ -25,7 +25,7 @@ pub(crate) enum Reply {
     /// meanwhile.
     Later(Pin<Box<dyn Future<Output = Reply>>>),
     /// Send nothing (acks=0).
-    Silent,
+    NoResponse,
     /// Close the connection: there is no response that the client could parse.
     Close,
 }
@@ -41,10 +41,10 @@ pub(crate) async fn dispatch<R: Runtime>(
         Ok((header, request)) if frontend.forwards(&request) => {
             match Box::pin(frontend.forward(peer, request.key(), frame)).await {
                 Some(reply) => reply,
-                None => answer(frontend, peer, header, request).await,
+                None => handle_request(frontend, peer, header, request).await,
             }
         }
-        Ok((header, request)) => answer(frontend, peer, header, request).await,
+        Ok((header, request)) => handle_request(frontend, peer, header, request).await,
         Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
             Reply::Now(vec![encode_api_versions_too_new(correlation_id)])
         }
@@ -56,14 +56,14 @@ pub(crate) async fn dispatch<R: Runtime>(
 }
 
 /// Runs `$handler` and encodes its response.
-macro_rules! answer_by {
+macro_rules! run_handler {
     ($broker:ident, $context:ident, $handler:expr) => {{
         let response = Box::pin($handler).await;
         encoded($broker, $context.header, &response)
     }};
 }
 
-async fn answer<R: Runtime>(
+async fn handle_request<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     peer: SocketAddr,
     header: RequestHeader,
@@ -76,10 +76,10 @@ async fn answer<R: Runtime>(
         header: &header,
     };
     match request {
-        Request::Produce(body) if h::produce::names_twice(&body) => {
-            h::produce::refuse_twice(broker, &context, &body)
+        Request::Produce(body) if h::produce::has_repeated_partition(&body) => {
+            h::produce::reject_repeated_partition(broker, &context, &body)
         }
-        Request::Produce(body) if frontend.may_write_elsewhere(&body) => {
+        Request::Produce(body) if frontend.may_forward_produce(&body) => {
             Box::pin(frontend.write(&context, body)).await
         }
         Request::Produce(body) => {
@@ -89,168 +89,168 @@ async fn answer<R: Runtime>(
         }
         Request::Fetch(body) => Box::pin(h::fetch::handle(frontend, &context, body)).await,
         Request::ListOffsets(body) => {
-            answer_by!(broker, context, h::offsets::list(broker, &context, body))
+            run_handler!(broker, context, h::offsets::list(broker, &context, body))
         }
         Request::OffsetForLeaderEpoch(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::offsets::for_leader_epoch(broker, &context, body)
             )
         }
         Request::DeleteRecords(body) => {
-            answer_by!(broker, context, h::records::delete(broker, &context, body))
+            run_handler!(broker, context, h::records::delete(broker, &context, body))
         }
         Request::Metadata(body) => {
-            answer_by!(broker, context, h::metadata::handle(broker, &context, body))
+            run_handler!(broker, context, h::metadata::handle(broker, &context, body))
         }
         Request::DescribeTopicPartitions(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::metadata::describe_partitions(broker, &context, body)
             )
         }
         Request::CreateTopics(body) => {
-            answer_by!(broker, context, h::topics::create(broker, &context, body))
+            run_handler!(broker, context, h::topics::create(broker, &context, body))
         }
         Request::DeleteTopics(body) => {
-            answer_by!(broker, context, h::topics::delete(broker, &context, body))
+            run_handler!(broker, context, h::topics::delete(broker, &context, body))
         }
         Request::CreatePartitions(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::topics::create_partitions(broker, &context, body)
             )
         }
-        Request::DescribeConfigs(body) => answer_by!(
+        Request::DescribeConfigs(body) => run_handler!(
             broker,
             context,
             h::configs::describe(broker, &context, body)
         ),
         Request::IncrementalAlterConfigs(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::configs::alter_incrementally(broker, &context, body)
             )
         }
         Request::AlterConfigs(body) => {
-            answer_by!(broker, context, h::configs::alter(broker, &context, body))
+            run_handler!(broker, context, h::configs::alter(broker, &context, body))
         }
-        Request::DescribeCluster(body) => answer_by!(
+        Request::DescribeCluster(body) => run_handler!(
             broker,
             context,
             h::cluster::describe(broker, &context, body)
         ),
         Request::DescribeLogDirs(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::cluster::describe_log_dirs(broker, &context, body)
             )
         }
         Request::ListPartitionReassignments(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::replicas::list_reassignments(broker, &context, body)
             )
         }
         Request::ElectLeaders(body) => {
-            answer_by!(broker, context, h::replicas::elect(broker, &context, body))
+            run_handler!(broker, context, h::replicas::elect(broker, &context, body))
         }
         Request::AlterPartitionReassignments(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::replicas::reassign(broker, &context, body)
             )
         }
         Request::DescribeQuorum(body) => {
-            answer_by!(broker, context, h::quorum::describe(broker, &context, body))
+            run_handler!(broker, context, h::quorum::describe(broker, &context, body))
         }
-        Request::AddRaftVoter(body) => answer_by!(
+        Request::AddRaftVoter(body) => run_handler!(
             broker,
             context,
             h::quorum::add_voter(broker, &context, body)
         ),
         Request::RemoveRaftVoter(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::quorum::remove_voter(broker, &context, body)
             )
         }
-        Request::UnregisterBroker(body) => answer_by!(
+        Request::UnregisterBroker(body) => run_handler!(
             broker,
             context,
             h::quorum::unregister(broker, &context, body)
         ),
         Request::ApiVersions(body) => {
-            answer_by!(broker, context, h::versions::handle(broker, &context, body))
+            run_handler!(broker, context, h::versions::handle(broker, &context, body))
         }
         Request::InitProducerId(body) => {
-            answer_by!(broker, context, h::producers::init(broker, &context, body))
+            run_handler!(broker, context, h::producers::init(broker, &context, body))
         }
         Request::FindCoordinator(body) => {
-            answer_by!(broker, context, h::groups::find(broker, &context, body))
+            run_handler!(broker, context, h::groups::find(broker, &context, body))
         }
-        Request::JoinGroup(body) => answer_by!(
+        Request::JoinGroup(body) => run_handler!(
             broker,
             context,
             h::groups::members::join(frontend, &context, body)
         ),
-        Request::SyncGroup(body) => answer_by!(
+        Request::SyncGroup(body) => run_handler!(
             broker,
             context,
             h::groups::members::sync(frontend, &context, body)
         ),
         Request::Heartbeat(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::groups::members::heartbeat(frontend, &context, body)
             )
         }
-        Request::LeaveGroup(body) => answer_by!(
+        Request::LeaveGroup(body) => run_handler!(
             broker,
             context,
             h::groups::members::leave(frontend, &context, body)
         ),
         Request::OffsetCommit(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::groups::offsets::commit(frontend, &context, body)
             )
         }
-        Request::OffsetFetch(body) => answer_by!(
+        Request::OffsetFetch(body) => run_handler!(
             broker,
             context,
             h::groups::fetch::fetch(frontend, &context, body)
         ),
         Request::OffsetDelete(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::groups::offsets::delete(frontend, &context, body)
             )
         }
-        Request::ListGroups(body) => answer_by!(
+        Request::ListGroups(body) => run_handler!(
             broker,
             context,
             h::groups::admin::list(frontend, &context, body)
         ),
         Request::DescribeGroups(body) => {
-            answer_by!(
+            run_handler!(
                 broker,
                 context,
                 h::groups::admin::describe(frontend, &context, body)
             )
         }
-        Request::DeleteGroups(body) => answer_by!(
+        Request::DeleteGroups(body) => run_handler!(
             broker,
             context,
             h::groups::admin::delete(frontend, &context, body)

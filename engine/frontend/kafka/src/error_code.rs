@@ -5,7 +5,7 @@
 mod admin;
 mod groups;
 
-use highwater_log::{AppendError, ProducerRefusal, ReadError};
+use highwater_log::{AppendError, ProducerRejection, ReadError};
 use highwater_partition::{AckError, OffsetError, ProduceError};
 use highwater_protocol_kafka::batch::BatchError;
 pub(crate) use kafka_protocol::ResponseError;
@@ -27,7 +27,7 @@ pub(crate) trait WireCode {
 
 /// The error returned to a producer for a rejected batch.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct BatchRejection {
     /// The error code, which determines how the producer reacts.
     pub(crate) error: ResponseError,
     /// A human-readable error message.
@@ -36,7 +36,7 @@ pub(crate) struct Refused {
     pub(crate) records: Vec<(i32, String)>,
 }
 
-impl Refused {
+impl BatchRejection {
     pub(crate) fn new(error: ResponseError, message: String) -> Self {
         Self {
             error,
@@ -46,7 +46,7 @@ impl Refused {
     }
 }
 
-impl From<ResponseError> for Refused {
+impl From<ResponseError> for BatchRejection {
     fn from(error: ResponseError) -> Self {
         Self {
             error,
@@ -56,7 +56,7 @@ impl From<ResponseError> for Refused {
     }
 }
 
-impl From<BatchError> for Refused {
+impl From<BatchError> for BatchRejection {
     fn from(error: BatchError) -> Self {
         let records = error.record_errors().iter();
         let records = records
@@ -70,7 +70,7 @@ impl From<BatchError> for Refused {
     }
 }
 
-impl From<ProduceError> for Refused {
+impl From<ProduceError> for BatchRejection {
     fn from(error: ProduceError) -> Self {
         Self::new(error.wire(), error.to_string())
     }
@@ -102,7 +102,7 @@ impl WireCode for AckError {
         match self {
             Self::Storage(_) => ResponseError::KafkaStorageError,
             Self::NotEnoughReplicas { .. } => ResponseError::NotEnoughReplicasAfterAppend,
-            Self::Deleted | Self::NotLeader | Self::CutOff => ResponseError::NotLeaderOrFollower,
+            Self::Deleted | Self::NotLeader | Self::Isolated => ResponseError::NotLeaderOrFollower,
         }
     }
 }
@@ -126,10 +126,10 @@ impl WireCode for OffsetError {
             Self::UnknownEpoch { .. } => ResponseError::UnknownLeaderEpoch,
             Self::NotLeader => ResponseError::NotLeaderOrFollower,
             Self::Log(error) => error.wire(),
-            Self::Offline(_) | Self::Damaged(_) => ResponseError::KafkaStorageError,
-            Self::Unproven(_) => ResponseError::OffsetNotAvailable,
-            Self::DeletedHere(_) => ResponseError::NotLeaderOrFollower,
-            Self::Unfollowed => ResponseError::RequestTimedOut,
+            Self::Offline(_) | Self::Corrupt(_) => ResponseError::KafkaStorageError,
+            Self::HighWatermarkUnknown(_) => ResponseError::OffsetNotAvailable,
+            Self::DeletedOnLeaderOnly(_) => ResponseError::NotLeaderOrFollower,
+            Self::DeleteNotReplicated => ResponseError::RequestTimedOut,
             Self::Deleted => ResponseError::UnknownTopicOrPartition,
         }
     }
@@ -142,8 +142,8 @@ impl WireCode for BatchError {
                 ResponseError::CorruptMessage
             }
             Self::TooLarge { .. } | Self::InflatedTooLarge { .. } => ResponseError::MessageTooLarge,
-            Self::ClaimsAppendTime | Self::Timestamps(_) => ResponseError::InvalidTimestamp,
-            Self::ZstdTooEarly => ResponseError::UnsupportedCompressionType,
+            Self::LogAppendTimeSet | Self::Timestamps(_) => ResponseError::InvalidTimestamp,
+            Self::ZstdUnsupported => ResponseError::UnsupportedCompressionType,
             Self::Empty
             | Self::Truncated { .. }
             | Self::OldMagic(_)
@@ -156,7 +156,7 @@ impl WireCode for BatchError {
             | Self::Sequence { .. }
             | Self::UnknownCodec(_)
             | Self::Inflate { .. }
-            | Self::AfterRecords(_)
+            | Self::TrailingBytes(_)
             | Self::Record(_) => ResponseError::InvalidRecord,
         }
     }
@@ -184,7 +184,7 @@ impl WireCode for ReadError {
     }
 }
 
-impl WireCode for ProducerRefusal {
+impl WireCode for ProducerRejection {
     fn wire(&self) -> ResponseError {
         match self {
             Self::OutOfOrder { .. } => ResponseError::OutOfOrderSequenceNumber,

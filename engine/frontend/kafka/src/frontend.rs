@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_broker::{Broker, ForwardedResponse, Frontend, Seldom};
+use highwater_broker::{Broker, ForwardedResponse, Frontend, LogLimiter};
 use highwater_protocol_kafka::message::MessageError;
 use highwater_runtime::{Listener, Runtime};
 use highwater_types::TopicId;
@@ -16,7 +16,7 @@ use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::Groups;
 use crate::scratch::ScratchPool;
-use crate::sequence_gaps::Postponed;
+use crate::sequence_gaps::SequenceGaps;
 
 /// Minimum interval between log lines about clients that do not speak the Kafka protocol: anyone
 /// who can reach the port may reconnect continuously.
@@ -29,11 +29,11 @@ pub struct KafkaFrontend<R: Runtime> {
     pub(crate) scratch: ScratchPool,
     pub(crate) buffers: Buffers,
     /// Idempotent batches that were rejected with a retriable error.
-    pub(crate) postponed: Postponed,
+    pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
     sessions: Mutex<SessionCache>,
     /// Limits the log events about connections that are closed because of an invalid request.
-    rejected: Seldom,
+    invalid_request_log: LogLimiter,
 }
 
 impl<R: Runtime> KafkaFrontend<R> {
@@ -45,10 +45,10 @@ impl<R: Runtime> KafkaFrontend<R> {
             groups: Groups::default(),
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
-            postponed: Postponed::default(),
+            sequence_gaps: SequenceGaps::default(),
             forwarding: Forwarding::default(),
             sessions: Mutex::new(SessionCache::new(slots)),
-            rejected: Seldom::default(),
+            invalid_request_log: LogLimiter::default(),
         })
     }
 
@@ -62,14 +62,14 @@ impl<R: Runtime> KafkaFrontend<R> {
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, SessionCache> {
-        self.sessions.lock().expect("no panic holds this lock")
+        self.sessions.lock().expect("the lock is not poisoned")
     }
 
     /// Logs that a client's request is malformed or not supported. The caller closes the
     /// connection.
     pub(crate) fn log_rejected(&self, peer: SocketAddr, error: &MessageError) {
         let now = self.broker.runtime().mono();
-        let others = match self.rejected.may_say(now, REJECTED_PAUSE) {
+        let others = match self.invalid_request_log.try_log(now, REJECTED_PAUSE) {
             None => return,
             Some(0) => String::new(),
             Some(count) => format!(" ({count} similar messages suppressed)"),
@@ -82,7 +82,7 @@ impl<R: Runtime> KafkaFrontend<R> {
 
 impl<R: Runtime> Frontend for KafkaFrontend<R> {
     fn leadership_changed(&self) {
-        self.groups.follow_leaderships(&self.broker);
+        self.groups.apply_leadership_changes(&self.broker);
     }
 
     fn topic_deleted(&self, topic: TopicId) {
@@ -90,7 +90,7 @@ impl<R: Runtime> Frontend for KafkaFrontend<R> {
     }
 
     fn lease_changed(&self, is_expired: bool) {
-        self.groups.cut_off(is_expired);
+        self.groups.set_lease_expired(is_expired);
     }
 
     fn release_idle(&self) {
@@ -104,7 +104,7 @@ impl<R: Runtime> Frontend for KafkaFrontend<R> {
     fn handle_forwarded(self: Arc<Self>, client: &str, frame: Bytes) -> Option<ForwardedResponse> {
         let client = client.to_owned();
         Some(Box::pin(async move {
-            self.answer_forwarded(&client, frame).await
+            self.handle_forwarded_request(&client, frame).await
         }))
     }
 }

@@ -58,7 +58,7 @@ fn endpoints<R: Runtime>(
 }
 
 /// Adds leader hints to the partitions that failed with NOT_LEADER_OR_FOLLOWER.
-pub(crate) fn hint_producer<R: Runtime>(
+pub(crate) fn add_produce_leader_hints<R: Runtime>(
     broker: &Broker<R>,
     version: i16,
     response: &mut ProduceResponse,
@@ -93,7 +93,7 @@ pub(crate) fn hint_producer<R: Runtime>(
 }
 
 /// Like [`Broker::hint_producer`], for Fetch. Also covers FENCED_LEADER_EPOCH (kafka item 27).
-pub(crate) fn hint_consumer<R: Runtime>(
+pub(crate) fn add_fetch_leader_hints<R: Runtime>(
     broker: &Broker<R>,
     version: i16,
     response: &mut FetchResponse,

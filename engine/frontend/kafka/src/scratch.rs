@@ -18,14 +18,14 @@ impl ScratchPool {
     pub(crate) fn take(&self) -> Scratch {
         self.free
             .lock()
-            .expect("no panic holds this lock")
+            .expect("the lock is not poisoned")
             .pop()
             .unwrap_or_default()
     }
 
     /// Returns a context to the pool.
     pub(crate) fn put(&self, scratch: Scratch) {
-        let mut free = self.free.lock().expect("no panic holds this lock");
+        let mut free = self.free.lock().expect("the lock is not poisoned");
         if free.len() < KEPT_MAX {
             free.push(scratch);
         }

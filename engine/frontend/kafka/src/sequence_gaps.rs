@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use highwater_log::Refused;
+use highwater_log::RejectedBatch;
 use highwater_record::Producer;
 use highwater_types::{ProducerId, TopicId};
 
@@ -20,19 +20,24 @@ use crate::error_code::ResponseError;
 const ENTRIES_MAX: usize = 20_000;
 
 /// A topic id and partition index, as given in a request.
-type Named = (TopicId, i32);
+type TopicPartition = (TopicId, i32);
 
-type Entries = BTreeMap<(Named, ProducerId), (Refused, ResponseError)>;
+type Entries = BTreeMap<(TopicPartition, ProducerId), (RejectedBatch, ResponseError)>;
 
 /// The last batch rejected with a retriable error, per producer and partition. Only rejections
 /// access the table. An entry remains after its batch is appended, since no later gap can include
 /// it.
 #[derive(Default)]
-pub(crate) struct Postponed(Mutex<Entries>);
+pub(crate) struct SequenceGaps(Mutex<Entries>);
 
-impl Postponed {
+impl SequenceGaps {
     /// Records the batch identified by `place`, if `error` makes the producer retry it.
-    pub(crate) fn note(&self, partition: Named, place: &Producer, error: ResponseError) {
+    pub(crate) fn record_rejection(
+        &self,
+        partition: TopicPartition,
+        place: &Producer,
+        error: ResponseError,
+    ) {
         let is_for_now = matches!(
             error,
             ResponseError::NotLeaderOrFollower
@@ -44,16 +49,16 @@ impl Postponed {
             if entries.len() >= ENTRIES_MAX {
                 entries.clear();
             }
-            entries.insert((partition, place.id), (Refused::new(place), error));
+            entries.insert((partition, place.id), (RejectedBatch::new(place), error));
         }
     }
 
     /// Returns the error of a recorded batch that lies between sequence number `expected` and the
     /// batch identified by `place`. A producer that skips the recorded batch gets
     /// OUT_OF_ORDER_SEQUENCE_NUMBER on its second attempt.
-    pub(crate) fn in_gap(
+    pub(crate) fn error_in_gap(
         &self,
-        partition: Named,
+        partition: TopicPartition,
         expected: i32,
         place: &Producer,
     ) -> Option<ResponseError> {
@@ -62,11 +67,11 @@ impl Postponed {
             base_sequence: expected,
             ..*place
         };
-        (postponed.holds_up(place) && !postponed.holds_up(&next)).then_some(error)
+        (postponed.blocks(place) && !postponed.blocks(&next)).then_some(error)
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().expect("no panic holds this lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -76,8 +81,8 @@ mod tests {
 
     use super::*;
 
-    const HERE: Named = (TopicId([1; 16]), 0);
-    const LATER: ResponseError = ResponseError::NotEnoughReplicas;
+    const PARTITION: TopicPartition = (TopicId([1; 16]), 0);
+    const RETRIABLE: ResponseError = ResponseError::NotEnoughReplicas;
 
     fn at(base_sequence: i32) -> Producer {
         Producer {
@@ -89,18 +94,19 @@ mod tests {
 
     #[test]
     fn only_a_gap_containing_a_rejected_batch_gets_its_retriable_error() {
-        let postponed = Postponed::default();
-        postponed.note(HERE, &at(10), LATER);
+        let postponed = SequenceGaps::default();
+        postponed.record_rejection(PARTITION, &at(10), RETRIABLE);
         let gaps = [(10, 12), (8, 12), (12, 14), (8, 10), (12, 3)];
-        let errors = gaps.map(|(expected, got)| postponed.in_gap(HERE, expected, &at(got)));
-        assert_eq!(errors, [Some(LATER), Some(LATER), None, None, None]);
-        assert_eq!(postponed.in_gap((HERE.0, 1), 10, &at(12)), None);
+        let errors =
+            gaps.map(|(expected, got)| postponed.error_in_gap(PARTITION, expected, &at(got)));
+        assert_eq!(errors, [Some(RETRIABLE), Some(RETRIABLE), None, None, None]);
+        assert_eq!(postponed.error_in_gap((PARTITION.0, 1), 10, &at(12)), None);
     }
 
     #[test]
     fn a_batch_rejected_with_a_fatal_error_is_not_recorded() {
-        let postponed = Postponed::default();
-        postponed.note(HERE, &at(10), ResponseError::MessageTooLarge);
-        assert_eq!(postponed.in_gap(HERE, 10, &at(12)), None);
+        let postponed = SequenceGaps::default();
+        postponed.record_rejection(PARTITION, &at(10), ResponseError::MessageTooLarge);
+        assert_eq!(postponed.error_in_gap(PARTITION, 10, &at(12)), None);
     }
 }

@@ -35,8 +35,8 @@ fn segment() -> (Vec<u8>, Offset) {
     (bytes, next)
 }
 
-fn check(bytes: &[u8], end: Offset, piece: usize) -> Result<Content, Damage> {
-    let mut check = ContentCheck::new(START, end);
+fn check(bytes: &[u8], end: Offset, piece: usize) -> Result<SegmentDigest, Corruption> {
+    let mut check = SegmentVerifier::new(START, end);
     for piece in bytes.chunks(piece) {
         check.add(piece)?;
     }
@@ -65,7 +65,7 @@ fn every_truncation_and_bit_flip_is_reported_at_or_before_its_position() {
         let damage = check(&bytes[..cut], end, 50).expect_err("it is truncated");
         assert_eq!(
             damage.reason,
-            DamageReason::Missing(end),
+            CorruptionKind::Missing(end),
             "truncated at {cut}"
         );
     }

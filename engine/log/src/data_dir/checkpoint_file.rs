@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes};
 use highwater_types::TopicId;
 
 use crate::LogCheckpoint;
-use crate::coding::{self, Opened, Take};
+use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWCP";
 const VERSION: u8 = 1;
@@ -22,7 +22,7 @@ const VERSION: u8 = 1;
 pub(super) enum Read {
     Good(BTreeMap<(TopicId, u32), LogCheckpoint>),
     Newer(u8),
-    Damaged,
+    Corrupt,
 }
 
 pub(super) fn encode(logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>) -> Bytes {
@@ -42,14 +42,14 @@ pub(super) fn encode(logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint
 
 pub(super) fn decode(content: &[u8]) -> Read {
     match coding::open(MAGIC, VERSION, content) {
-        Opened::Body(body) => entries(body).map_or(Read::Damaged, Read::Good),
+        Opened::Body(body) => entries(body).map_or(Read::Corrupt, Read::Good),
         Opened::OtherVersion(version) => Read::Newer(version),
-        Opened::Damaged => Read::Damaged,
+        Opened::Corrupt => Read::Corrupt,
     }
 }
 
 fn entries(body: &[u8]) -> Option<BTreeMap<(TopicId, u32), LogCheckpoint>> {
-    let mut take = Take(body);
+    let mut take = Decoder(body);
     let mut entries = BTreeMap::new();
     for _ in 0..take.u32()? {
         let key = (TopicId(take.id()?), take.u32()?);

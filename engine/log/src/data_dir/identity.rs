@@ -9,7 +9,7 @@ use highwater_runtime::{DirEntry, Disk, Runtime};
 use highwater_types::BrokerId;
 
 use super::{DataDirError, DataDirOptions, META};
-use crate::coding::{self, Opened, Take};
+use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWDD";
 const VERSION: u8 = 1;
@@ -23,7 +23,7 @@ pub(super) struct Identity {
 
 /// Reads the directory's identity, or durably writes this broker's identity into an empty
 /// directory. The returned flag is true if it was written.
-pub(super) async fn load_or_make<R: Runtime>(
+pub(super) async fn load_or_create<R: Runtime>(
     rt: &R,
     options: &DataDirOptions,
     entries: &[DirEntry],
@@ -95,17 +95,17 @@ pub(super) fn encode(identity: &Identity) -> Bytes {
 pub(super) fn decode(content: &[u8]) -> Result<Identity, DataDirError> {
     let file = || META.to_owned();
     match coding::open(MAGIC, VERSION, content) {
-        Opened::Body(body) => body_of(body).ok_or(DataDirError::Damaged { file: file() }),
+        Opened::Body(body) => body_of(body).ok_or(DataDirError::Corrupt { file: file() }),
         Opened::OtherVersion(version) => Err(DataDirError::Newer {
             file: file(),
             version,
         }),
-        Opened::Damaged => Err(DataDirError::Damaged { file: file() }),
+        Opened::Corrupt => Err(DataDirError::Corrupt { file: file() }),
     }
 }
 
 fn body_of(body: &[u8]) -> Option<Identity> {
-    let mut take = Take(body);
+    let mut take = Decoder(body);
     let node_id = BrokerId(take.u32()?);
     let len = take.u16()?;
     let cluster_id = String::from_utf8(take.bytes(usize::from(len))?.to_vec()).ok()?;

@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes};
 use highwater_runtime::{Disk, DiskError, Runtime};
 
 use super::{DataDir, remove_durably};
-use crate::coding::{self, Opened, Take};
+use crate::coding::{self, Decoder, Opened};
 
 const FILE: &str = "starts";
 const MAGIC: [u8; 4] = *b"HWST";
@@ -23,13 +23,13 @@ const VERSION: u8 = 1;
 
 /// The maximum number of incarnation ids kept. A registered id is dropped only if its incarnation
 /// died before it saw the response, and this many incarnations then failed to register.
-const STARTS_MAX: usize = 64;
+const INCARNATIONS_MAX: usize = 64;
 
 impl<R: Runtime> DataDir<R> {
     /// The incarnation ids in the file when the directory was opened; empty if they are unknown.
     #[must_use]
-    pub fn starts(&self) -> &[u64] {
-        &self.starts
+    pub fn incarnations(&self) -> &[u64] {
+        &self.incarnations
     }
 
     /// Durably adds `incarnation`, which is about to register. If the write fails, the file is
@@ -38,15 +38,15 @@ impl<R: Runtime> DataDir<R> {
     /// # Errors
     /// Both the write and the removal failed. Retry, and do not register yet: the next startup
     /// might find a file without this id and be mistaken for an old copy.
-    pub async fn begin_start(&self, incarnation: u64) -> Result<(), DiskError> {
+    pub async fn add_incarnation(&self, incarnation: u64) -> Result<(), DiskError> {
         if self.created {
             return Ok(());
         }
         // If no ids are known, a new file would lack the registered one. A file may exist anyway:
         // it was unreadable, or its removal is not durable yet.
-        if !self.starts.is_empty() {
-            let mut starts = self.starts.to_vec();
-            if starts.len() >= STARTS_MAX {
+        if !self.incarnations.is_empty() {
+            let mut starts = self.incarnations.to_vec();
+            if starts.len() >= INCARNATIONS_MAX {
                 // Keep the first id, which is known to have been registered.
                 starts.remove(1);
             }
@@ -58,8 +58,8 @@ impl<R: Runtime> DataDir<R> {
         remove_durably(&self.disk, FILE).await
     }
 
-    /// Records that `incarnation`, added by [`DataDir::begin_start`], is registered.
-    pub async fn end_start(&self, incarnation: u64) {
+    /// Records that `incarnation`, added by [`DataDir::add_incarnation`], is registered.
+    pub async fn confirm_incarnation(&self, incarnation: u64) {
         // If this fails, the file either lists this incarnation among others or is missing.
         let _ = self.disk.publish(FILE, encode(&[incarnation])).await;
     }
@@ -81,6 +81,6 @@ fn decode(content: &[u8]) -> Vec<u64> {
     let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
         return Vec::new();
     };
-    let mut take = Take(body);
+    let mut take = Decoder(body);
     std::iter::from_fn(|| take.u64()).collect()
 }

@@ -25,7 +25,7 @@ pub const FILE: &str = "no-failed-sync";
 pub struct PageCacheTrust {
     failed: AtomicBool,
     /// Whether the file should exist while no fsync is slow and none has failed.
-    vouched: AtomicBool,
+    trusted: AtomicBool,
     /// The number of slow fsyncs in progress.
     slow: AtomicUsize,
 }
@@ -42,34 +42,34 @@ impl PageCacheTrust {
 
     /// Whether no fsync has failed in this run.
     #[must_use]
-    pub fn holds(&self) -> bool {
+    pub fn no_sync_failed(&self) -> bool {
         !self.failed.load(Ordering::SeqCst)
     }
 
     /// Records a slow fsync and removes the file, because the fsync may fail after this process is
     /// killed.
-    pub fn sync_is_slow<D: Disk>(&self, disk: &D) {
+    pub fn slow_sync_started<D: Disk>(&self, disk: &D) {
         self.slow.fetch_add(1, Ordering::SeqCst);
         let _ = disk.remove(FILE);
     }
 
     /// Records that a slow fsync succeeded.
-    pub fn sync_ended<D: Disk>(&self, disk: &D) {
+    pub fn slow_sync_finished<D: Disk>(&self, disk: &D) {
         let is_last = self.slow.fetch_sub(1, Ordering::SeqCst) == 1;
-        if is_last && self.vouched.load(Ordering::SeqCst) {
-            self.make(disk);
+        if is_last && self.trusted.load(Ordering::SeqCst) {
+            self.create_file(disk);
         }
     }
 
     /// Lets the next run trust the page cache. Call it once all data that earlier runs left
     /// unsynced has been rewritten.
-    pub fn vouch<D: Disk>(&self, disk: &D) {
-        self.vouched.store(true, Ordering::SeqCst);
-        self.make(disk);
+    pub fn mark_trusted<D: Disk>(&self, disk: &D) {
+        self.trusted.store(true, Ordering::SeqCst);
+        self.create_file(disk);
     }
 
-    fn make<D: Disk>(&self, disk: &D) {
-        let is_sure = || self.holds() && self.slow.load(Ordering::SeqCst) == 0;
+    fn create_file<D: Disk>(&self, disk: &D) {
+        let is_sure = || self.no_sync_failed() && self.slow.load(Ordering::SeqCst) == 0;
         if is_sure() {
             let boot = boot_of(disk);
             if boot.is_none_or(|boot| content(disk) != Some(boot)) {

@@ -1,4 +1,4 @@
-//! The `doubted` file: partitions whose logs were truncated at corruption and may have lost
+//! The `possible-loss` file: partitions whose logs were truncated at corruption and may have lost
 //! acknowledged records.
 //!
 //! The file is kept until the loss is reported to the controller, because the next startup would no
@@ -16,22 +16,22 @@ use highwater_runtime::{Disk, DiskError, Runtime};
 use highwater_types::TopicId;
 
 use super::{DataDir, remove_durably};
-use crate::coding::{self, Opened, Take};
+use crate::coding::{self, Decoder, Opened};
 
-const FILE: &str = "doubted";
+const FILE: &str = "possible-loss";
 const MAGIC: [u8; 4] = *b"HWDB";
 const VERSION: u8 = 1;
 
-pub(super) type Doubts = BTreeSet<(TopicId, u32)>;
+pub(super) type PossibleLosses = BTreeSet<(TopicId, u32)>;
 
 impl<R: Runtime> DataDir<R> {
     /// Records that this partition's log was truncated at corruption. The controller must learn of
     /// this before the replica counts as a member of the ISR or ELR.
-    pub async fn doubt(&self, topic: TopicId, partition: u32) {
+    pub async fn record_possible_loss(&self, topic: TopicId, partition: u32) {
         let content = {
-            let mut doubts = self.lock_doubts();
-            doubts.insert((topic, partition));
-            encode(&doubts)
+            let mut unconfirmed_errors = self.lock_possible_losses();
+            unconfirmed_errors.insert((topic, partition));
+            encode(&unconfirmed_errors)
         };
         // If the write fails, this run still has the entry in memory, but the next run may not.
         let _ = self.disk.publish(FILE, content).await;
@@ -39,8 +39,8 @@ impl<R: Runtime> DataDir<R> {
 
     /// The partitions that may have lost acknowledged records, found at this or an earlier startup.
     #[must_use]
-    pub fn doubts(&self) -> BTreeSet<(TopicId, u32)> {
-        self.lock_doubts().clone()
+    pub fn possible_losses(&self) -> BTreeSet<(TopicId, u32)> {
+        self.lock_possible_losses().clone()
     }
 
     /// Durably clears all recorded losses. Call it once they are reported to the controller, or
@@ -49,43 +49,45 @@ impl<R: Runtime> DataDir<R> {
     /// # Errors
     /// An I/O error. Retry before a replica catches up: otherwise a later startup may report the
     /// loss again when this replica is the only one in the ISR or ELR.
-    pub async fn forget_doubts(&self) -> Result<(), DiskError> {
-        if !self.lock_doubts().is_empty() {
+    pub async fn clear_possible_losses(&self) -> Result<(), DiskError> {
+        if !self.lock_possible_losses().is_empty() {
             remove_durably(&self.disk, FILE).await?;
-            self.lock_doubts().clear();
+            self.lock_possible_losses().clear();
         }
         Ok(())
     }
 
-    fn lock_doubts(&self) -> MutexGuard<'_, Doubts> {
-        self.doubts.lock().expect("no panic holds this lock")
+    fn lock_possible_losses(&self) -> MutexGuard<'_, PossibleLosses> {
+        self.possible_losses
+            .lock()
+            .expect("the lock is not poisoned")
     }
 }
 
 /// Loads the entries of earlier runs. Returns an empty set if the file is unreadable.
-pub(super) fn load<D: Disk>(disk: &D) -> Doubts {
+pub(super) fn load<D: Disk>(disk: &D) -> PossibleLosses {
     disk.read(FILE)
-        .map_or_else(|_| Doubts::new(), |content| decode(&content))
+        .map_or_else(|_| PossibleLosses::new(), |content| decode(&content))
 }
 
-fn encode(doubts: &Doubts) -> Bytes {
+fn encode(unconfirmed_errors: &PossibleLosses) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
-    for (topic, partition) in doubts {
+    for (topic, partition) in unconfirmed_errors {
         out.put_slice(&topic.0);
         out.put_u32(*partition);
     }
     coding::finish(out)
 }
 
-fn decode(content: &[u8]) -> Doubts {
+fn decode(content: &[u8]) -> PossibleLosses {
     let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
-        return Doubts::new();
+        return PossibleLosses::new();
     };
-    let (mut take, mut doubts) = (Take(body), Doubts::new());
+    let (mut take, mut unconfirmed_errors) = (Decoder(body), PossibleLosses::new());
     while let (Some(topic), Some(partition)) = (take.bytes(16), take.u32()) {
-        doubts.insert((TopicId(topic.try_into().expect("16 bytes")), partition));
+        unconfirmed_errors.insert((TopicId(topic.try_into().expect("16 bytes")), partition));
     }
-    doubts
+    unconfirmed_errors
 }
 
 #[cfg(test)]
@@ -94,11 +96,16 @@ mod tests {
 
     #[test]
     fn entries_round_trip_and_a_corrupt_file_decodes_as_empty() {
-        let doubts = Doubts::from([(TopicId([1; 16]), 3), (TopicId([2; 16]), 0)]);
-        let content = encode(&doubts);
-        assert_eq!(decode(&content), doubts);
+        let unconfirmed_errors =
+            PossibleLosses::from([(TopicId([1; 16]), 3), (TopicId([2; 16]), 0)]);
+        let content = encode(&unconfirmed_errors);
+        assert_eq!(decode(&content), unconfirmed_errors);
         for len in 0..content.len() {
-            assert_eq!(decode(&content[..len]), Doubts::new(), "{len} bytes");
+            assert_eq!(
+                decode(&content[..len]),
+                PossibleLosses::new(),
+                "{len} bytes"
+            );
         }
     }
 }

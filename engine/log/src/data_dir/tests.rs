@@ -101,7 +101,7 @@ fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_nam
     rt.disk().corrupt(META, 7, 2);
     assert_eq!(
         open(&rt).err(),
-        Some(DataDirError::Damaged { file: file() })
+        Some(DataDirError::Corrupt { file: file() })
     );
     let newer = coding_of(9);
     rt.block_on(rt.disk().publish(META, newer)).expect("space");
@@ -153,7 +153,7 @@ fn a_shutdown_after_a_disk_error_is_not_fully_synced() {
         rt.block_on(dir.close(logs)).expect("space");
         let next = open(&rt).expect("ours");
         assert!(next.was_clean());
-        assert_eq!(next.kept_everything(), clean);
+        assert_eq!(next.was_fully_synced(), clean);
     }
 }
 
@@ -170,7 +170,7 @@ fn a_checkpoint_file_is_intact_or_detected_as_corrupt() {
     for bit in 0..len * 8 {
         rt.disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
         let dir = open(&rt).expect("a corrupt checkpoint is not fatal");
-        assert!(dir.checkpoint_was_damaged(), "bit {bit}");
+        assert!(dir.checkpoint_was_corrupt(), "bit {bit}");
         assert_eq!(dir.checkpoint_of(topic_id, 0), Some(entry(1)), "bit {bit}");
         rt.disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
     }
@@ -182,7 +182,7 @@ fn a_checkpoint_file_is_intact_or_detected_as_corrupt() {
     rt.disk().remove(CHECKPOINT).expect("the file exists");
     let dir = open(&rt).expect("ours");
     assert_eq!(dir.checkpoint_of(topic_id, 0), Some(entry(1)));
-    assert!(!dir.checkpoint_was_damaged());
+    assert!(!dir.checkpoint_was_corrupt());
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn deleting_a_partition_frees_its_name_and_removes_its_files_later() {
 #[test]
 fn only_names_of_partitions_are_partitions() {
     assert_eq!(
-        parse_folder("a-0").map(|name| name.to_string()),
+        parse_dir_name("a-0").map(|name| name.to_string()),
         Some("a-0".to_owned())
     );
     for name in [
@@ -227,7 +227,7 @@ fn only_names_of_partitions_are_partitions() {
         "a b-1",
         "a-4294967296",
     ] {
-        assert_eq!(parse_folder(name), None, "{name}");
+        assert_eq!(parse_dir_name(name), None, "{name}");
     }
 }
 
@@ -272,15 +272,16 @@ fn mutated_checkpoints_and_identities_never_panic() {
 fn possible_losses_survive_a_power_loss_until_cleared() {
     let rt = TestRuntime::new(1);
     let data_dir = open(&rt).expect("an empty directory");
-    rt.block_on(data_dir.doubt(TopicId([7; 16]), 3));
+    rt.block_on(data_dir.record_possible_loss(TopicId([7; 16]), 3));
     let rt = rt.power_loss(NOTHING_KEPT);
     let data_dir = open(&rt).expect("its own directory");
-    assert_eq!(data_dir.doubts(), [(TopicId([7; 16]), 3)].into());
+    assert_eq!(data_dir.possible_losses(), [(TopicId([7; 16]), 3)].into());
     rt.disk().fail_dir_syncs(1);
-    assert!(rt.block_on(data_dir.forget_doubts()).is_err());
-    rt.block_on(data_dir.forget_doubts()).expect("it syncs");
+    assert!(rt.block_on(data_dir.clear_possible_losses()).is_err());
+    rt.block_on(data_dir.clear_possible_losses())
+        .expect("it syncs");
     let rt = rt.power_loss(NOTHING_KEPT);
-    assert!(open(&rt).expect("again").doubts().is_empty());
+    assert!(open(&rt).expect("again").possible_losses().is_empty());
 }
 
 #[test]
@@ -288,7 +289,7 @@ fn same_boot_holds_after_a_kill_but_not_after_a_power_loss() {
     let rt = TestRuntime::new(1);
     open(&rt).expect("an empty directory");
     let trust = PageCacheTrust::default();
-    trust.vouch(rt.disk());
+    trust.mark_trusted(rt.disk());
     let rt = rt.kill();
     assert!(open(&rt).expect("its own directory").same_boot());
     rt.block_on(rt.disk().sync_dir("")).expect("it syncs");
@@ -302,7 +303,7 @@ fn same_boot_holds_after_a_kill_but_not_after_a_power_loss() {
         (true, false)
     );
     // The next run marks the page cache as trusted again, with the new boot id.
-    trust.vouch(rt.disk());
+    trust.mark_trusted(rt.disk());
     assert!(open(&rt.kill()).expect("again").same_boot());
 }
 
@@ -310,24 +311,25 @@ fn same_boot_holds_after_a_kill_but_not_after_a_power_loss() {
 fn an_old_copy_of_the_directory_lacks_later_incarnations() {
     let mut rt = TestRuntime::new(1);
     let dir = open(&rt).expect("an empty directory");
-    assert!(dir.starts().is_empty(), "none was registered");
-    rt.block_on(dir.end_start(5));
+    assert!(dir.incarnations().is_empty(), "none was registered");
+    rt.block_on(dir.confirm_incarnation(5));
     let copy = rt.disk().image();
     // The file lists the incarnations that may have registered before dying, and their predecessor.
     for start in 6..200 {
         rt = rt.power_loss(NOTHING_KEPT);
         let dir = open(&rt).expect("ours");
-        assert_eq!(dir.starts().first(), Some(&5));
-        assert_eq!(dir.starts().last(), Some(&(start - 1)));
-        rt.block_on(dir.begin_start(start)).expect("a sound disk");
+        assert_eq!(dir.incarnations().first(), Some(&5));
+        assert_eq!(dir.incarnations().last(), Some(&(start - 1)));
+        rt.block_on(dir.add_incarnation(start))
+            .expect("a sound disk");
     }
     rt = rt.power_loss(NOTHING_KEPT);
-    rt.block_on(open(&rt).expect("ours").end_start(200));
+    rt.block_on(open(&rt).expect("ours").confirm_incarnation(200));
     rt = rt.power_loss(NOTHING_KEPT);
-    assert_eq!(open(&rt).expect("ours").starts(), [200]);
+    assert_eq!(open(&rt).expect("ours").incarnations(), [200]);
     rt.disk().kill();
     rt.disk().restore(copy);
-    assert_eq!(open(&rt.kill()).expect("ours").starts(), [5]);
+    assert_eq!(open(&rt.kill()).expect("ours").incarnations(), [5]);
 }
 
 #[test]
@@ -337,20 +339,26 @@ fn after_any_disk_fault_the_file_lists_the_registering_incarnation_or_none() {
         ("full", |rt| rt.disk().set_free(0)),
         ("a sync fails", |rt| rt.disk().fail_syncs(1)),
         ("directory syncs fail", |rt| rt.disk().fail_dir_syncs(3)),
-        ("unreadable", |rt| assert!(rt.disk().spoil("starts", 0, 1))),
+        ("unreadable", |rt| {
+            assert!(rt.disk().make_unreadable("starts", 0, 1))
+        }),
         ("removed in memory", |rt| drop(rt.disk().remove("starts"))),
     ];
     for seed in 0..16 {
         for (name, trouble) in troubles {
             let rt = TestRuntime::new(seed);
-            rt.block_on(open(&rt).expect("an empty directory").end_start(5));
+            rt.block_on(
+                open(&rt)
+                    .expect("an empty directory")
+                    .confirm_incarnation(5),
+            );
             let rt = rt.kill();
             trouble(&rt);
             let dir = open(&rt).expect("ours");
-            while rt.block_on(dir.begin_start(6)).is_err() {}
+            while rt.block_on(dir.add_incarnation(6)).is_err() {}
             let rt = rt.power_loss(NOTHING_KEPT);
             let is_there = rt.disk().peek("starts", |_| ()).is_some();
-            let starts = open(&rt).expect("ours").starts().to_vec();
+            let starts = open(&rt).expect("ours").incarnations().to_vec();
             assert!(
                 !is_there || starts == [5, 6],
                 "seed {seed}, {name}: {starts:?}"

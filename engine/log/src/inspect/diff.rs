@@ -10,8 +10,8 @@ use highwater_types::{LeaderEpoch, Offset, Position};
 use super::path_in;
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
-use crate::scan::{Hops, ScanError};
-use crate::segment::{FIRST_AT, name, read_header};
+use crate::scan::{BatchScanner, ScanError};
+use crate::segment::{FIRST_BATCH_AT, name, read_header};
 
 /// One of the two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub struct Comparison {
     /// The first record that differs; `None` if all compared records are equal.
     pub difference: Option<Difference>,
     /// Offsets in `(start, end]` at which a segment starts in only one of the logs.
-    pub borders: Vec<(Offset, Side)>,
+    pub boundaries: Vec<(Offset, Side)>,
 }
 
 /// A record that differs between two logs.
@@ -41,12 +41,12 @@ pub struct Difference {
     /// The record's offset.
     pub offset: Offset,
     /// The kind of difference.
-    pub what: Differs,
+    pub kind: DifferenceKind,
 }
 
 /// How two logs differ at one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Differs {
+pub enum DifferenceKind {
     /// The records have different leader epochs.
     Epoch {
         /// The epoch in the first log.
@@ -65,17 +65,17 @@ pub enum Differs {
 ///
 /// # Errors
 /// An I/O error on either disk.
-pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, folder: &str) -> Result<Comparison, DiskError> {
-    let (left, right) = (Replica::open(left, folder)?, Replica::open(right, folder)?);
+pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, dir: &str) -> Result<Comparison, DiskError> {
+    let (left, right) = (Replica::open(left, dir)?, Replica::open(right, dir)?);
     let start = left.start.max(right.start);
     let end = left.end.min(right.end);
-    let borders = borders(&left.borders(start, end), &right.borders(start, end));
+    let borders = boundaries(&left.boundaries(start, end), &right.boundaries(start, end));
     let difference = first_difference(left.records(start, end), right.records(start, end))?;
     Ok(Comparison {
         start,
         end,
         difference,
-        borders,
+        boundaries: borders,
     })
 }
 
@@ -86,26 +86,28 @@ fn first_difference<L: File, R: File>(
     loop {
         let (offset, what) = match (left.next()?, right.next()?) {
             (None, None) => return Ok(None),
-            (Some(left), None) => (left.offset, Differs::Missing(Side::Right)),
-            (None, Some(right)) => (right.offset, Differs::Missing(Side::Left)),
+            (Some(left), None) => (left.offset, DifferenceKind::Missing(Side::Right)),
+            (None, Some(right)) => (right.offset, DifferenceKind::Missing(Side::Left)),
             (Some(left), Some(right)) if left == right => continue,
             (Some(left), Some(right)) if left.offset < right.offset => {
-                (left.offset, Differs::Missing(Side::Right))
+                (left.offset, DifferenceKind::Missing(Side::Right))
             }
             (Some(left), Some(right)) if left.offset > right.offset => {
-                (right.offset, Differs::Missing(Side::Left))
+                (right.offset, DifferenceKind::Missing(Side::Left))
             }
-            (Some(left), Some(right)) if left.epoch == right.epoch => (left.offset, Differs::Bytes),
+            (Some(left), Some(right)) if left.epoch == right.epoch => {
+                (left.offset, DifferenceKind::Bytes)
+            }
             (Some(left), Some(right)) => {
                 let (offset, left, right) = (left.offset, left.epoch, right.epoch);
-                (offset, Differs::Epoch { left, right })
+                (offset, DifferenceKind::Epoch { left, right })
             }
         };
-        return Ok(Some(Difference { offset, what }));
+        return Ok(Some(Difference { offset, kind: what }));
     }
 }
 
-fn borders(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset, Side)> {
+fn boundaries(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset, Side)> {
     let only_left = left.difference(right).map(|at| (*at, Side::Left));
     let only_right = right.difference(left).map(|at| (*at, Side::Right));
     let mut all: Vec<_> = only_left.chain(only_right).collect();
@@ -128,11 +130,11 @@ struct Part<F> {
 }
 
 impl<F: File> Replica<F> {
-    fn open<D: Disk<File = F>>(disk: &D, folder: &str) -> Result<Self, DiskError> {
-        let files = Files::of(&disk.list(folder)?);
+    fn open<D: Disk<File = F>>(disk: &D, dir: &str) -> Result<Self, DiskError> {
+        let files = Files::of(&disk.list(dir)?);
         let mut segments: Vec<Part<F>> = Vec::new();
         for (no, len) in &files.segments {
-            let file = disk.open(&path_in(folder, &name(*no)))?;
+            let file = disk.open(&path_in(dir, &name(*no)))?;
             let start = match read_header(&file, *len) {
                 Ok(Some(header)) => header.start_offset,
                 Err(ScanError::Disk(error)) => return Err(error),
@@ -152,7 +154,7 @@ impl<F: File> Replica<F> {
         let mut start = segments.first().map_or(Offset::ZERO, |first| first.start);
         if files.meta
             && let MetaRead::Good(meta) =
-                PartitionMeta::decode(&disk.read(&path_in(folder, meta::FILE))?)
+                PartitionMeta::decode(&disk.read(&path_in(dir, meta::FILE))?)
         {
             start = start.max(meta.log_start);
         }
@@ -167,7 +169,7 @@ impl<F: File> Replica<F> {
         })
     }
 
-    fn borders(&self, start: Offset, end: Offset) -> BTreeSet<Offset> {
+    fn boundaries(&self, start: Offset, end: Offset) -> BTreeSet<Offset> {
         let starts = self.segments.iter().map(|segment| segment.start);
         starts.filter(|at| *at > start && *at <= end).collect()
     }
@@ -179,7 +181,7 @@ impl<F: File> Replica<F> {
             start,
             end,
             segments: segments.collect::<Vec<_>>().into_iter(),
-            hops: None,
+            scanner: None,
             frames: Vec::new().into_iter(),
         }
     }
@@ -187,7 +189,7 @@ impl<F: File> Replica<F> {
 
 /// The end offset of the last complete batch in `segment`.
 fn end_of<F: File>(segment: &Part<F>) -> Result<Offset, DiskError> {
-    let mut hops = Hops::new(&segment.file, FIRST_AT, segment.file.len());
+    let mut hops = BatchScanner::new(&segment.file, FIRST_BATCH_AT, segment.file.len());
     let mut end = segment.start;
     loop {
         match hops.next() {
@@ -211,7 +213,7 @@ struct Records<F> {
     start: Offset,
     end: Offset,
     segments: std::vec::IntoIter<Part<F>>,
-    hops: Option<Hops<F>>,
+    scanner: Option<BatchScanner<F>>,
     frames: std::vec::IntoIter<Record>,
 }
 
@@ -221,11 +223,12 @@ impl<F: File> Records<F> {
             if let Some(record) = self.frames.next() {
                 return Ok(Some(record));
             }
-            let Some(hops) = &mut self.hops else {
+            let Some(hops) = &mut self.scanner else {
                 let Some(Part { file, end, .. }) = self.segments.next() else {
                     return Ok(None);
                 };
-                self.hops = Some(Hops::new(&file, FIRST_AT, file.len()).until(end));
+                self.scanner =
+                    Some(BatchScanner::new(&file, FIRST_BATCH_AT, file.len()).until(end));
                 continue;
             };
             match hops.next() {
@@ -236,7 +239,7 @@ impl<F: File> Records<F> {
                     self.frames = self.frames_of(&bytes, epoch).into_iter();
                 }
                 Err(ScanError::Disk(error)) => return Err(error),
-                Ok(None) | Err(ScanError::Corrupt(_)) => self.hops = None,
+                Ok(None) | Err(ScanError::Corrupt(_)) => self.scanner = None,
             }
         }
     }

@@ -44,7 +44,7 @@ impl<R: Runtime> Log<R> {
         if let Some(error) = &self.failed {
             return Err(AppendError::Failed(error.clone()));
         }
-        if self.tail_in_doubt || self.awaits_sync {
+        if self.tail_unverified || self.awaits_sync {
             return Err(AppendError::Full(self.no_space("append")));
         }
         if let Some(current) = self.epochs.newest()
@@ -52,7 +52,7 @@ impl<R: Runtime> Log<R> {
         {
             return Err(AppendError::StaleEpoch {
                 current,
-                asked: epoch,
+                requested: epoch,
             });
         }
         if let Some(batch) = producer_state::incoming(batch.facts()) {
@@ -72,7 +72,7 @@ impl<R: Runtime> Log<R> {
         let rolled = self.roll_is_due(batch, now_ms);
         if rolled {
             self.roll_segment(now_ms)
-                .map_err(|error| self.append_refused(error))?;
+                .map_err(|error| self.on_append_error(error))?;
         }
         let base = self.end();
         batch.assign(base, epoch);
@@ -80,7 +80,7 @@ impl<R: Runtime> Log<R> {
         let file = file.expect("the active segment keeps its file open");
         let position = file
             .append(&[batch.bytes()])
-            .map_err(|error| self.append_refused(error))?;
+            .map_err(|error| self.on_append_error(error))?;
         let segment = self.last();
         assert_eq!(
             position,
@@ -92,8 +92,8 @@ impl<R: Runtime> Log<R> {
             first_offset: base.plus(u64::from(batch.facts().base_delta)),
             facts: batch.facts().clone(),
         };
-        self.active.last_print = fingerprint(batch.bytes());
-        self.took(&head, position, now_ms);
+        self.active.last_fingerprint = fingerprint(batch.bytes());
+        self.on_appended(&head, position, now_ms);
         self.check();
         Ok(Appended {
             base,
@@ -107,8 +107,8 @@ impl<R: Runtime> Log<R> {
     /// Records that a producer's batch was rejected and will be retried, so that its later batches
     /// are not appended first. Clients treat the acknowledgement of a later batch as acknowledging
     /// the earlier ones too.
-    pub fn refuse(&mut self, place: &Producer) {
-        self.producers.refuse(place);
+    pub fn record_rejection(&mut self, place: &Producer) {
+        self.producers.record_rejection(place);
     }
 
     /// Records that leader epoch `epoch` starts at the log end offset (KIP-101, kafka rule 28).
@@ -122,7 +122,7 @@ impl<R: Runtime> Log<R> {
         {
             return Err(AppendError::StaleEpoch {
                 current,
-                asked: epoch,
+                requested: epoch,
             });
         }
         self.assign_epoch(epoch, self.end());
@@ -133,7 +133,7 @@ impl<R: Runtime> Log<R> {
     pub(super) fn no_space(&self, op: &'static str) -> DiskError {
         DiskError {
             op,
-            path: self.last().path(&self.folder),
+            path: self.last().path(&self.dir),
             kind: DiskErrorKind::Full,
         }
     }
@@ -145,8 +145,8 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Converts a disk error: `Full` changed nothing, any other error takes the log offline.
-    fn append_refused(&mut self, error: highwater_runtime::DiskError) -> AppendError {
-        let refused = AppendError::of_disk(error);
+    fn on_append_error(&mut self, error: highwater_runtime::DiskError) -> AppendError {
+        let refused = AppendError::from_disk(error);
         if let AppendError::Failed(error) = &refused {
             self.fail(error.clone());
         }
@@ -155,7 +155,7 @@ impl<R: Runtime> Log<R> {
 
     /// Updates the log's state after the batch `head` was written at `position`, the previous end
     /// of the active segment. Used by leaders and followers.
-    pub(super) fn took(&mut self, head: &BatchHead, position: u64, now_ms: i64) {
+    pub(super) fn on_appended(&mut self, head: &BatchHead, position: u64, now_ms: i64) {
         let (every, start) = (self.config.index_bytes, self.last().start);
         let entry = IndexEntry {
             offset_delta: delta(head.base_offset(), start),
@@ -183,7 +183,7 @@ impl<R: Runtime> Log<R> {
         self.snapshots.since_bytes += head.len() as u64;
         let segment = self.last_mut();
         if let Some(index) = &mut segment.cache_mut().index {
-            index.note(entry, every);
+            index.maybe_append(entry, every);
         }
         segment.len = position + head.len() as u64;
         segment.end = head.end_offset();

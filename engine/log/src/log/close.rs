@@ -21,7 +21,7 @@ impl<R: Runtime> Log<R> {
     /// where recovery begins.
     #[must_use]
     pub fn checkpoint(&self) -> LogCheckpoint {
-        if let Some(opened) = self.opened {
+        if let Some(opened) = self.pinned_checkpoint {
             return LogCheckpoint {
                 clean: false,
                 log_start: opened.log_start.max(self.start_published),
@@ -29,7 +29,7 @@ impl<R: Runtime> Log<R> {
                 ..opened
             };
         }
-        let point = self.restarted.unwrap_or(self.synced);
+        let point = self.synced_before_reset.unwrap_or(self.synced);
         let last = self.last();
         let is_whole = point.segment == last.no
             && point.position == last.len
@@ -38,7 +38,7 @@ impl<R: Runtime> Log<R> {
         // A corrupt snapshot only costs the next startup a replay.
         let is_replayed = self.producers.is_empty() || self.snapshots.durable.contains(&last.end);
         LogCheckpoint {
-            clean: is_whole && is_replayed && self.failed.is_none() && !self.tail_in_doubt,
+            clean: is_whole && is_replayed && self.failed.is_none() && !self.tail_unverified,
             segment: point.segment,
             position: point.position,
             synced: point.offset,

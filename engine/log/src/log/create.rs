@@ -4,14 +4,14 @@ use highwater_record::SegmentHeader;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
-use super::{Active, FileOf, Log, Snapshots, SyncPoint, folder_of};
+use super::{Active, FileOf, Log, Snapshots, SyncPoint, dir_of};
 use crate::config::LogConfig;
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::index::{KvIndex, PositionIndex};
-use crate::producer_state::Producers;
-use crate::segment::{FIRST_AT, Segment, path};
-use crate::verified::Verified;
+use crate::producer_state::ProducerState;
+use crate::segment::{FIRST_BATCH_AT, Segment, path};
+use crate::verified::VerifiedRanges;
 
 impl<R: Runtime> Log<R> {
     /// Creates the directory and first segment of a new partition. Durable after the first sync
@@ -29,18 +29,18 @@ impl<R: Runtime> Log<R> {
         now_ms: i64,
     ) -> Result<Self, LogError> {
         let disk = rt.disk();
-        let folder = folder_of(name);
-        disk.create_dir(&folder)?;
-        if !disk.list(&folder)?.is_empty() {
+        let dir = dir_of(name);
+        disk.create_dir(&dir)?;
+        if !disk.list(&dir)?.is_empty() {
             let kind = DiskErrorKind::Exists;
             return Err(DiskError {
                 op: "create",
-                path: folder,
+                path: dir,
                 kind,
             }
             .into());
         }
-        let mut log = Self::bare(rt, kv, name, topic_id, config);
+        let mut log = Self::without_segments(rt, kv, name, topic_id, config);
         log.add_segment(SegmentNo(0), Offset::ZERO, now_ms)?;
         log.synced = log.start_of_segment(0);
         log.root_dirty = true;
@@ -53,7 +53,7 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// An I/O error.
     pub fn exists(rt: &R, name: &TopicPartition) -> Result<bool, LogError> {
-        match rt.disk().list(&folder_of(name)) {
+        match rt.disk().list(&dir_of(name)) {
             Ok(entries) => Ok(!entries.is_empty()),
             Err(error) if error.kind == DiskErrorKind::NotFound => Ok(false),
             Err(error) => Err(error.into()),
@@ -61,7 +61,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Returns a log without segments. The caller must add one before using it.
-    pub(super) fn bare(
+    pub(super) fn without_segments(
         rt: &R,
         kv: Option<&R::Kv>,
         name: &TopicPartition,
@@ -76,35 +76,35 @@ impl<R: Runtime> Log<R> {
                 partition: name.partition,
             },
             name: name.clone(),
-            folder: folder_of(name),
+            dir: dir_of(name),
             topic_id,
             config,
             segments: Vec::with_capacity(1),
             active: Active::empty(Offset::ZERO),
             next_segment: SegmentNo(0),
             start: Offset::ZERO,
-            epochs: Epochs::default(),
-            producers: Producers::default(),
+            epochs: LeaderEpochCache::default(),
+            producers: ProducerState::default(),
             snapshots: Snapshots::default(),
-            synced: SyncPoint::nothing(),
+            synced: SyncPoint::initial(),
             start_published: Offset::ZERO,
             synced_below: SegmentNo(0),
-            front_lost: None,
+            start_before_loss: None,
             truncations: 0,
-            restarted: None,
-            opened: None,
+            synced_before_reset: None,
+            pinned_checkpoint: None,
             awaits_sync: false,
             sync_in_flight: false,
             syncs_done: 0,
-            files_cut: Vec::new(),
-            tail_in_doubt: false,
-            folder_dirty: false,
+            truncated_files: Vec::new(),
+            tail_unverified: false,
+            dir_dirty: false,
             root_dirty: false,
             meta_exists: false,
             meta_dirty: false,
             meta_stalled: false,
             epochs_lag: false,
-            doomed: Vec::new(),
+            pending_deletes: Vec::new(),
             leftovers: Vec::new(),
             leftovers_gone: 0,
             kv_pending: Vec::new(),
@@ -122,29 +122,29 @@ impl<R: Runtime> Log<R> {
         start: Offset,
         now_ms: i64,
     ) -> Result<(), DiskError> {
-        let file = self.make_segment_file(no, start, now_ms)?;
-        let mut segment = Segment::new(no, start, now_ms, FIRST_AT, file);
+        let file = self.create_segment_file(no, start, now_ms)?;
+        let mut segment = Segment::new(no, start, now_ms, FIRST_BATCH_AT, file);
         let cache = segment.cache_mut();
         cache.index = Some(PositionIndex::default());
         // This process writes every byte of the segment, so none needs verification.
-        cache.verified = Verified::from(0);
+        cache.verified = VerifiedRanges::from(0);
         self.segments.push(segment);
         self.active = Active {
-            last_print: self.active.last_print,
+            last_fingerprint: self.active.last_fingerprint,
             ..Active::empty(start)
         };
-        self.folder_dirty = true;
+        self.dir_dirty = true;
         Ok(())
     }
 
     /// Creates a segment file that contains only its header.
-    pub(super) fn make_segment_file(
+    pub(super) fn create_segment_file(
         &mut self,
         no: SegmentNo,
         start: Offset,
         now_ms: i64,
     ) -> Result<FileOf<R>, DiskError> {
-        let path = path(&self.folder, no);
+        let path = path(&self.dir, no);
         let file = self.disk.create(&path)?;
         // The file now exists, so its number is never reused, even if the next step fails.
         self.next_segment = self.next_segment.max(SegmentNo(no.0 + 1));
@@ -190,7 +190,7 @@ impl<R: Runtime> Log<R> {
 
 impl SyncPoint {
     /// The sync point before the first byte of a log.
-    pub(super) fn nothing() -> Self {
+    pub(super) fn initial() -> Self {
         Self {
             segment: SegmentNo(0),
             position: 0,

@@ -50,8 +50,8 @@ impl<R: Runtime> Log<R> {
     /// Declares that producer ids from `next` on are unused in the cluster. Such producers must
     /// begin at sequence 0, even if this log has lost producer state. Call it after opening the
     /// log.
-    pub fn know_producers_below(&mut self, next: ProducerId) {
-        self.producers.know_below(next);
+    pub fn set_next_producer_id(&mut self, next: ProducerId) {
+        self.producers.set_next_producer_id(next);
     }
 
     /// The largest producer id below `end` in the producer state.
@@ -103,7 +103,7 @@ impl<R: Runtime> Log<R> {
             }
             ReadError::Disk(error) => {
                 let mut segments = self.segments.iter();
-                let found = segments.find(|segment| segment.path(&self.folder) == error.path);
+                let found = segments.find(|segment| segment.path(&self.dir) == error.path);
                 found.map(|segment| segment.no)
             }
             _ => None,
@@ -135,8 +135,8 @@ impl<R: Runtime> Log<R> {
 
     /// Makes readers verify the current content of the active segment again. Called by the
     /// scheduler.
-    pub fn forget_checks(&self) {
-        self.last().forget_checks();
+    pub fn reset_verified(&self) {
+        self.last().reset_verified();
     }
 
     /// Closes the files and drops the indexes of sealed segments that were unused since the last

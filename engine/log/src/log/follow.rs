@@ -3,10 +3,10 @@
 use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
 use highwater_types::{Offset, SegmentNo};
 
-use super::{Left, Leftover, Log};
-use crate::epochs::Epochs;
+use super::{Leftover, LeftoverKind, Log};
+use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
-use crate::producer_state::Producers;
+use crate::producer_state::ProducerState;
 
 impl<R: Runtime> Log<R> {
     /// Discards all records, epochs and producer state, and resets the log to `start`. Used when
@@ -18,36 +18,39 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// After `Full` nothing changed. After any other error the log is offline: reopen it.
-    pub fn restart(&mut self, start: Offset, now_ms: i64) -> Result<(), LogError> {
-        self.may_change("restart")?;
+    pub fn reset_to(&mut self, start: Offset, now_ms: i64) -> Result<(), LogError> {
+        self.ensure_writable("restart")?;
         let is_there = self.segments.len() == 1 && self.start == start && self.end() == start;
         if !is_there {
-            let done = self.restart_at(self.next_segment, start, now_ms);
+            let done = self.reset_segments(self.next_segment, start, now_ms);
             self.offline_unless_full(done.map_err(LogError::Disk))?;
             self.awaits_sync = true;
         }
-        self.forget_everything();
+        self.clear_derived_state();
         self.check();
         Ok(())
     }
 
     /// Advances the log start offset to the leader's `start` and returns the resulting log start
     /// offset. `start` may exceed the log end only if the log is empty; the log is then reset to
-    /// it. Durable after the next sync job. The next [`Log::retain_below_start`] deletes the
+    /// it. Durable after the next sync job. The next [`Log::delete_segments_below_start`] deletes the
     /// segments that end below the log start.
     ///
     /// # Errors
-    /// [`LogError::PastEnd`]: nothing changed; call [`Log::restart`]. Other errors are as for
+    /// [`LogError::PastEnd`]: nothing changed; call [`Log::reset_to`]. Other errors are as for
     /// that method.
     pub fn follow_start(&mut self, start: Offset) -> Result<Offset, LogError> {
         let end = self.end();
         if start <= end {
-            self.move_start(start);
+            self.advance_start(start);
         } else if self.start == end {
             let created_ms = self.last().created_ms;
-            self.restart(start, created_ms)?;
+            self.reset_to(start, created_ms)?;
         } else {
-            return Err(LogError::PastEnd { asked: start, end });
+            return Err(LogError::PastEnd {
+                requested: start,
+                end,
+            });
         }
         self.check();
         Ok(self.start)
@@ -57,7 +60,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// After `Full` nothing changed.
-    pub(super) fn restart_at(
+    pub(super) fn reset_segments(
         &mut self,
         no: SegmentNo,
         start: Offset,
@@ -66,21 +69,21 @@ impl<R: Runtime> Log<R> {
         self.add_segment(no, start, created_ms)?;
         let next = self.segments.pop().expect("a segment was added");
         for old in std::mem::take(&mut self.segments) {
-            self.leave(&old);
+            self.discard_segment(&old);
         }
         self.segments.push(next);
         // The log start that these files wait for may never be reached now, so remove them with the
         // leftovers.
-        let doomed = std::mem::take(&mut self.doomed).into_iter();
+        let doomed = std::mem::take(&mut self.pending_deletes).into_iter();
         self.leftovers.extend(doomed.map(|doomed| Leftover {
-            what: Left::Segment { path: doomed.path },
+            kind: LeftoverKind::Segment { path: doomed.path },
             has_records: true,
         }));
         self.truncations += 1;
         if self.start_published != start {
-            self.restarted.get_or_insert(self.synced);
+            self.synced_before_reset.get_or_insert(self.synced);
         }
-        (self.start, self.front_lost) = (start, None);
+        (self.start, self.start_before_loss) = (start, None);
         self.synced = self.start_of_segment(0);
         self.epochs.truncate_end(start);
         self.meta_dirty = true;
@@ -89,23 +92,23 @@ impl<R: Runtime> Log<R> {
 
     /// Clears epochs, producer state and snapshots, which belong to a divergent log or end before
     /// this log starts. Stale producer state would reject valid batches.
-    pub(super) fn forget_everything(&mut self) {
-        self.epochs = Epochs::default();
+    pub(super) fn clear_derived_state(&mut self) {
+        self.epochs = LeaderEpochCache::default();
         self.producers = match self.start {
-            Offset::ZERO => Producers::default(),
-            _ => Producers::unknown(),
+            Offset::ZERO => ProducerState::default(),
+            _ => ProducerState::unknown(),
         };
         self.drop_snapshots(|_| true);
-        self.active.last_print = 0;
+        self.active.last_fingerprint = 0;
         self.meta_dirty |= !self.meta_is_default();
     }
 
     /// Returns an error if the log is offline, or if an fsync cannot make its tail durable.
-    pub(super) fn may_change(&self, op: &'static str) -> Result<(), LogError> {
+    pub(super) fn ensure_writable(&self, op: &'static str) -> Result<(), LogError> {
         if let Some(error) = &self.failed {
             return Err(LogError::Failed(error.clone()));
         }
-        if self.tail_in_doubt {
+        if self.tail_unverified {
             return Err(LogError::Disk(self.no_space(op)));
         }
         Ok(())

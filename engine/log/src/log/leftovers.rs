@@ -5,7 +5,7 @@ use highwater_runtime::{DiskErrorKind, File, Runtime};
 use highwater_types::{Offset, SegmentNo};
 
 use super::recover::Recovery;
-use super::{FileOf, Left, Leftover, Log};
+use super::{FileOf, Leftover, LeftoverKind, Log};
 use crate::error::LogError;
 use crate::segment::Segment;
 
@@ -19,13 +19,14 @@ impl<R: Runtime> Log<R> {
 
     /// Whether the active segment is empty and the previous segment follows a truncation that is
     /// not durable. See [`Log::may_roll`].
-    pub(super) fn is_second_behind_cut(&self) -> bool {
+    pub(super) fn is_second_after_truncation(&self) -> bool {
         let Some(before) = self.segments.iter().rev().nth(1) else {
             return false;
         };
-        let is_cut = |left: &Left| matches!(left, Left::Tail { no, .. } if *no == before.no);
+        let is_cut =
+            |left: &LeftoverKind| matches!(left, LeftoverKind::Tail { no, .. } if *no == before.no);
         let mut cut = self.leftovers.iter().filter(|left| left.has_records);
-        self.last().is_empty() && cut.any(|left| !is_cut(&left.what))
+        self.last().is_empty() && cut.any(|left| !is_cut(&left.kind))
     }
 
     /// Creates a new active segment if the last file has a torn tail, or later segments were
@@ -35,14 +36,14 @@ impl<R: Runtime> Log<R> {
     ///
     /// If synced records were lost, the new segment starts at their end offset `lost`, so that
     /// offsets of acknowledged records are never reused.
-    pub(super) fn settle_tail(
+    pub(super) fn roll_after_recovery(
         &mut self,
         lost: Option<Offset>,
         recovery: &mut Recovery,
     ) -> Result<(), LogError> {
         let last = self.segments.len() - 1;
         let (len, is_broken) = (self.last().len, self.last().broken.is_some());
-        let is_whole = self.file_len(last) == len && recovery.report.cut_segments == 0;
+        let is_whole = self.file_len(last) == len && recovery.report.truncated_segments == 0;
         if is_whole && !is_broken && lost.is_none() {
             return Ok(());
         }
@@ -60,8 +61,8 @@ impl<R: Runtime> Log<R> {
             // Keep the corrupt file unchanged for inspection.
         } else if old.is_empty() && lost.is_none() {
             self.leftovers.push(Leftover {
-                what: Left::Segment {
-                    path: old.path(&self.folder),
+                kind: LeftoverKind::Segment {
+                    path: old.path(&self.dir),
                 },
                 has_records: false,
             });
@@ -70,7 +71,7 @@ impl<R: Runtime> Log<R> {
             old.cache_mut().max_timestamp = Some(active.max_timestamp);
             let no = old.no;
             self.leftovers.push(Leftover {
-                what: Left::Tail { no, len },
+                kind: LeftoverKind::Tail { no, len },
                 has_records: false,
             });
         }
@@ -80,16 +81,17 @@ impl<R: Runtime> Log<R> {
 
     /// Schedules the file of `segment`, which is no longer in the log, for removal once its
     /// replacement is durable. A power loss before that restores the old log.
-    pub(super) fn leave(&mut self, segment: &Segment<FileOf<R>>) {
+    pub(super) fn discard_segment(&mut self, segment: &Segment<FileOf<R>>) {
         self.leftovers.push(Leftover {
-            what: Left::Segment {
-                path: segment.path(&self.folder),
+            kind: LeftoverKind::Segment {
+                path: segment.path(&self.dir),
             },
             has_records: !segment.is_empty(),
         });
         self.truncations += 1;
         if self.kv.is_some() {
-            self.kv_pending.push(self.kv_index.forget(segment.no, 0));
+            self.kv_pending
+                .push(self.kv_index.delete_from(segment.no, 0));
         }
     }
 
@@ -98,29 +100,29 @@ impl<R: Runtime> Log<R> {
         if self.leftovers.is_empty() {
             return;
         }
-        self.folder_dirty = true;
+        self.dir_dirty = true;
         self.leftovers_gone = self.syncs_done + 1;
         // A failed removal is harmless: the next startup ignores data at or after the start offset
         // of the following segment.
         for leftover in std::mem::take(&mut self.leftovers) {
-            match leftover.what {
-                Left::Segment { path } => {
+            match leftover.kind {
+                LeftoverKind::Segment { path } => {
                     super::retain::try_remove(&self.disk, &path);
                 }
-                Left::Tail { no, len } => self.cut_tail(no, len),
+                LeftoverKind::Tail { no, len } => self.truncate_tail(no, len),
             }
         }
     }
 
-    fn cut_tail(&mut self, no: SegmentNo, len: u64) {
+    fn truncate_tail(&mut self, no: SegmentNo, len: u64) {
         let Some(segment) = self.segments.iter().find(|segment| segment.no == no) else {
             return;
         };
-        if let Ok(file) = segment.file(&self.disk, &self.folder)
+        if let Ok(file) = segment.file(&self.disk, &self.dir)
             && file.len() > len
             && file.truncate(len).is_ok()
         {
-            self.files_cut.push(no);
+            self.truncated_files.push(no);
         }
     }
 }

@@ -2,10 +2,9 @@
 
 use highwater_record::{BatchHead, BatchKind, StoredBatch};
 use highwater_runtime::{File, Runtime};
-use highwater_types::{LeaderEpoch, Offset, Position};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position};
 
 use super::{FileOf, Log};
-use crate::epochs::EpochEnd;
 use crate::error::ReadError;
 use crate::index::delta;
 use crate::segment::Segment;
@@ -66,13 +65,13 @@ impl<R: Runtime> Log<R> {
         limit: Offset,
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
         let found = self.first_since(timestamp, limit.min(self.end()));
-        found.map_err(|error| self.unless_in_doubt(error))
+        found.map_err(|error| self.map_unsynced_error(error))
     }
 
     /// Replaces a corruption error in unsynced data with the error that took the log offline. After
     /// a failed fsync the page cache may hold arbitrary bytes after the synced offset. That is not
     /// on-disk corruption, and reopening the log resolves it.
-    fn unless_in_doubt(&self, error: ReadError) -> ReadError {
+    fn map_unsynced_error(&self, error: ReadError) -> ReadError {
         match (&error, &self.failed) {
             (
                 ReadError::Corrupt { segment, .. } | ReadError::Missing { segment, .. },
@@ -97,7 +96,7 @@ impl<R: Runtime> Log<R> {
             if self.max_timestamp_of(segment)? < timestamp {
                 continue;
             }
-            let (mut hops, _) = self.hops_from(segment, |index| index.floor_time(timestamp))?;
+            let (mut hops, _) = self.scanner_from(segment, |index| index.floor_time(timestamp))?;
             while let Some((at, head)) = hops
                 .next()
                 .map_err(|error| self.read_error(segment, error))?
@@ -114,7 +113,7 @@ impl<R: Runtime> Log<R> {
                     return Ok((offset < limit).then_some(answer));
                 }
             }
-            if !hops.is_whole() {
+            if !hops.reached_end() {
                 return Err(self.missing(segment, hops.at(), segment.end));
             }
         }
@@ -161,7 +160,7 @@ impl<R: Runtime> Log<R> {
         limit: Offset,
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
         let found = self.newest_record(limit.min(self.end()));
-        found.map_err(|error| self.unless_in_doubt(error))
+        found.map_err(|error| self.map_unsynced_error(error))
     }
 
     fn newest_record(
@@ -216,7 +215,7 @@ impl<R: Runtime> Log<R> {
         } else {
             self.start
         };
-        let (mut hops, entry) = self.hops_from(segment, |index| {
+        let (mut hops, entry) = self.scanner_from(segment, |index| {
             index.floor_offset(delta(from, segment.start))
         })?;
         let mut max = match entry {
@@ -236,7 +235,7 @@ impl<R: Runtime> Log<R> {
                 max = max.max(self.max_from_start(segment, hops.file(), at, &head)?);
             }
         }
-        if !hops.is_whole() {
+        if !hops.reached_end() {
             return Err(self.missing(segment, hops.at(), segment.end));
         }
         Ok(max)

@@ -7,16 +7,16 @@ use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, File, Runtime}
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, TopicPartition};
 
 use super::recover::Recovery;
-use super::{FileOf, Left, Leftover, Log, SyncPoint, snapshots};
+use super::{FileOf, Leftover, LeftoverKind, Log, SyncPoint, snapshots};
 use crate::checkpoint::LogCheckpoint;
 use crate::config::OpenOptions;
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::meta::{self, MetaRead, PartitionMeta};
 use crate::report::RecoveryReport;
-use crate::scan::{Hops, ScanError, stands_batch};
-use crate::segment::{FIRST_AT, Segment, parse_name, read_header};
-use crate::verified::Verified;
+use crate::scan::{BatchScanner, ScanError, has_batch_at};
+use crate::segment::{FIRST_BATCH_AT, Segment, parse_name, read_header};
+use crate::verified::VerifiedRanges;
 
 /// The files in a partition directory, grouped by kind and sorted by number.
 #[derive(Debug, Default)]
@@ -76,12 +76,12 @@ impl<R: Runtime> Log<R> {
             checkpoint,
             page_cache_trusted,
         } = options;
-        let mut log = Self::bare(rt, kv, name, topic_id, config);
+        let mut log = Self::without_segments(rt, kv, name, topic_id, config);
         let mut report = RecoveryReport::default();
-        let files = Files::of(&log.disk.list(&log.folder)?);
+        let files = Files::of(&log.disk.list(&log.dir)?);
         for name in &files.repairs {
             // A failed removal is harmless; the next startup retries.
-            super::retain::try_remove(&log.disk, &format!("{}/{name}", log.folder));
+            super::retain::try_remove(&log.disk, &format!("{}/{name}", log.dir));
         }
         let meta = log.read_meta(&files, &mut report)?;
         log.meta_exists = files.meta;
@@ -98,25 +98,25 @@ impl<R: Runtime> Log<R> {
         };
         log.load_segments(&files, checkpoint.as_ref(), meta.as_ref(), &mut report)?;
 
-        log.opened = checkpoint;
+        log.pinned_checkpoint = checkpoint;
         let mut recovery = Recovery::new(checkpoint, page_cache_trusted, now_ms, report);
         recovery.checks = !rt.buggify("bug.recovery-unchecked");
         if log.is_clean(clean, checkpoint.as_ref()) {
             recovery.report.clean = true;
             recovery.snapshots_synced = Offset::MAX;
             let checkpoint = checkpoint.expect("a clean log has a checkpoint");
-            log.take_over(&checkpoint, now_ms);
+            log.restore_from_checkpoint(&checkpoint, now_ms);
         } else {
             log.recover(&files, &mut recovery)?;
         }
         if log.end() < log.start {
             // The log ends before its start offset: reset it to an empty log there (kafka rule 24).
-            log.restart_at(log.next_segment, log.start, now_ms)?;
+            log.reset_segments(log.next_segment, log.start, now_ms)?;
         }
         log.load_epochs(meta, &mut recovery);
         log.load_producers(&files, &mut recovery)?;
         log.replay(&mut recovery)?;
-        log.settle_start(&mut recovery);
+        log.reconcile_start(&mut recovery);
         for segment in log
             .segments
             .split_last_mut()
@@ -124,11 +124,11 @@ impl<R: Runtime> Log<R> {
         {
             segment.cache_mut().file = None;
         }
-        log.tail_in_doubt = recovery.report.no_space;
+        log.tail_unverified = recovery.report.no_space;
         log.check();
         let report = recovery.report;
         let marks = [
-            ("log.tail-truncated", report.cut_bytes > 0),
+            ("log.tail-truncated", report.truncated_bytes > 0),
             ("log.tail-rewritten", report.rewritten_bytes > 0),
             ("log.awaits-space", report.no_space),
         ];
@@ -140,16 +140,16 @@ impl<R: Runtime> Log<R> {
 
     /// Accepts the loss of the head of the log, because this replica is now the leader or the
     /// leader's log starts no earlier. `partition.meta` then gets the current log start offset.
-    pub fn settle_front(&mut self) {
-        self.meta_dirty |= self.front_lost.take().is_some();
+    pub fn accept_head_loss(&mut self) {
+        self.meta_dirty |= self.start_before_loss.take().is_some();
     }
 
     /// Carries over in-memory state from `failed`, the instance of this log before it was reopened.
     /// Truncated records can still reappear until a sync job succeeds, and producers' in-flight
     /// batches can still arrive.
-    pub fn replaces(&mut self, failed: &Self) {
+    pub fn inherit_from(&mut self, failed: &Self) {
         self.awaits_sync |= failed.awaits_sync;
-        self.producers.replaces(&failed.producers);
+        self.producers.inherit_from(&failed.producers);
     }
 
     /// Reads `partition.meta`. A corrupt or unreadable file is treated as missing and rebuilt, so
@@ -162,7 +162,7 @@ impl<R: Runtime> Log<R> {
         if !files.meta {
             return Ok(None);
         }
-        let path = format!("{}/{}", self.folder, meta::FILE);
+        let path = format!("{}/{}", self.dir, meta::FILE);
         let mut read = self.disk.read(&path);
         if read.is_err() {
             // The device may fail all reads temporarily, and this file may hold the only copy of
@@ -187,7 +187,7 @@ impl<R: Runtime> Log<R> {
                 file: path,
                 version,
             }),
-            MetaRead::Damaged => {
+            MetaRead::Corrupt => {
                 report.meta_rebuilt = true;
                 self.meta_dirty = true;
                 Ok(None)
@@ -197,7 +197,7 @@ impl<R: Runtime> Log<R> {
 
     fn other_topic(&self, found: highwater_types::TopicId) -> LogError {
         LogError::OtherTopic {
-            folder: self.folder.clone(),
+            dir: self.dir.clone(),
             found,
             expected: self.topic_id,
         }
@@ -205,7 +205,7 @@ impl<R: Runtime> Log<R> {
 
     /// Opens every segment file and keeps the live segments, in order. After the recovery point, a
     /// file without a valid header was never synced and is removed. Before it, an invalid header is
-    /// corruption: see `headless_segment`.
+    /// corruption: see `load_headerless_segment`.
     fn load_segments(
         &mut self,
         files: &Files,
@@ -236,10 +236,10 @@ impl<R: Runtime> Log<R> {
             let loaded = match loaded? {
                 Ok(segment) => Some(segment),
                 Err(corrupt) if Some(*no) <= synced => {
-                    let segment = self.headless_segment(*no, *len, corrupt, epochs)?;
-                    let path = segment.path(&self.folder);
+                    let segment = self.load_headerless_segment(*no, *len, corrupt, epochs)?;
+                    let path = segment.path(&self.dir);
                     if segment.broken.is_none() {
-                        report.headers_damaged += 1;
+                        report.corrupt_headers += 1;
                         Some(segment)
                     } else if Some(*no) < synced {
                         report.broken_segments.push(path);
@@ -247,10 +247,10 @@ impl<R: Runtime> Log<R> {
                     } else {
                         // The log continues in a new segment. Keep this file for inspection.
                         self.disk.rename(&path, &format!("{path}.damaged"))?;
-                        self.folder_dirty = true;
+                        self.dir_dirty = true;
                         report.broken_segments.push(path);
-                        report.cut_segments += 1;
-                        report.cut_bytes += len;
+                        report.truncated_segments += 1;
+                        report.truncated_bytes += len;
                         continue;
                     }
                 }
@@ -259,15 +259,15 @@ impl<R: Runtime> Log<R> {
             let segment = match loaded {
                 Some(segment) => segment,
                 None => {
-                    report.cut_segments += 1;
-                    report.cut_bytes += len;
+                    report.truncated_segments += 1;
+                    report.truncated_bytes += len;
                     self.remove_segment_file(*no)?;
                     continue;
                 }
             };
             if segment.broken.is_none() && !self.may_replace(segment.start) {
-                report.cut_segments += 1;
-                report.cut_bytes += len;
+                report.truncated_segments += 1;
+                report.truncated_bytes += len;
                 self.remove_segment_file(*no)?;
                 continue;
             }
@@ -280,12 +280,12 @@ impl<R: Runtime> Log<R> {
                 && segment.broken.is_none()
             {
                 let old = self.segments.pop().expect("checked by the loop condition");
-                let file = old.file(&self.disk, &self.folder)?;
+                let file = old.file(&self.disk, &self.dir)?;
                 self.leftovers.push(Leftover {
-                    what: Left::Segment {
-                        path: old.path(&self.folder),
+                    kind: LeftoverKind::Segment {
+                        path: old.path(&self.dir),
                     },
-                    has_records: stands_batch(&file, FIRST_AT, old.len),
+                    has_records: has_batch_at(&file, FIRST_BATCH_AT, old.len),
                 });
             }
             self.segments.push(segment);
@@ -322,7 +322,7 @@ impl<R: Runtime> Log<R> {
         len: u64,
         is_last: bool,
     ) -> Result<Result<Segment<FileOf<R>>, Corrupt>, LogError> {
-        let path = crate::segment::path(&self.folder, no);
+        let path = crate::segment::path(&self.dir, no);
         let file = self.disk.open(&path)?;
         let corrupt = |reason| {
             Ok(Err(Corrupt {
@@ -369,21 +369,21 @@ impl<R: Runtime> Log<R> {
     /// batches end. If its first batch has that offset, the segment is served, since each batch has
     /// its own checksums. Otherwise it is marked as broken: the file may begin with another
     /// segment's bytes.
-    fn headless_segment(
+    fn load_headerless_segment(
         &self,
         no: SegmentNo,
         len: u64,
         corrupt: Corrupt,
-        epochs: Option<&Epochs>,
+        epochs: Option<&LeaderEpochCache>,
     ) -> Result<Segment<FileOf<R>>, LogError> {
-        let file = self.disk.open(&crate::segment::path(&self.folder, no))?;
-        let first = Hops::new(&file, FIRST_AT, len).next();
+        let file = self.disk.open(&crate::segment::path(&self.dir, no))?;
+        let first = BatchScanner::new(&file, FIRST_BATCH_AT, len).next();
         let first = first.ok().flatten().map(|(_, head)| head.base_offset());
         // The first segment may start before the log start.
         let mut start = first.map_or(self.start, |first| first.min(self.start));
         if let Some(before) = self.segments.last() {
-            let file = before.file(&self.disk, &self.folder)?;
-            let mut hops = Hops::new(&file, FIRST_AT, before.len);
+            let file = before.file(&self.disk, &self.dir)?;
+            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, before.len);
             start = before.start;
             while let Ok(Some((_, head))) = hops.next() {
                 // The file may still hold records that were truncated after an unclean election,
@@ -412,8 +412,8 @@ impl<R: Runtime> Log<R> {
     }
 
     pub(super) fn remove_segment_file(&mut self, no: SegmentNo) -> Result<(), LogError> {
-        self.folder_dirty = true;
-        match self.disk.remove(&crate::segment::path(&self.folder, no)) {
+        self.dir_dirty = true;
+        match self.disk.remove(&crate::segment::path(&self.dir, no)) {
             Err(error) if error.kind != DiskErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
@@ -429,8 +429,8 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Restores the log's state from the checkpoint of a clean shutdown.
-    fn take_over(&mut self, checkpoint: &LogCheckpoint, now_ms: i64) {
-        self.opened = None;
+    fn restore_from_checkpoint(&mut self, checkpoint: &LogCheckpoint, now_ms: i64) {
+        self.pinned_checkpoint = None;
         self.last_mut().end = checkpoint.synced;
         self.synced = SyncPoint {
             segment: checkpoint.segment,
@@ -451,7 +451,7 @@ impl<R: Runtime> Log<R> {
         );
         self.active.first_append_ms = (!is_empty).then_some(created_ms.min(now_ms));
         self.active.kv_due = len;
-        self.last_mut().cache_mut().verified = Verified::from(len);
+        self.last_mut().cache_mut().verified = VerifiedRanges::from(len);
     }
 
     /// Loads the epoch cache from `partition.meta`; the replay adds the batches that recovery
@@ -478,10 +478,10 @@ impl<R: Runtime> Log<R> {
             {
                 recovery.epochs_from = Some(first);
                 recovery.report.epochs_rebuilt = recovery.checkpoint.is_some();
-                Epochs::default()
+                LeaderEpochCache::default()
             }
             None => {
-                let mut epochs = Epochs::default();
+                let mut epochs = LeaderEpochCache::default();
                 if newest.is_some() {
                     epochs.assign(LeaderEpoch(0), first);
                 }
@@ -493,11 +493,11 @@ impl<R: Runtime> Log<R> {
 
     /// Advances the log start offset to the start of the first segment if earlier records were
     /// lost.
-    fn settle_start(&mut self, recovery: &mut Recovery) {
+    fn reconcile_start(&mut self, recovery: &mut Recovery) {
         let first = self.segments[0].start;
         if self.start < first {
             recovery.report.missing_end = recovery.report.missing.replace((self.start, first));
-            self.front_lost = Some(self.start);
+            self.start_before_loss = Some(self.start);
             self.start = first;
             self.meta_dirty |= first > self.start_published;
         }

@@ -8,13 +8,13 @@ use highwater_record::StoredBatch;
 use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::{Offset, Position, SegmentNo};
 
-use super::seek::Found;
+use super::seek::LocatedBatch;
 use super::{FileOf, Log};
 use crate::error::ReadError;
 use crate::index::delta;
-use crate::scan::Hops;
-use crate::segment::{FIRST_AT, Segment};
-use crate::verified::Verified;
+use crate::scan::BatchScanner;
+use crate::segment::{FIRST_BATCH_AT, Segment};
+use crate::verified::VerifiedRanges;
 
 /// The maximum number of bytes after an index entry that a prefetch covers to find a batch. The
 /// next entry is closer than this, except with large batches or corruption.
@@ -24,7 +24,7 @@ const SEEK_BYTES_MAX: u64 = 1 << 20;
 ///
 /// Verification reads every byte but does not need the log's lock.
 #[derive(Debug)]
-pub struct FoundSlice {
+pub struct UnverifiedSlice {
     slice: ReadSlice,
     /// `None` if this process wrote the bytes or verified them recently.
     unchecked: Option<Unchecked>,
@@ -34,7 +34,7 @@ pub struct FoundSlice {
 #[derive(Debug)]
 struct Unchecked {
     path: String,
-    verified: Verified,
+    verified: VerifiedRanges,
 }
 
 /// Contiguous complete batches whose checksums are known to be valid.
@@ -66,7 +66,7 @@ impl<R: Runtime> Log<R> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadSlice, ReadError> {
-        self.find(from, limit, max_bytes, at_least_one)?.checked()
+        self.find(from, limit, max_bytes, at_least_one)?.verify()
     }
 
     /// Returns up to `max_bytes` of complete batches from one segment, all below `limit`. The first
@@ -83,7 +83,7 @@ impl<R: Runtime> Log<R> {
         limit: Offset,
         max_bytes: usize,
         at_least_one: bool,
-    ) -> Result<FoundSlice, ReadError> {
+    ) -> Result<UnverifiedSlice, ReadError> {
         self.find_from(self.start, from, limit, max_bytes, at_least_one)
     }
 
@@ -95,11 +95,11 @@ impl<R: Runtime> Log<R> {
         limit: Offset,
         max_bytes: usize,
         at_least_one: bool,
-    ) -> Result<FoundSlice, ReadError> {
+    ) -> Result<UnverifiedSlice, ReadError> {
         let end = self.end();
         if from < start || from > end {
             return Err(ReadError::OutOfRange {
-                asked: from,
+                requested: from,
                 start,
                 end,
             });
@@ -112,7 +112,7 @@ impl<R: Runtime> Log<R> {
         };
         let segment = &self.segments[self.segment_at(from)];
         let limit = limit.min(end).min(segment.end);
-        let empty = FoundSlice {
+        let empty = UnverifiedSlice {
             slice: ReadSlice {
                 bytes: Bytes::new(),
                 base: from,
@@ -145,10 +145,10 @@ impl<R: Runtime> Log<R> {
         // different bytes from disk, and most consumers do not check CRCs.
         let is_trusted = segment.no == self.last().no && verified.covers(at, end_at);
         let unchecked = (!is_trusted).then(|| Unchecked {
-            path: segment.path(&self.folder),
+            path: segment.path(&self.dir),
             verified,
         });
-        Ok(FoundSlice { slice, unchecked })
+        Ok(UnverifiedSlice { slice, unchecked })
     }
 
     /// Loads the bytes that [`Log::find`] would read at `from` into the page cache. Returns `None`
@@ -167,8 +167,8 @@ impl<R: Runtime> Log<R> {
         let file = self.healthy_file(segment).ok()?;
         self.ensure_index(segment, &file).ok()?;
         let wanted = delta(from, segment.start);
-        let (at, next) = segment.cache().index.as_ref()?.around(wanted);
-        let at = at.unwrap_or(FIRST_AT);
+        let (at, next) = segment.cache().index.as_ref()?.position_bounds(wanted);
+        let at = at.unwrap_or(FIRST_BATCH_AT);
         let next = next.unwrap_or(segment.len).min(at + SEEK_BYTES_MAX);
         let end = next.saturating_add(max_bytes as u64).min(segment.len);
         let len = usize::try_from(end.checked_sub(at)?).ok()?;
@@ -176,7 +176,7 @@ impl<R: Runtime> Log<R> {
         if fetching.is_some() {
             // The segment was evicted from the page cache. The bytes now read from disk, in this
             // range and in the read-ahead after it, may differ from those that were verified.
-            segment.forget_checks();
+            segment.reset_verified();
         }
         fetching
     }
@@ -185,7 +185,7 @@ impl<R: Runtime> Log<R> {
     fn extent(
         &self,
         segment: &Segment<FileOf<R>>,
-        first: &Found<FileOf<R>>,
+        first: &LocatedBatch<FileOf<R>>,
         limit: Offset,
         max_bytes: usize,
     ) -> (u64, Offset) {
@@ -196,17 +196,17 @@ impl<R: Runtime> Log<R> {
             .cache()
             .index
             .as_ref()
-            .and_then(|i| i.floor_place(target, limit_delta));
+            .and_then(|i| i.floor_position(target, limit_delta));
         if let Some(entry) = entry
             && u64::from(entry.position) > fits.0
-            && self.entry_hits(segment, &first.file, entry) == Ok(true)
+            && self.entry_is_valid(segment, &first.file, entry) == Ok(true)
         {
             fits = (
                 u64::from(entry.position),
                 segment.start.plus(entry.offset_delta.into()),
             );
         }
-        let mut hops = Hops::new(&first.file, fits.0, segment.len).until(segment.end);
+        let mut hops = BatchScanner::new(&first.file, fits.0, segment.len).until(segment.end);
         // Corruption ends the slice here. The next read starts at it and reports it.
         while let Ok(Some((at, head))) = hops.next() {
             let end_at = at + head.len() as u64;
@@ -219,18 +219,18 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-impl FoundSlice {
+impl UnverifiedSlice {
     /// Copies the bytes, so that the file may be truncated immediately. Verification uses the copy.
     pub(super) fn copied(mut self) -> Self {
         self.slice.bytes = Bytes::copy_from_slice(&self.slice.bytes);
         self
     }
 
-    /// Makes [`FoundSlice::checked`] verify all bytes, even those already verified in `segment`.
-    pub(super) fn doubted<F: File>(mut self, segment: &Segment<F>, folder: &str) -> Self {
+    /// Makes [`UnverifiedSlice::verify`] verify all bytes, even those already verified in `segment`.
+    pub(super) fn force_verification<F: File>(mut self, segment: &Segment<F>, dir: &str) -> Self {
         if !self.slice.bytes.is_empty() {
             self.unchecked = Some(Unchecked {
-                path: segment.path(folder),
+                path: segment.path(dir),
                 verified: segment.cache().verified.clone(),
             });
         }
@@ -242,7 +242,7 @@ impl FoundSlice {
     ///
     /// # Errors
     /// [`ReadError::Corrupt`] or [`ReadError::Missing`] if the first batch is corrupt.
-    pub fn checked(self) -> Result<ReadSlice, ReadError> {
+    pub fn verify(self) -> Result<ReadSlice, ReadError> {
         let Self {
             mut slice,
             unchecked,

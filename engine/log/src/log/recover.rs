@@ -6,13 +6,13 @@ use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::open::Files;
 use super::rewrite::{Rewriter, rewrite_header};
-use super::{Active, FileOf, Left, Leftover, Log, SyncPoint};
+use super::{Active, FileOf, Leftover, LeftoverKind, Log, SyncPoint};
 use crate::checkpoint::LogCheckpoint;
 use crate::error::{LogError, ReadError};
 use crate::report::RecoveryReport;
-use crate::scan::{ScanError, stands_batch};
-use crate::segment::{FIRST_AT, Segment};
-use crate::verified::Verified;
+use crate::scan::{ScanError, has_batch_at};
+use crate::segment::{FIRST_BATCH_AT, Segment};
+use crate::verified::VerifiedRanges;
 
 /// The state shared by the steps of [`Log::open`].
 pub(super) struct Recovery {
@@ -31,7 +31,7 @@ pub(super) struct Recovery {
     pub(super) snapshots_synced: Offset,
     /// The index of the first segment after a truncation that happened since the checkpoint, if
     /// any.
-    pub(super) cut: Option<usize>,
+    pub(super) truncated_at: Option<usize>,
 }
 
 /// The point at which the recovery scan starts.
@@ -44,7 +44,7 @@ pub(super) struct RecoveryPoint {
     pub(super) max_timestamp: i64,
     pub(super) first_timestamp: i64,
     /// The checkpoint shows that all bytes before `position`, at least the header, are durable.
-    pub(super) proven: bool,
+    pub(super) durable: bool,
 }
 
 impl Recovery {
@@ -65,12 +65,12 @@ impl Recovery {
             epochs_from,
             producers_from,
             snapshots_synced,
-            cut: None,
+            truncated_at: None,
         }
     }
 
     /// Limits the checkpoint to the offset at which the log was later truncated.
-    fn believe_up_to(&mut self, cut: Offset) {
+    fn clamp_checkpoint(&mut self, cut: Offset) {
         self.snapshots_synced = self.snapshots_synced.min(cut);
         if let Some(checkpoint) = &mut self.checkpoint {
             checkpoint.synced = cut;
@@ -90,7 +90,7 @@ impl<R: Runtime> Log<R> {
         // Normally a segment file is removed only after `partition.meta` has a log start past it.
         // So if the first segment starts after the log start, and nothing was synced in or before
         // it, a power loss dropped the earlier segments: drop the rest too. On a full disk old
-        // files are removed first (see `remove_oldest_doomed`), but then the first segment was
+        // files are removed first (see `remove_oldest_pending_delete`), but then the first segment was
         // synced.
         let never_synced = match recovery.checkpoint {
             Some(point) => self.is_lost(&point, 0) || (point.position == 0 && !files.meta),
@@ -117,19 +117,21 @@ impl<R: Runtime> Log<R> {
             self.root_dirty = true;
             return Ok(());
         }
-        recovery.cut = recovery.checkpoint.and_then(|point| self.cut_since(&point));
-        if let Some(at) = recovery.cut {
+        recovery.truncated_at = recovery
+            .checkpoint
+            .and_then(|point| self.truncation_since(&point));
+        if let Some(at) = recovery.truncated_at {
             if self.trim_before(at) {
-                recovery.believe_up_to(self.segments[at].start);
+                recovery.clamp_checkpoint(self.segments[at].start);
             } else {
-                recovery.cut = None;
+                recovery.truncated_at = None;
                 self.drop_segments_from(at, recovery)?;
             }
         }
         let mut point = self.recovery_point(recovery);
         // Nothing was synced in this segment. It may follow a truncation that only an earlier run
         // knew about.
-        let may_follow_cut = recovery.cut.is_none() && !point.proven && point.at > 0;
+        let may_follow_cut = recovery.truncated_at.is_none() && !point.durable && point.at > 0;
         if may_follow_cut && !self.trim_before(point.at) {
             self.drop_segments_from(point.at, recovery)?;
             point = self.recovery_point(recovery);
@@ -137,7 +139,7 @@ impl<R: Runtime> Log<R> {
         let point = self.scan(point, recovery)?;
         self.synced = SyncPoint {
             segment: self.segments[point.at].no,
-            position: if point.proven { point.position } else { 0 },
+            position: if point.durable { point.position } else { 0 },
             offset: point.offset,
             max_timestamp: point.max_timestamp,
             first_timestamp: point.first_timestamp,
@@ -149,7 +151,7 @@ impl<R: Runtime> Log<R> {
         // Directory entries are durable only up to the last segment with synced data.
         let synced_in = recovery.checkpoint.filter(|point| point.position > 0);
         self.root_dirty = synced_in.is_none();
-        self.folder_dirty |= synced_in.is_none_or(|synced| synced.segment < self.last().no);
+        self.dir_dirty |= synced_in.is_none_or(|synced| synced.segment < self.last().no);
         recovery.epochs_from = Some(point.offset);
         let end = self.end();
         let lost = synced_in
@@ -158,9 +160,9 @@ impl<R: Runtime> Log<R> {
         recovery.report.missing = lost.map(|synced| (end, synced));
         // An earlier process may have truncated this file. Its length is durable only after an
         // fsync; until then a power loss could restore truncated records after new ones.
-        self.files_cut.push(self.last().no);
-        self.settle_tail(lost, recovery)?;
-        self.awaits_sync = self.is_second_behind_cut();
+        self.truncated_files.push(self.last().no);
+        self.roll_after_recovery(lost, recovery)?;
+        self.awaits_sync = self.is_second_after_truncation();
         Ok(())
     }
 
@@ -176,7 +178,7 @@ impl<R: Runtime> Log<R> {
     /// The index of the first segment after a later truncation below `checkpoint`, if there was
     /// one. Such a segment is newer than the checkpoint's segment, and starts before its synced
     /// offset.
-    fn cut_since(&self, checkpoint: &LogCheckpoint) -> Option<usize> {
+    fn truncation_since(&self, checkpoint: &LogCheckpoint) -> Option<usize> {
         let is_behind_cut = |segment: &Segment<_>| {
             segment.no > checkpoint.segment
                 && segment.start < checkpoint.synced
@@ -192,7 +194,7 @@ impl<R: Runtime> Log<R> {
     fn content_end(&self, segment: &Segment<FileOf<R>>) -> Result<(u64, Offset), ReadError> {
         let last = segment.end.0.checked_sub(1).map(Offset);
         let Some(last) = last.filter(|last| *last >= segment.start) else {
-            return Ok((FIRST_AT.min(segment.len), segment.start));
+            return Ok((FIRST_BATCH_AT.min(segment.len), segment.start));
         };
         match self.seek(segment, last) {
             Ok(found) => {
@@ -224,7 +226,7 @@ impl<R: Runtime> Log<R> {
         if end <= cut && len < file_len {
             self.segments[before].len = len;
             self.leftovers.push(Leftover {
-                what: Left::Tail { no, len },
+                kind: LeftoverKind::Tail { no, len },
                 has_records: true,
             });
         }
@@ -235,17 +237,17 @@ impl<R: Runtime> Log<R> {
     fn start_point(&self, at: usize) -> RecoveryPoint {
         RecoveryPoint {
             at,
-            position: FIRST_AT,
+            position: FIRST_BATCH_AT,
             offset: self.segments[at].start,
             max_timestamp: -1,
             first_timestamp: -1,
-            proven: false,
+            durable: false,
         }
     }
 
     fn recovery_point(&self, recovery: &Recovery) -> RecoveryPoint {
         let start_of = |at| self.start_point(at);
-        if let Some(at) = recovery.cut {
+        if let Some(at) = recovery.truncated_at {
             return start_of(at);
         }
         let Some(checkpoint) = recovery.checkpoint else {
@@ -268,7 +270,7 @@ impl<R: Runtime> Log<R> {
         }
         let is_there = segment.no == checkpoint.segment
             && segment.len >= checkpoint.position
-            && checkpoint.position >= FIRST_AT;
+            && checkpoint.position >= FIRST_BATCH_AT;
         if !is_there {
             return start_of(at);
         }
@@ -278,7 +280,7 @@ impl<R: Runtime> Log<R> {
             offset: checkpoint.synced,
             max_timestamp: checkpoint.max_timestamp,
             first_timestamp: checkpoint.first_timestamp,
-            proven: true,
+            durable: true,
         }
     }
 
@@ -298,9 +300,9 @@ impl<R: Runtime> Log<R> {
         let mut position = point.position;
         loop {
             let next = self.segments.get(at + 1).map(|next| next.start);
-            if !recovery.page_cache_trusted && (at > point.at || !point.proven) {
+            if !recovery.page_cache_trusted && (at > point.at || !point.durable) {
                 // The header may not be durable either.
-                let file = self.segments[at].file(&self.disk, &self.folder)?;
+                let file = self.segments[at].file(&self.disk, &self.dir)?;
                 recovery.report.no_space |= !rewrite_header(&file)?;
             }
             let (good, end, damage) =
@@ -312,7 +314,7 @@ impl<R: Runtime> Log<R> {
             segment.end = end;
             let created_ms = segment.created_ms;
             let has_data = !segment.is_empty();
-            segment.cache_mut().verified = Verified::from(position);
+            segment.cache_mut().verified = VerifiedRanges::from(position);
             active.first_append_ms = has_data.then_some(created_ms.min(recovery.now_ms));
             active.kv_due = good;
             // An earlier recovery found synced records missing, and continued the log after the
@@ -329,7 +331,7 @@ impl<R: Runtime> Log<R> {
             let is_deleted = |next: &Segment<_>| next.start <= self.start;
             if !goes_on && self.segments.get(at + 1).is_some_and(is_deleted) {
                 for old in self.segments.drain(..=at).collect::<Vec<_>>() {
-                    self.leave(&old);
+                    self.discard_segment(&old);
                 }
                 point = self.start_point(0);
                 (at, position, offset) = (0, point.position, point.offset);
@@ -337,10 +339,10 @@ impl<R: Runtime> Log<R> {
                 continue;
             }
             if !goes_on {
-                recovery.report.cut_bytes += file_len - good;
+                recovery.report.truncated_bytes += file_len - good;
                 if file_len > good {
-                    let path = self.segments[at].path(&self.folder);
-                    recovery.report.cut_at = damage.map(|corrupt| (path, corrupt));
+                    let path = self.segments[at].path(&self.dir);
+                    recovery.report.truncated_at = damage.map(|corrupt| (path, corrupt));
                 }
                 self.active = active;
                 self.drop_segments_from(at + 1, recovery)?;
@@ -348,20 +350,20 @@ impl<R: Runtime> Log<R> {
             }
             if file_len > good {
                 let segment = &self.segments[at];
-                let file = segment.file(&self.disk, &self.folder)?;
+                let file = segment.file(&self.disk, &self.dir)?;
                 self.leftovers.push(Leftover {
-                    what: Left::Tail {
+                    kind: LeftoverKind::Tail {
                         no: segment.no,
                         len: good,
                     },
-                    has_records: stands_batch(&file, good, file_len),
+                    has_records: has_batch_at(&file, good, file_len),
                 });
             }
             self.segments[at].cache_mut().max_timestamp = Some(active.max_timestamp);
             offset = self.segments[at + 1].start;
             self.segments[at].end = offset;
             at += 1;
-            position = FIRST_AT;
+            position = FIRST_BATCH_AT;
             active = Active::empty(offset);
         }
     }
@@ -382,7 +384,7 @@ impl<R: Runtime> Log<R> {
         if segment.broken.is_some() {
             return Ok((segment.len, offset, None));
         }
-        let file = segment.file(&self.disk, &self.folder)?;
+        let file = segment.file(&self.disk, &self.dir)?;
         let (writes, checks) = (!recovery.page_cache_trusted, recovery.checks);
         let mut rewriter = Rewriter::new(&file, position, segment.len, writes, checks);
         let mut epoch = LeaderEpoch(0);
@@ -404,7 +406,7 @@ impl<R: Runtime> Log<R> {
             });
             match accepted {
                 Ok(Some(head)) => {
-                    note_scanned(active, &head, batch_at);
+                    on_scanned(active, &head, batch_at);
                     (offset, epoch) = (head.end_offset(), head.facts.leader_epoch);
                 }
                 Ok(None) => break None,
@@ -424,9 +426,9 @@ impl<R: Runtime> Log<R> {
     fn drop_segments_from(&mut self, at: usize, recovery: &mut Recovery) -> Result<(), LogError> {
         while self.segments.len() > at {
             let dropped = self.segments.pop().expect("checked by the loop condition");
-            if dropped.len > FIRST_AT {
-                recovery.report.cut_segments += 1;
-                recovery.report.cut_bytes += dropped.len;
+            if dropped.len > FIRST_BATCH_AT {
+                recovery.report.truncated_segments += 1;
+                recovery.report.truncated_bytes += dropped.len;
             }
             self.remove_segment_file(dropped.no)?;
         }
@@ -435,8 +437,8 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Updates the state of the active segment with a scanned batch.
-pub(super) fn note_scanned(active: &mut Active, head: &BatchHead, batch_at: u64) {
-    if batch_at == FIRST_AT {
+pub(super) fn on_scanned(active: &mut Active, head: &BatchHead, batch_at: u64) {
+    if batch_at == FIRST_BATCH_AT {
         active.first_timestamp = head.facts.max_timestamp;
     }
     active.max_timestamp = active.max_timestamp.max(head.facts.max_timestamp);

@@ -11,10 +11,10 @@ use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
 use super::Log;
-use crate::content::{ContentCheck, Damage};
-use crate::scan::Hops;
-use crate::segment::{FIRST_AT, path, read_header};
-use crate::verified::Verified;
+use crate::content::{Corruption, SegmentVerifier};
+use crate::scan::BatchScanner;
+use crate::segment::{FIRST_BATCH_AT, path, read_header};
+use crate::verified::VerifiedRanges;
 
 /// The suffix of the temporary file, until it is complete.
 pub(crate) const SUFFIX: &str = ".repair";
@@ -27,11 +27,11 @@ pub enum ReplaceError {
     Disk(#[from] DiskError),
     /// The received copy is also corrupt. Try another replica.
     #[error("the copy is {0}")]
-    Damaged(#[from] Damage),
+    Corrupt(#[from] Corruption),
     /// The received copy is of another segment, or does not match the cluster metadata. Try another
     /// replica.
     #[error("the copy does not match the metadata: {bytes} bytes with checksum {crc:08x}")]
-    Other {
+    Mismatch {
         /// The number of bytes received.
         bytes: u64,
         /// Their checksum.
@@ -46,25 +46,25 @@ pub enum ReplaceError {
 pub struct Replacement<D: Disk> {
     topic_id: TopicId,
     partition: u32,
-    wanted: SealedSegment,
-    check: ContentCheck,
-    temporary: Temporary<D>,
+    expected: SealedSegment,
+    verifier: SegmentVerifier,
+    temporary: TempFile<D>,
     file: D::File,
 }
 
 /// A complete, fsynced replacement file that has not been renamed yet.
 #[must_use = "the corrupt file is replaced only when this file is renamed"]
-pub struct Replaced<D: Disk> {
-    wanted: SealedSegment,
+pub struct SyncedReplacement<D: Disk> {
+    expected: SealedSegment,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    temporary: Temporary<D>,
+    temporary: TempFile<D>,
 }
 
-struct Temporary<D: Disk> {
+struct TempFile<D: Disk> {
     disk: D,
-    folder: String,
+    dir: String,
     no: SegmentNo,
-    is_there: bool,
+    exists: bool,
 }
 
 impl<D: Disk> Replacement<D> {
@@ -74,15 +74,15 @@ impl<D: Disk> Replacement<D> {
     /// An I/O error.
     pub fn new(
         disk: &D,
-        folder: &str,
+        dir: &str,
         (topic_id, partition): (TopicId, u32),
         wanted: SealedSegment,
     ) -> Result<Self, DiskError> {
-        let mut temporary = Temporary {
+        let mut temporary = TempFile {
             disk: disk.clone(),
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             no: wanted.no,
-            is_there: false,
+            exists: false,
         };
         let name = temporary.path();
         match disk.remove(&name) {
@@ -90,12 +90,12 @@ impl<D: Disk> Replacement<D> {
             _ => {}
         }
         let file = disk.create(&name)?;
-        temporary.is_there = true;
+        temporary.exists = true;
         Ok(Self {
             topic_id,
             partition,
-            wanted,
-            check: ContentCheck::new(wanted.start, wanted.end),
+            expected: wanted,
+            verifier: SegmentVerifier::new(wanted.start, wanted.end),
             temporary,
             file,
         })
@@ -110,13 +110,13 @@ impl<D: Disk> Replacement<D> {
     /// The offset that the next batch must start with.
     #[must_use]
     pub fn next(&self) -> Offset {
-        self.check.next()
+        self.verifier.next()
     }
 
     /// Whether all bytes have been received.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.at() >= u64::from(self.wanted.bytes)
+    pub fn is_complete(&self) -> bool {
+        self.at() >= u64::from(self.expected.bytes)
     }
 
     /// Verifies and appends the next chunk. Bytes after the segment's end are ignored.
@@ -124,9 +124,9 @@ impl<D: Disk> Replacement<D> {
     /// # Errors
     /// [`ReplaceError`]: start again with another replica.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), ReplaceError> {
-        let left = u64::from(self.wanted.bytes).saturating_sub(self.at());
+        let left = u64::from(self.expected.bytes).saturating_sub(self.at());
         let bytes = &bytes[..bytes.len().min(left as usize)];
-        self.check.add(bytes)?;
+        self.verifier.add(bytes)?;
         self.file.append(&[bytes])?;
         Ok(())
     }
@@ -135,51 +135,51 @@ impl<D: Disk> Replacement<D> {
     ///
     /// # Errors
     /// [`ReplaceError`]: start again with another replica.
-    pub async fn finish(self) -> Result<Replaced<D>, ReplaceError> {
+    pub async fn finish(self) -> Result<SyncedReplacement<D>, ReplaceError> {
         let bytes = self.at();
-        let epochs = self.check.epochs().to_vec();
-        let content = self.check.finish()?;
+        let epochs = self.verifier.epochs().to_vec();
+        let content = self.verifier.finish()?;
         let header = content.header;
         let is_same = (header.topic_id, header.partition, header.segment_no)
-            == (self.topic_id, self.partition, self.wanted.no);
+            == (self.topic_id, self.partition, self.expected.no);
         let sum = (u64::from(content.bytes), content.crc);
-        if !is_same || bytes != sum.0 || sum != (self.wanted.bytes.into(), self.wanted.crc) {
+        if !is_same || bytes != sum.0 || sum != (self.expected.bytes.into(), self.expected.crc) {
             let crc = content.crc;
-            return Err(ReplaceError::Other { bytes, crc });
+            return Err(ReplaceError::Mismatch { bytes, crc });
         }
         self.file.seal()?;
         self.file.sync().await?;
-        Ok(Replaced {
-            wanted: self.wanted,
+        Ok(SyncedReplacement {
+            expected: self.expected,
             epochs,
             temporary: self.temporary,
         })
     }
 }
 
-impl<D: Disk> Replaced<D> {
+impl<D: Disk> SyncedReplacement<D> {
     /// Renames the file to the segment's name. Durable once the directory is fsynced.
     ///
     /// # Errors
     /// An I/O error. Either the old or the new file has the name.
     pub fn publish(mut self) -> Result<(), DiskError> {
         let temporary = &mut self.temporary;
-        let to = path(&temporary.folder, temporary.no);
+        let to = path(&temporary.dir, temporary.no);
         temporary.disk.rename(&temporary.path(), &to)?;
-        temporary.is_there = false;
+        temporary.exists = false;
         Ok(())
     }
 }
 
-impl<D: Disk> Temporary<D> {
+impl<D: Disk> TempFile<D> {
     fn path(&self) -> String {
-        format!("{}/{}{SUFFIX}", self.folder, self.no)
+        format!("{}/{}{SUFFIX}", self.dir, self.no)
     }
 }
 
-impl<D: Disk> Drop for Temporary<D> {
+impl<D: Disk> Drop for TempFile<D> {
     fn drop(&mut self) {
-        if self.is_there {
+        if self.exists {
             // If this fails, the next startup removes the file.
             let _ = self.disk.remove(&self.path());
         }
@@ -196,7 +196,7 @@ impl<R: Runtime> Log<R> {
             return Err(ReplaceError::Changed(wanted.no));
         }
         let of = (self.topic_id, self.name.partition);
-        Ok(Replacement::new(&self.disk, &self.folder, of, wanted)?)
+        Ok(Replacement::new(&self.disk, &self.dir, of, wanted)?)
     }
 
     /// Replaces the corrupt segment file with `new`. Readers that have the old file open keep it;
@@ -204,18 +204,18 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
-    pub fn replace(&mut self, new: Replaced<R::Disk>) -> Result<(), ReplaceError> {
-        let wanted = new.wanted;
+    pub fn replace(&mut self, new: SyncedReplacement<R::Disk>) -> Result<(), ReplaceError> {
+        let wanted = new.expected;
         if !self.may_replace_file(&wanted) {
             return Err(ReplaceError::Changed(wanted.no));
         }
-        self.folder_dirty = true;
+        self.dir_dirty = true;
         // If `partition.meta` was also lost, the epoch cache was rebuilt without the corrupt
         // records.
-        self.fill_epochs(&new.epochs, wanted.no, wanted.start, wanted.end);
+        self.merge_epochs(&new.epochs, wanted.no, wanted.start, wanted.end);
         let published = new.publish();
         let len = published.is_ok().then_some(wanted.bytes.into());
-        self.look_anew(wanted.no, len);
+        self.reload_segment(wanted.no, len);
         Ok(published?)
     }
 
@@ -227,18 +227,18 @@ impl<R: Runtime> Log<R> {
         let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) else {
             return;
         };
-        self.look_anew(no, Some(len));
+        self.reload_segment(no, Some(len));
         // The epoch cache was loaded without this segment.
         let epochs = self.epochs_of(no, len, end);
-        self.fill_epochs(&epochs, no, start, end);
+        self.merge_epochs(&epochs, no, start, end);
     }
 
     /// The epochs in the first `len` bytes of segment `no`, which ends at `end`, each with its
     /// first offset there.
     fn epochs_of(&self, no: SegmentNo, len: u64, end: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
-        if let Ok(file) = self.disk.open(&path(&self.folder, no)) {
-            let mut hops = Hops::new(&file, FIRST_AT, len).until(end);
+        if let Ok(file) = self.disk.open(&path(&self.dir, no)) {
+            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len).until(end);
             while let Ok(Some((_, head))) = hops.next() {
                 let epoch = head.facts.leader_epoch;
                 if epochs.last().is_none_or(|(last, _)| *last != epoch) {
@@ -252,14 +252,14 @@ impl<R: Runtime> Log<R> {
     /// Merges the epochs of segment `no`, `[start, end)`, into the epoch cache. A sync job writes
     /// the cache after it fsyncs the directory, so after a crash the cache never has the epochs of
     /// a lost replacement file.
-    fn fill_epochs(
+    fn merge_epochs(
         &mut self,
         found: &[(LeaderEpoch, Offset)],
         no: SegmentNo,
         start: Offset,
         end: Offset,
     ) {
-        let mut changed = self.epochs.fill(found, start, end);
+        let mut changed = self.epochs.merge_segment(found, start, end);
         self.meta_dirty |= changed;
         let at = self.segments.iter().position(|one| one.no == no);
         let mut before = at.unwrap_or(0);
@@ -268,15 +268,15 @@ impl<R: Runtime> Log<R> {
             before -= 1;
             let one = &self.segments[before];
             let found = self.epochs_of(one.no, one.len, one.end);
-            changed = self.epochs.fill(&found, one.start, one.end);
+            changed = self.epochs.merge_segment(&found, one.start, one.end);
         }
         self.epochs.truncate_start(self.start);
     }
 
     /// Drops all cached state of segment `no`, whose file may have been replaced. `len` is the
     /// length of its valid data, if known.
-    fn look_anew(&mut self, no: SegmentNo, len: Option<u64>) {
-        let file = self.disk.open(&path(&self.folder, no));
+    fn reload_segment(&mut self, no: SegmentNo, len: Option<u64>) {
+        let file = self.disk.open(&path(&self.dir, no));
         let header = file
             .as_ref()
             .map(|file| read_header(file, file.len()).ok().flatten());
@@ -291,9 +291,9 @@ impl<R: Runtime> Log<R> {
         }
         let cache = segment.cache_mut();
         (cache.file, cache.index, cache.max_timestamp) = (None, None, None);
-        cache.verified = Verified::default();
+        cache.verified = VerifiedRanges::default();
         if self.kv.is_some() {
-            self.kv_pending.push(self.kv_index.forget(no, 0));
+            self.kv_pending.push(self.kv_index.delete_from(no, 0));
         }
         self.check();
     }
@@ -304,7 +304,7 @@ impl<R: Runtime> Log<R> {
         let same = self
             .sealed(wanted.no)
             .is_some_and(|segment| wanted.is(segment.no, segment.start, segment.end));
-        let is_settled = self.leftovers.is_empty() && !self.files_cut.contains(&wanted.no);
+        let is_settled = self.leftovers.is_empty() && !self.truncated_files.contains(&wanted.no);
         same && is_settled && self.failed.is_none() && wanted.no < self.synced.segment
     }
 }

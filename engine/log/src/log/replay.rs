@@ -9,8 +9,8 @@ use super::Log;
 use super::open::Files;
 use super::recover::Recovery;
 use crate::error::LogError;
-use crate::producer_state::{self, Producers};
-use crate::scan::{Hops, ScanError, fingerprint};
+use crate::producer_state::{self, ProducerState};
+use crate::scan::{BatchScanner, ScanError, fingerprint};
 
 /// An item produced by a scan of the log.
 enum Step<'a> {
@@ -19,7 +19,7 @@ enum Step<'a> {
     /// Records are missing before this offset, below the log start: a power loss restored a deleted
     /// segment but not its successor. The producer state of that range is unknown, and older state
     /// would reject the producers' next batches.
-    Hole(Offset),
+    Gap(Offset),
 }
 
 impl<R: Runtime> Log<R> {
@@ -39,7 +39,7 @@ impl<R: Runtime> Log<R> {
             from = from.max(checkpoint.synced);
             is_empty_at_from = true;
         }
-        self.producers = Producers::default();
+        self.producers = ProducerState::default();
         let mut loaded = false;
         for offset in files.snapshots.iter().rev() {
             let is_synced = *offset < recovery.snapshots_synced;
@@ -55,7 +55,7 @@ impl<R: Runtime> Log<R> {
             }
             if !is_good || !self.adopt_snapshot(*offset, is_synced) {
                 let _ = self.disk.remove(&self.snapshot_path(*offset));
-                self.folder_dirty = true;
+                self.dir_dirty = true;
                 recovery.report.snapshots_dropped += 1;
             }
         }
@@ -63,7 +63,7 @@ impl<R: Runtime> Log<R> {
         // The log does not start at 0 and no snapshot covers the earlier records, so any producer
         // may have written.
         if !loaded && from > Offset::ZERO && !is_empty_at_from {
-            self.producers.forget_up_to(producer_state::ANYBODY);
+            self.producers.forget_up_to(producer_state::ALL_FORGOTTEN);
         }
         recovery.producers_from = Some(from);
         Ok(())
@@ -71,16 +71,16 @@ impl<R: Runtime> Log<R> {
 
     /// Loads the snapshot at `offset` if it is intact and matches the log. A `known` snapshot
     /// belongs to this log, and matches even if corruption hides the preceding batch.
-    fn load_snapshot(&self, offset: Offset, known: bool) -> Option<Producers> {
+    fn load_snapshot(&self, offset: Offset, known: bool) -> Option<ProducerState> {
         let content = self.disk.read(&self.snapshot_path(offset)).ok()?;
         let snapshot = producer_state::decode(&content)?;
-        let fits = snapshot.offset == offset && self.fits(&snapshot, known);
+        let fits = snapshot.offset == offset && self.matches_snapshot(&snapshot, known);
         fits.then_some(snapshot.producers)
     }
 
     /// Whether the batch that ends at the snapshot's offset is the one that the snapshot was taken
     /// after.
-    fn fits(&self, snapshot: &producer_state::Snapshot, known: bool) -> bool {
+    fn matches_snapshot(&self, snapshot: &producer_state::Snapshot, known: bool) -> bool {
         let Some(last) = snapshot.offset.0.checked_sub(1).map(Offset) else {
             return true;
         };
@@ -103,13 +103,13 @@ impl<R: Runtime> Log<R> {
         let len = found.head.len().min(64);
         let print = found.file.view(found.at, len);
         let print = print.map(|bytes| fingerprint(&bytes));
-        let is_unknown = is_deleted && snapshot.print == 0;
-        end == snapshot.offset && (is_unknown || print == Ok(snapshot.print))
+        let is_unknown = is_deleted && snapshot.fingerprint == 0;
+        end == snapshot.offset && (is_unknown || print == Ok(snapshot.fingerprint))
     }
 
     /// Rebuilds the producer state as of `end` from the newest snapshot up to `end` and later
     /// batches.
-    pub(super) fn producers_at(&self, end: Offset, now_ms: i64) -> Result<Producers, LogError> {
+    pub(super) fn producers_at(&self, end: Offset, now_ms: i64) -> Result<ProducerState, LogError> {
         let first = self.segments[0].start;
         let snapshots = &self.snapshots;
         let pending = snapshots.pending.iter().map(|(offset, _)| offset);
@@ -121,12 +121,12 @@ impl<R: Runtime> Log<R> {
             .rev()
             .find_map(|offset| Some((*offset, self.load_snapshot(*offset, true)?)));
         let (from, mut producers) = newest.unwrap_or_else(|| match first {
-            Offset::ZERO => (first, Producers::default()),
-            _ => (first, Producers::unknown()),
+            Offset::ZERO => (first, ProducerState::default()),
+            _ => (first, ProducerState::unknown()),
         });
         self.walk(from, end, |step| match step {
             Step::Batch(head) => producers.appended(head, now_ms),
-            Step::Hole(_) => producers = Producers::unknown(),
+            Step::Gap(_) => producers = ProducerState::unknown(),
         })?;
         Ok(producers)
     }
@@ -143,7 +143,7 @@ impl<R: Runtime> Log<R> {
         self.walk(epochs_from.min(producers_from), end, |step| match step {
             Step::Batch(head) => {
                 if head.base_offset() >= epochs_from {
-                    epochs.found(
+                    epochs.observe_batch(
                         head.facts.leader_epoch,
                         head.base_offset(),
                         head.last_offset(),
@@ -156,12 +156,12 @@ impl<R: Runtime> Log<R> {
             }
             // The scan may start earlier for the epochs. The snapshot covers the producer state
             // here.
-            Step::Hole(end) if end <= producers_from => {}
-            Step::Hole(_) => producers = Producers::unknown(),
+            Step::Gap(end) if end <= producers_from => {}
+            Step::Gap(_) => producers = ProducerState::unknown(),
         })?;
         recovery.report.batches_replayed += replayed;
         (self.epochs, self.producers) = (epochs, producers);
-        self.active.last_print = self.print_at_end();
+        self.active.last_fingerprint = self.fingerprint_at_end();
         self.meta_dirty |= self.epochs != before && !self.meta_is_default();
         Ok(())
     }
@@ -182,14 +182,14 @@ impl<R: Runtime> Log<R> {
                 continue;
             }
             let mut reached = from.max(segment.start);
-            let file = segment.file(&self.disk, &self.folder)?;
+            let file = segment.file(&self.disk, &self.dir)?;
             let start = match self.seek(segment, reached) {
                 Ok(found) => found.at,
                 Err(crate::ReadError::Disk(error)) => return Err(error.into()),
                 // The file ends before this offset, or is corrupt.
                 Err(_) => segment.len,
             };
-            let mut hops = Hops::new(&file, start, segment.len).until(segment.end);
+            let mut hops = BatchScanner::new(&file, start, segment.len).until(segment.end);
             loop {
                 let head = match hops.next() {
                     Ok(Some((_, head))) => head,
@@ -209,14 +209,14 @@ impl<R: Runtime> Log<R> {
                 see(Step::Batch(&head));
             }
             if reached < segment.end && segment.end <= self.start {
-                see(Step::Hole(segment.end));
+                see(Step::Gap(segment.end));
             }
         }
         Ok(())
     }
 
     /// The fingerprint of the last batch, or 0 if that batch is no longer in the log.
-    pub(super) fn print_at_end(&self) -> u32 {
+    pub(super) fn fingerprint_at_end(&self) -> u32 {
         let Some(last) = self.end().0.checked_sub(1).map(Offset) else {
             return 0;
         };

@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use highwater_record::{BatchHead, BatchKind, Corrupt, CorruptReason, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
-use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, SegmentPlace};
+use highwater_types::{LeaderEpoch, Offset, Position, SegmentBoundary, SegmentNo};
 
 use super::Log;
 use super::roll::SEGMENT_OFFSETS_MAX;
 use crate::error::{ReadError, ReplicaError};
 use crate::scan::fingerprint;
-use crate::segment::{FIRST_AT, SEGMENT_BYTES_MAX};
+use crate::segment::{FIRST_BATCH_AT, SEGMENT_BYTES_MAX};
 
 /// No log has this many segments, so a larger segment number is corrupt.
 const SEGMENT_NO_MAX: u64 = 1 << 48;
@@ -20,7 +20,7 @@ const SEGMENT_NO_MAX: u64 = 1 << 48;
 pub struct ReplicaSlice {
     /// The segment that holds `bytes`, or the segment in which the log continues if `bytes` is
     /// empty.
-    pub segment: SegmentPlace,
+    pub segment: SegmentBoundary,
     /// Complete stored batches; empty at the log end.
     pub bytes: Bytes,
     /// The offset after the last batch, or the requested offset if there is none.
@@ -56,11 +56,11 @@ impl<R: Runtime> Log<R> {
         if segment.no != self.last().no {
             // A lagging follower reads bytes that were evicted from the page cache since they were
             // written or verified.
-            found = found.doubted(segment, &self.folder);
+            found = found.force_verification(segment, &self.dir);
         }
-        let slice = found.checked()?;
+        let slice = found.verify()?;
         Ok(ReplicaSlice {
-            segment: segment.place(),
+            segment: segment.descriptor(),
             bytes: slice.bytes,
             end: slice.end,
         })
@@ -76,14 +76,14 @@ impl<R: Runtime> Log<R> {
         let first = self.segments[0].start;
         let found = self.find_from(first, from, self.end(), max_bytes, true)?;
         let segment = &self.segments[self.segment_at(from)];
-        let found = found.copied().doubted(segment, &self.folder);
-        Ok(found.checked()?.bytes)
+        let found = found.copied().force_verification(segment, &self.dir);
+        Ok(found.verify()?.bytes)
     }
 
     /// The number, start offset and creation time of the active segment.
     #[must_use]
-    pub fn segment_place(&self) -> SegmentPlace {
-        self.last().place()
+    pub fn active_segment(&self) -> SegmentBoundary {
+        self.last().descriptor()
     }
 
     /// Appends the leader's stored batches `bytes` unchanged; `bytes` may be empty. Kafka:
@@ -105,14 +105,14 @@ impl<R: Runtime> Log<R> {
     pub fn append_replicated(
         &mut self,
         bytes: &[u8],
-        segment: SegmentPlace,
+        segment: SegmentBoundary,
         epoch_max: LeaderEpoch,
         now_ms: i64,
     ) -> Result<ReplicaAppended, ReplicaError> {
         if let Some(error) = &self.failed {
             return Err(ReplicaError::Failed(error.clone()));
         }
-        if self.tail_in_doubt {
+        if self.tail_unverified {
             return Err(ReplicaError::Full(self.no_space("append")));
         }
         if self.awaits_sync {
@@ -120,22 +120,22 @@ impl<R: Runtime> Log<R> {
         }
         let heads = check_batches(bytes, epoch_max)?;
         let start = self.start;
-        let rolled = self.open_for(segment, &heads, bytes.len(), now_ms)?;
+        let rolled = self.prepare_segment(segment, &heads, bytes.len(), now_ms)?;
         if let Some(last) = heads.last() {
             let file = self.last_mut().cache_mut().file.clone();
             let file = file.expect("the active segment keeps its file open");
             let mut position = file
                 .append(&[bytes])
-                .map_err(|error| self.replica_refused(error))?;
+                .map_err(|error| self.on_replica_append_error(error))?;
             let (name, len) = (self.last().name(), self.last().len);
             assert_eq!(position, len, "{name} was modified outside this log");
             for head in &heads {
-                self.took(head, position, now_ms);
+                self.on_appended(head, position, now_ms);
                 position += head.len() as u64;
             }
-            self.active.last_print = fingerprint(&bytes[bytes.len() - last.len()..]);
+            self.active.last_fingerprint = fingerprint(&bytes[bytes.len() - last.len()..]);
             // If the first batch starts before the log start offset, keep serving from that offset.
-            self.move_start(start.min(self.end()));
+            self.advance_start(start.min(self.end()));
         }
         self.check();
         Ok(ReplicaAppended {
@@ -160,9 +160,9 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Creates a new segment for the fetched batches if they need one. Returns whether it did.
-    fn open_for(
+    fn prepare_segment(
         &mut self,
-        place: SegmentPlace,
+        place: SegmentBoundary,
         heads: &[BatchHead],
         len: usize,
         now_ms: i64,
@@ -172,10 +172,10 @@ impl<R: Runtime> Log<R> {
             .first()
             .map_or(place.start.max(end), BatchHead::base_offset);
         let last = heads.last().map_or(at, BatchHead::base_offset);
-        if len as u64 > SEGMENT_BYTES_MAX - FIRST_AT || last.since(at) > SEGMENT_OFFSETS_MAX {
+        if len as u64 > SEGMENT_BYTES_MAX - FIRST_BATCH_AT || last.since(at) > SEGMENT_OFFSETS_MAX {
             return Err(ReplicaError::TooLarge { bytes: len });
         }
-        let not_next = |expected, found| Err(ReplicaError::NotNext { expected, found });
+        let not_next = |expected, found| Err(ReplicaError::UnexpectedOffset { expected, found });
         if place.start > at {
             return not_next(at, place.start);
         }
@@ -198,36 +198,36 @@ impl<R: Runtime> Log<R> {
             }
             // If the log were reset to the batch's offset and then had no space for the batch, it
             // could end before committed records.
-            let needed = len as u64 + FIRST_AT;
+            let needed = len as u64 + FIRST_BATCH_AT;
             if self.disk.free_bytes().is_ok_and(|free| free < needed) {
                 return Err(ReplicaError::Full(self.no_space("append")));
             }
             self.start_at(place, at)
         };
-        opened.map_err(|error| self.replica_refused(error))
+        opened.map_err(|error| self.on_replica_append_error(error))
     }
 
     /// Resets the empty log to `at`, in a segment with the leader's creation time and, unless it is
     /// taken, the leader's segment number.
-    fn start_at(&mut self, place: SegmentPlace, at: Offset) -> Result<bool, DiskError> {
+    fn start_at(&mut self, place: SegmentBoundary, at: Offset) -> Result<bool, DiskError> {
         let is_behind = at > self.end();
         let no = place.no.max(self.next_segment);
-        self.restart_at(no, at, place.created_ms)?;
+        self.reset_segments(no, at, place.created_ms)?;
         if is_behind {
-            self.forget_everything();
+            self.clear_derived_state();
         }
         Ok(true)
     }
 
     /// Whether the fetched batches need a new segment: the leader's segment starts at this log's
     /// end, or the active segment would exceed the format's limits.
-    fn rolls_for(&self, place: SegmentPlace, last: Offset, len: u64) -> bool {
+    fn rolls_for(&self, place: SegmentBoundary, last: Offset, len: u64) -> bool {
         let active = self.last();
         if place.start == self.end() {
             // Segments with the same number and start offset must have the same header. In a new
-            // log the header is rewritten (`take_birth`). Any other empty segment may be the only
+            // log the header is rewritten (`rewrite_first_header`). Any other empty segment may be the only
             // evidence of a truncation, so a new segment replaces it.
-            let own = active.place();
+            let own = active.descriptor();
             let is_other = own.no == place.no && own != place && own.no != SegmentNo(0);
             return !active.is_empty() || place.no >= self.next_segment || is_other;
         }
@@ -238,42 +238,42 @@ impl<R: Runtime> Log<R> {
 
     fn follow_roll(
         &mut self,
-        place: SegmentPlace,
+        place: SegmentBoundary,
         rolls: bool,
         now_ms: i64,
     ) -> Result<bool, DiskError> {
-        let (own, next) = (self.segment_place(), self.next_segment);
+        let (own, next) = (self.active_segment(), self.next_segment);
         let is_leaders = place.start == self.end();
         if rolls && is_leaders {
             self.roll_to(place.no.max(next), place.created_ms)?;
         } else if rolls {
             self.roll_to(next, now_ms)?;
         } else if is_leaders && own.no == place.no && own.no == SegmentNo(0) && own != place {
-            self.take_birth(place.created_ms)?;
+            self.rewrite_first_header(place.created_ms)?;
         }
         Ok(rolls)
     }
 
     /// Rewrites the header of segment 0 with the leader's creation time. The log has never had a
     /// record.
-    fn take_birth(&mut self, created_ms: i64) -> Result<(), DiskError> {
-        let SegmentPlace { no, start, .. } = self.segment_place();
+    fn rewrite_first_header(&mut self, created_ms: i64) -> Result<(), DiskError> {
+        let SegmentBoundary { no, start, .. } = self.active_segment();
         let header = self.header(no, start, created_ms).encode();
-        let file = self.last().file(&self.disk, &self.folder)?;
+        let file = self.last().file(&self.disk, &self.dir)?;
         file.truncate(0)?;
         if let Err(error) = file.append(&[&header]) {
             self.fail(error.clone());
             return Err(error);
         }
         self.last_mut().created_ms = created_ms;
-        self.files_cut.push(no);
+        self.truncated_files.push(no);
         self.truncations += 1;
         self.synced = self.start_of_segment(0);
         Ok(())
     }
 
     /// Converts a disk error: `Full` appended nothing, any other error takes the log offline.
-    fn replica_refused(&mut self, error: DiskError) -> ReplicaError {
+    fn on_replica_append_error(&mut self, error: DiskError) -> ReplicaError {
         if error.kind == DiskErrorKind::Full {
             return ReplicaError::Full(error);
         }
@@ -305,7 +305,7 @@ fn check_batches(bytes: &[u8], epoch_max: LeaderEpoch) -> Result<Vec<BatchHead>,
             let (expected, known) = (before.end_offset(), before.facts.leader_epoch);
             if head.base_offset() != expected {
                 let found = head.base_offset();
-                return Err(ReplicaError::NotNext { expected, found });
+                return Err(ReplicaError::UnexpectedOffset { expected, found });
             }
             if found < known {
                 return Err(ReplicaError::OldEpoch { known, found });

@@ -7,12 +7,12 @@
 use highwater_runtime::{Disk, DiskErrorKind, Runtime};
 use highwater_types::Offset;
 
-use super::{Doomed, Log};
+use super::{Log, PendingDelete};
 use crate::error::ReadError;
 
 /// The result of a retention pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retained {
+pub struct RetentionOutcome {
     /// The number of segments deleted from the log.
     pub segments: usize,
     /// The number deleted because of `retention.ms`.
@@ -47,18 +47,18 @@ impl<R: Runtime> Log<R> {
     /// Deletes the segments that exceed the retention settings, but no records at or above `limit`,
     /// the high watermark. The new log start offset is durable after the next sync job. Call it at
     /// the time that [`Log::due`] returns. Kafka: `deleteOldSegments`.
-    pub fn retain(&mut self, limit: Offset, now_ms: i64) -> Retained {
-        let mut retained = Retained::default();
+    pub fn apply_retention(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
+        let mut retained = RetentionOutcome::default();
         self.meta_stalled = false;
         if self.failed.is_none() {
-            while let Some(cause) = self.first_may_go(limit, now_ms) {
+            while let Some(cause) = self.first_deletion_cause(limit, now_ms) {
                 if self.segments.len() == 1 {
                     match self.roll(now_ms) {
                         Ok(true) => retained.rolled = true,
                         Ok(false) | Err(_) => break,
                     }
                 }
-                if !self.first_goes(limit, now_ms, &mut retained) {
+                if !self.try_delete_first(limit, now_ms, &mut retained) {
                     break;
                 }
                 match cause {
@@ -68,21 +68,23 @@ impl<R: Runtime> Log<R> {
                 }
             }
         }
-        retained.files = self.remove_doomed(now_ms);
+        retained.files = self.remove_pending_deletes(now_ms);
         self.check();
         retained
     }
 
-    /// Like [`Log::retain`] for a follower: never rolls, and deletes only segments that end below
+    /// Like [`Log::apply_retention`] for a follower: never rolls, and deletes only segments that end below
     /// the log start, which [`Log::follow_start`] advances. Call it at the time that
     /// [`Log::due_below_start`] returns.
-    pub fn retain_below_start(&mut self, limit: Offset, now_ms: i64) -> Retained {
-        let mut retained = Retained::default();
+    pub fn delete_segments_below_start(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
+        let mut retained = RetentionOutcome::default();
         self.meta_stalled = false;
         if self.failed.is_none() {
-            while self.first_is_below_start() && self.first_goes(limit, now_ms, &mut retained) {}
+            while self.first_is_below_start() && self.try_delete_first(limit, now_ms, &mut retained)
+            {
+            }
         }
-        retained.files = self.remove_doomed(now_ms);
+        retained.files = self.remove_pending_deletes(now_ms);
         self.check();
         retained
     }
@@ -93,17 +95,22 @@ impl<R: Runtime> Log<R> {
 
     /// Deletes the first segment, unless it is the only source of some producers' state. Returns
     /// whether it was deleted.
-    fn first_goes(&mut self, limit: Offset, now_ms: i64, retained: &mut Retained) -> bool {
-        let is_known = self.producers_are_known_from(self.segments[1].start, limit);
+    fn try_delete_first(
+        &mut self,
+        limit: Offset,
+        now_ms: i64,
+        retained: &mut RetentionOutcome,
+    ) -> bool {
+        let is_known = self.ensure_snapshot_covers(self.segments[1].start, limit);
         if is_known {
             retained.bytes += self.segments[0].len;
             retained.segments += 1;
-            self.doom_first(now_ms);
+            self.delete_first(now_ms);
         }
         is_known
     }
 
-    fn first_may_go(&self, limit: Offset, now_ms: i64) -> Option<Cause> {
+    fn first_deletion_cause(&self, limit: Offset, now_ms: i64) -> Option<Cause> {
         let first = &self.segments[0];
         if first.end > limit || first.is_empty() && self.segments.len() == 1 {
             return None;
@@ -137,11 +144,11 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Removes the first segment from the log and schedules its file for deletion.
-    fn doom_first(&mut self, now_ms: i64) {
+    fn delete_first(&mut self, now_ms: i64) {
         let first = self.segments.remove(0);
         let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
-        self.doomed.push(Doomed {
-            path: first.path(&self.folder),
+        self.pending_deletes.push(PendingDelete {
+            path: first.path(&self.dir),
             start: first.start,
             end: first.end,
             next: self.segments[0].no,
@@ -149,19 +156,19 @@ impl<R: Runtime> Log<R> {
             due_ms: now_ms.saturating_add(delay_ms),
         });
         if self.kv.is_some() {
-            self.kv_pending.push(self.kv_index.forget(first.no, 0));
+            self.kv_pending.push(self.kv_index.delete_from(first.no, 0));
         }
         let first = self.segments[0].start;
-        self.move_start(first);
+        self.advance_start(first);
         if !self.snapshots.pending.is_empty() {
             let under_way = u64::from(self.sync_in_flight);
-            let doomed = self.doomed.last_mut().expect("pushed above");
+            let doomed = self.pending_deletes.last_mut().expect("pushed above");
             doomed.syncs = self.syncs_done + under_way + 1;
         }
         self.drop_old_snapshots();
     }
 
-    pub(super) fn move_start(&mut self, start: Offset) {
+    pub(super) fn advance_start(&mut self, start: Offset) {
         if start > self.start {
             self.start = start;
             self.epochs.truncate_start(start);
@@ -170,7 +177,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Advances the log start offset to `offset` (DeleteRecords). Durable after the next sync job.
-    /// The next [`Log::retain`] deletes the segments that end below it. A lower `offset` has no
+    /// The next [`Log::apply_retention`] deletes the segments that end below it. A lower `offset` has no
     /// effect.
     ///
     /// # Errors
@@ -179,12 +186,12 @@ impl<R: Runtime> Log<R> {
         let (start, end) = (self.start, self.end());
         if offset > end {
             return Err(ReadError::OutOfRange {
-                asked: offset,
+                requested: offset,
                 start,
                 end,
             });
         }
-        self.move_start(offset);
+        self.advance_start(offset);
         self.check();
         Ok(self.start)
     }
@@ -209,23 +216,23 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Removes the files of deleted segments that are due. Returns their number.
-    fn remove_doomed(&mut self, now_ms: i64) -> usize {
+    fn remove_pending_deletes(&mut self, now_ms: i64) -> usize {
         let mut removed = 0;
-        for doomed in std::mem::take(&mut self.doomed) {
-            let is_due = self.may_go(&doomed) && doomed.due_ms <= now_ms;
+        for doomed in std::mem::take(&mut self.pending_deletes) {
+            let is_due = self.may_remove_file(&doomed) && doomed.due_ms <= now_ms;
             if is_due && try_remove(&self.disk, &doomed.path) {
                 removed += 1;
             } else {
-                self.doomed.push(doomed);
+                self.pending_deletes.push(doomed);
             }
         }
-        self.folder_dirty |= removed > 0;
+        self.dir_dirty |= removed > 0;
         removed
     }
 
     /// Whether recovery from a power loss can no longer need the file. Leftovers of a truncation
     /// must be removed first, because after a power loss they would take this segment's place.
-    fn may_go(&self, doomed: &Doomed) -> bool {
+    fn may_remove_file(&self, doomed: &PendingDelete) -> bool {
         doomed.end <= self.start_published
             && doomed.syncs <= self.syncs_done
             && self.leftovers.is_empty()
@@ -237,22 +244,22 @@ impl<R: Runtime> Log<R> {
     ///
     /// The file is kept if there is no `partition.meta`, because after a crash the log would appear
     /// to have lost all its records. It is also kept if a power loss could drop the next segment.
-    pub(super) fn remove_oldest_doomed(&mut self) {
-        let meta = format!("{}/{}", self.folder, crate::meta::FILE);
+    pub(super) fn remove_oldest_pending_delete(&mut self) {
+        let meta = format!("{}/{}", self.dir, crate::meta::FILE);
         if self.disk.open(&meta).is_err() {
             return;
         }
-        if let Some(oldest) = self.doomed.first()
+        if let Some(oldest) = self.pending_deletes.first()
             && oldest.next < self.synced_below
             && oldest.syncs <= self.syncs_done
             && try_remove(&self.disk, &oldest.path)
         {
-            self.doomed.remove(0);
-            self.folder_dirty = true;
+            self.pending_deletes.remove(0);
+            self.dir_dirty = true;
         }
     }
 
-    /// The wall-clock time in ms at which [`Log::roll_if_idle`] or [`Log::retain`] is next due.
+    /// The wall-clock time in ms at which [`Log::roll_if_idle`] or [`Log::apply_retention`] is next due.
     /// `None` if nothing is due before the next append or deletion.
     #[must_use]
     pub fn due(&self, now_ms: i64) -> Option<i64> {
@@ -271,13 +278,16 @@ impl<R: Runtime> Log<R> {
         times.into_iter().flatten().min()
     }
 
-    /// Like [`Log::due`] for a follower: the time at which [`Log::retain_below_start`] is next due.
+    /// Like [`Log::due`] for a follower: the time at which [`Log::delete_segments_below_start`] is next due.
     #[must_use]
     pub fn due_below_start(&self, now_ms: i64) -> Option<i64> {
         if self.failed.is_some() {
             return None;
         }
-        let doomed = self.doomed.iter().filter(|doomed| self.may_go(doomed));
+        let doomed = self
+            .pending_deletes
+            .iter()
+            .filter(|doomed| self.may_remove_file(doomed));
         let now = self.first_is_below_start().then_some(now_ms);
         let file = doomed.map(|doomed| doomed.due_ms).min();
         now.into_iter().chain(file).min()

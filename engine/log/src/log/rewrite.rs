@@ -15,7 +15,7 @@ use highwater_record::{BatchHead, Corrupt, CorruptReason, SegmentHeader, StoredB
 use highwater_runtime::{DiskError, DiskErrorKind, File};
 use highwater_types::Position;
 
-use crate::scan::{Front, ScanError, front};
+use crate::scan::{Probe, ScanError, probe};
 
 /// The number of bytes read, verified and rewritten at once, unless a batch is larger.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -70,10 +70,10 @@ impl<'a, F: File> Rewriter<'a, F> {
             if (bytes.len() as u64) < want {
                 return Ok(None);
             }
-            match front(bytes, at, rest)? {
-                Front::Batch(head) => return Ok(Some(head)),
-                Front::End => return Ok(None),
-                Front::More => want = (want * 8).min(rest),
+            match probe(bytes, at, rest)? {
+                Probe::Batch(head) => return Ok(Some(head)),
+                Probe::End => return Ok(None),
+                Probe::More => want = (want * 8).min(rest),
             }
         }
         Ok(None)

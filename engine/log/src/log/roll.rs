@@ -92,7 +92,7 @@ impl<R: Runtime> Log<R> {
         match self.roll_segment(now_ms) {
             Ok(()) => Ok(true),
             Err(error) => {
-                let refused = AppendError::of_disk(error);
+                let refused = AppendError::from_disk(error);
                 if let AppendError::Failed(error) = &refused {
                     self.fail(error.clone());
                 }
@@ -121,11 +121,11 @@ impl<R: Runtime> Log<R> {
         // distinguish a first segment deleted by retention from one that was never durable.
         self.meta_dirty |= !self.meta_exists;
         // On a full disk a segment file is removed only if `partition.meta` covers the next
-        // segment: see `remove_oldest_doomed`.
+        // segment: see `remove_oldest_pending_delete`.
         self.meta_dirty |= self.segments[1].no >= self.synced_below;
         if self.segments[old].is_empty() {
             let empty = self.segments.remove(old);
-            self.leave(&empty);
+            self.discard_segment(&empty);
             self.check();
             return Ok(());
         }

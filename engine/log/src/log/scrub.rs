@@ -6,21 +6,21 @@ use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::{Offset, Position, SegmentNo};
 
 use super::{FileOf, Log};
-use crate::content::{Content, ContentCheck, Damage, DamageReason};
+use crate::content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 use crate::segment::Segment;
-use crate::verified::Verified;
+use crate::verified::VerifiedRanges;
 
 /// The chunk size for scrub reads and for sending a segment to another replica.
-const PIECE_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// A scrub that verifies every byte of one sealed segment. It does not need the log's lock.
 #[must_use = "a segment is verified only after every chunk has been read"]
-pub struct SegmentReading<R: Runtime> {
+pub struct SegmentScrub<R: Runtime> {
     file: FileOf<R>,
     len: u64,
     at: u64,
-    check: ContentCheck,
-    piece: Vec<u8>,
+    verifier: SegmentVerifier,
+    chunk: Vec<u8>,
 }
 
 impl<R: Runtime> Log<R> {
@@ -28,25 +28,25 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// The file cannot be opened.
-    pub fn reading(&self, no: SegmentNo) -> Result<Option<SegmentReading<R>>, DiskError> {
+    pub fn begin_scrub(&self, no: SegmentNo) -> Result<Option<SegmentScrub<R>>, DiskError> {
         let Some(segment) = self.sealed(no) else {
             return Ok(None);
         };
-        let file = segment.file(&self.disk, &self.folder)?;
-        Ok(Some(SegmentReading {
+        let file = segment.file(&self.disk, &self.dir)?;
+        Ok(Some(SegmentScrub {
             len: segment.len.min(file.len()),
             file,
             at: 0,
-            check: ContentCheck::new(segment.start, segment.end),
-            piece: Vec::new(),
+            verifier: SegmentVerifier::new(segment.start, segment.end),
+            chunk: Vec::new(),
         }))
     }
 
     /// Records that segment `no` is corrupt, so that its bytes are verified before they are served.
-    pub fn distrust(&mut self, no: SegmentNo) {
+    pub fn invalidate_segment_cache(&mut self, no: SegmentNo) {
         if let Some(segment) = self.segments.iter_mut().find(|segment| segment.no == no) {
             let cache = segment.cache_mut();
-            cache.verified = Verified::default();
+            cache.verified = VerifiedRanges::default();
             // The index may end early because of the corruption, or may predate it.
             cache.index = None;
         }
@@ -59,7 +59,7 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// The file cannot be opened. The future fails if it cannot be read.
     #[allow(clippy::type_complexity, reason = "a future inside a result")]
-    pub fn piece(
+    pub fn read_chunk(
         &self,
         (no, start, end): (SegmentNo, Offset, Offset),
         at: u64,
@@ -68,11 +68,11 @@ impl<R: Runtime> Log<R> {
         let Some(segment) = self.sealed(no).filter(same) else {
             return Ok(None);
         };
-        let file = segment.file(&self.disk, &self.folder)?;
+        let file = segment.file(&self.disk, &self.dir)?;
         let left = segment.len.min(file.len()).saturating_sub(at);
         Ok(Some(async move {
-            let mut bytes = vec![0; left.min(PIECE_BYTES) as usize];
-            read_patiently(&file, at, &mut bytes).await?;
+            let mut bytes = vec![0; left.min(CHUNK_BYTES) as usize];
+            prefetch_and_read(&file, at, &mut bytes).await?;
             Ok(bytes)
         }))
     }
@@ -92,36 +92,40 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-impl<R: Runtime> SegmentReading<R> {
+impl<R: Runtime> SegmentScrub<R> {
     /// Reads and verifies the next MiB without blocking the executor on I/O. Returns `Some` after
     /// the last chunk if every frame is valid.
     ///
     /// # Errors
-    /// [`Damage`] on corruption or an I/O error.
-    pub async fn step(&mut self) -> Result<Option<Content>, Damage> {
-        let want = (self.len - self.at).min(PIECE_BYTES) as usize;
-        self.piece.resize(want, 0);
-        let found = read_patiently(&self.file, self.at, &mut self.piece).await;
-        let found = found.map_err(|error| self.refused(error))?;
-        self.check.add(&self.piece[..found])?;
+    /// [`Corruption`] on corruption or an I/O error.
+    pub async fn step(&mut self) -> Result<Option<SegmentDigest>, Corruption> {
+        let want = (self.len - self.at).min(CHUNK_BYTES) as usize;
+        self.chunk.resize(want, 0);
+        let found = prefetch_and_read(&self.file, self.at, &mut self.chunk).await;
+        let found = found.map_err(|error| self.io_corruption(error))?;
+        self.verifier.add(&self.chunk[..found])?;
         self.at += found as u64;
-        if self.check.is_done() || found < want || self.at == self.len {
-            return self.check.clone().finish().map(Some);
+        if self.verifier.is_done() || found < want || self.at == self.len {
+            return self.verifier.clone().finish().map(Some);
         }
         Ok(None)
     }
 
-    fn refused(&self, error: DiskError) -> Damage {
-        Damage {
-            from: self.check.next(),
+    fn io_corruption(&self, error: DiskError) -> Corruption {
+        Corruption {
+            from: self.verifier.next(),
             at: Position(self.at),
-            reason: DamageReason::Disk(error),
+            reason: CorruptionKind::Disk(error),
         }
     }
 }
 
 /// Reads at `at` without blocking the executor on I/O. Returns the number of bytes read.
-async fn read_patiently<F: File>(file: &F, at: u64, into: &mut [u8]) -> Result<usize, DiskError> {
+async fn prefetch_and_read<F: File>(
+    file: &F,
+    at: u64,
+    into: &mut [u8],
+) -> Result<usize, DiskError> {
     if let Some(fetched) = file.prefetch(at, into.len()) {
         fetched.await?;
     }

@@ -7,15 +7,15 @@ use highwater_types::Offset;
 use super::{FileOf, Log};
 use crate::error::ReadError;
 use crate::index::{IndexEntry, KV_BYTES, PositionIndex, delta};
-use crate::scan::{Hops, ScanError};
-use crate::segment::{FIRST_AT, Segment};
+use crate::scan::{BatchScanner, ScanError};
+use crate::segment::{FIRST_BATCH_AT, Segment};
 
 /// Timestamps are assumed to be at most this far ahead of the clock. Without this limit a corrupt
 /// segment might never expire.
 const AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// A batch header with its file and position.
-pub(super) struct Found<F> {
+pub(super) struct LocatedBatch<F> {
     pub(super) file: F,
     pub(super) at: u64,
     pub(super) head: BatchHead,
@@ -27,14 +27,14 @@ impl<R: Runtime> Log<R> {
         &self,
         segment: &Segment<FileOf<R>>,
         offset: Offset,
-    ) -> Result<Found<FileOf<R>>, ReadError> {
+    ) -> Result<LocatedBatch<FileOf<R>>, ReadError> {
         let wanted = delta(offset, segment.start);
         let found = |index: &PositionIndex| index.floor_offset(wanted);
-        let (mut hops, _) = self.hops_from(segment, found)?;
+        let (mut hops, _) = self.scanner_from(segment, found)?;
         loop {
             match hops.next() {
                 Ok(Some((at, head))) if head.end_offset() > offset => {
-                    return Ok(Found {
+                    return Ok(LocatedBatch {
                         file: hops.file().clone(),
                         at,
                         head,
@@ -50,11 +50,11 @@ impl<R: Runtime> Log<R> {
     /// Returns a scanner of `segment` that starts at the index entry selected by `pick`, and that
     /// entry. Without an entry it starts at the first batch. If the entry does not point to its
     /// batch, the index is rebuilt first.
-    pub(super) fn hops_from(
+    pub(super) fn scanner_from(
         &self,
         segment: &Segment<FileOf<R>>,
         pick: impl Fn(&PositionIndex) -> Option<IndexEntry>,
-    ) -> Result<(Hops<FileOf<R>>, Option<IndexEntry>), ReadError> {
+    ) -> Result<(BatchScanner<FileOf<R>>, Option<IndexEntry>), ReadError> {
         let file = self.healthy_file(segment)?;
         match self.ensure_index(segment, &file) {
             // Batches before the unreadable sector can still be found.
@@ -63,10 +63,10 @@ impl<R: Runtime> Log<R> {
         }
         let mut picked = segment.cache().index.as_ref().and_then(&pick);
         if let Some(entry) = picked
-            && !self.entry_hits(segment, &file, entry)?
+            && !self.entry_is_valid(segment, &file, entry)?
         {
             if let Some(kv) = &self.kv {
-                let _ = kv.write(&[self.kv_index.forget(segment.no, 0)]);
+                let _ = kv.write(&[self.kv_index.delete_from(segment.no, 0)]);
             }
             self.build_index(segment, &file, PositionIndex::default())?;
             picked = segment.cache().index.as_ref().and_then(&pick);
@@ -82,26 +82,26 @@ impl<R: Runtime> Log<R> {
         if let Some(corrupt) = segment.broken {
             return Err(ReadError::Corrupt {
                 segment: segment.no,
-                file: segment.path(&self.folder),
+                file: segment.path(&self.dir),
                 corrupt,
             });
         }
-        Ok(segment.file(&self.disk, &self.folder)?)
+        Ok(segment.file(&self.disk, &self.dir)?)
     }
 
     /// Whether a batch with the entry's offset starts at its position.
-    pub(super) fn entry_hits(
+    pub(super) fn entry_is_valid(
         &self,
         segment: &Segment<FileOf<R>>,
         file: &FileOf<R>,
         entry: IndexEntry,
     ) -> Result<bool, DiskError> {
         let position = u64::from(entry.position);
-        if position < FIRST_AT || position >= segment.len {
+        if position < FIRST_BATCH_AT || position >= segment.len {
             return Ok(false);
         }
         let expected = segment.start.0 + u64::from(entry.offset_delta);
-        match Hops::new(file, position, segment.len).next() {
+        match BatchScanner::new(file, position, segment.len).next() {
             Ok(Some((_, head))) => Ok(head.base_offset().0 == expected),
             Ok(None) | Err(ScanError::Corrupt(_)) => Ok(false),
             Err(ScanError::Disk(error)) => Err(error),
@@ -130,7 +130,7 @@ impl<R: Runtime> Log<R> {
         if let Some(kv) = self.kv.as_ref().filter(|_| !is_partial) {
             index = self.kv_index.load(kv, segment.no, segment.len);
             if let Some(last) = index.last()
-                && !matches!(self.entry_hits(segment, file, last), Ok(true))
+                && !matches!(self.entry_is_valid(segment, file, last), Ok(true))
             {
                 index = PositionIndex::default();
             }
@@ -163,14 +163,14 @@ impl<R: Runtime> Log<R> {
                     failed = Some(error);
                     break;
                 }
-                Ok(None) if hops.is_whole() => break,
+                Ok(None) if hops.reached_end() => break,
                 // The timestamps after the corruption are unknown, so use the upper bound.
                 Err(ScanError::Corrupt(_)) | Ok(None) => {
                     max = max.max(self.newest_possible_ms(segment));
                     break;
                 }
             };
-            index.note(
+            index.maybe_append(
                 IndexEntry {
                     offset_delta: delta(head.base_offset(), segment.start),
                     position: u32::try_from(at).unwrap_or(u32::MAX),
@@ -242,7 +242,7 @@ impl<R: Runtime> Log<R> {
     ) -> ReadError {
         ReadError::Missing {
             segment: segment.no,
-            file: segment.path(&self.folder),
+            file: segment.path(&self.dir),
             at,
             offset,
         }
@@ -258,18 +258,18 @@ impl<R: Runtime> Log<R> {
     pub(super) fn corrupt(&self, segment: &Segment<FileOf<R>>, corrupt: Corrupt) -> ReadError {
         ReadError::Corrupt {
             segment: segment.no,
-            file: segment.path(&self.folder),
+            file: segment.path(&self.dir),
             corrupt,
         }
     }
 }
 
 /// Returns a scanner of `segment` that starts at the batch of `entry`, or at the first batch.
-fn walk<F: File>(segment: &Segment<F>, file: &F, entry: Option<IndexEntry>) -> Hops<F> {
+fn walk<F: File>(segment: &Segment<F>, file: &F, entry: Option<IndexEntry>) -> BatchScanner<F> {
     let Some(entry) = entry else {
-        return Hops::new(file, FIRST_AT, segment.len).until(segment.end);
+        return BatchScanner::new(file, FIRST_BATCH_AT, segment.len).until(segment.end);
     };
     let offset = segment.start.plus(entry.offset_delta.into());
-    let hops = Hops::new(file, u64::from(entry.position), segment.len);
+    let hops = BatchScanner::new(file, u64::from(entry.position), segment.len);
     hops.until(segment.end).starting(offset)
 }

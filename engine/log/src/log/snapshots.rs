@@ -57,7 +57,7 @@ impl<R: Runtime> Log<R> {
         {
             return;
         }
-        let content = producer_state::encode(&self.producers, offset, self.active.last_print);
+        let content = producer_state::encode(&self.producers, offset, self.active.last_fingerprint);
         let path = self.snapshot_path(offset);
         let made = match self.disk.create(&path) {
             Err(error) if error.kind == DiskErrorKind::Exists => {
@@ -68,7 +68,7 @@ impl<R: Runtime> Log<R> {
             }
             made => made,
         };
-        self.folder_dirty = true;
+        self.dir_dirty = true;
         match made.and_then(|file| file.append(&[&content]).map(|_| file)) {
             Ok(file) => self.snapshots.pending.push((offset, file)),
             Err(_) => {
@@ -103,7 +103,7 @@ impl<R: Runtime> Log<R> {
     /// Whether a snapshot covers the producer state before `start`, so that earlier segments may be
     /// deleted. It must be at or below `limit`, the high watermark, where truncation cannot remove
     /// it. Takes a snapshot if there is none; a sync job makes it durable.
-    pub(super) fn producers_are_known_from(&mut self, start: Offset, limit: Offset) -> bool {
+    pub(super) fn ensure_snapshot_covers(&mut self, start: Offset, limit: Offset) -> bool {
         let has_snapshot = |log: &Self, most: Offset| {
             let pending = log.snapshots.pending.iter().map(|(offset, _)| offset);
             let mut offsets = log.snapshots.durable.iter().chain(pending);
@@ -143,7 +143,10 @@ impl<R: Runtime> Log<R> {
         let newest_from = durable.len().saturating_sub(KEPT);
         // A power loss may undo a new log start offset and restore deleted segments.
         let published = self.start_published;
-        let doomed = self.doomed.iter().filter(|doomed| doomed.end > published);
+        let doomed = self
+            .pending_deletes
+            .iter()
+            .filter(|doomed| doomed.end > published);
         let doomed: Vec<Offset> = doomed.map(|doomed| doomed.start).collect();
         let holder = |offset| self.segments[self.segment_at(offset)].start;
         let firsts = [
@@ -159,7 +162,7 @@ impl<R: Runtime> Log<R> {
         });
         for offset in old {
             let _ = self.disk.remove(&self.snapshot_path(offset));
-            self.folder_dirty = true;
+            self.dir_dirty = true;
         }
         self.snapshots.durable = kept;
     }
@@ -172,13 +175,13 @@ impl<R: Runtime> Log<R> {
         let all = durable.iter().chain(pending_offsets);
         for offset in all.filter(|offset| is_past(offset)) {
             let _ = self.disk.remove(&self.snapshot_path(*offset));
-            self.folder_dirty = true;
+            self.dir_dirty = true;
         }
         self.snapshots.durable = durable.into_iter().filter(|o| !is_past(o)).collect();
         self.snapshots.pending = pending.into_iter().filter(|(o, _)| !is_past(o)).collect();
     }
 
     pub(super) fn snapshot_path(&self, offset: Offset) -> String {
-        format!("{}/{offset}{SUFFIX}", self.folder)
+        format!("{}/{offset}{SUFFIX}", self.dir)
     }
 }

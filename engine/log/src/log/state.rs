@@ -16,7 +16,7 @@ pub(crate) struct Active {
     /// The position at which the next entry for the index store is due.
     pub(crate) kv_due: u64,
     /// The fingerprint of the log's last batch. It ties a producer snapshot to that batch.
-    pub(crate) last_print: u32,
+    pub(crate) last_fingerprint: u32,
 }
 
 impl Active {
@@ -28,7 +28,7 @@ impl Active {
             first_append_ms: None,
             roll_checked: start,
             kv_due: 0,
-            last_print: 0,
+            last_fingerprint: 0,
         }
     }
 }
@@ -49,13 +49,13 @@ pub(crate) struct SyncPoint {
 /// that a power loss before then restores the old log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leftover {
-    pub(crate) what: Left,
+    pub(crate) kind: LeftoverKind,
     /// The leftover starts with a complete batch, which a power loss could restore into the log.
     pub(crate) has_records: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Left {
+pub(crate) enum LeftoverKind {
     /// The bytes of segment `no` from position `len` on.
     Tail { no: SegmentNo, len: u64 },
     /// A whole segment file.
@@ -64,7 +64,7 @@ pub(crate) enum Left {
 
 /// A deleted segment whose file has not been removed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Doomed {
+pub(crate) struct PendingDelete {
     pub(crate) path: String,
     /// The segment's start offset.
     pub(crate) start: Offset,

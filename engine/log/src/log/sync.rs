@@ -18,8 +18,8 @@ use crate::meta::PartitionMeta;
 pub struct SyncJob<R: Runtime> {
     disk: R::Disk,
     kv: Option<R::Kv>,
-    folder: String,
-    sync_folder: bool,
+    dir: String,
+    sync_dir: bool,
     sync_root: bool,
     files: Vec<FileOf<R>>,
     snapshots: Vec<(Offset, FileOf<R>)>,
@@ -67,8 +67,8 @@ impl<R: Runtime> SyncJob<R> {
     pub async fn run(self) -> Result<SyncDone, DiskError> {
         // Sync the directory first: a snapshot's removal must be durable before new records at its
         // offsets are.
-        if self.sync_folder {
-            self.disk.sync_dir(&self.folder).await?;
+        if self.sync_dir {
+            self.disk.sync_dir(&self.dir).await?;
         }
         for file in &self.files {
             file.sync().await?;
@@ -81,7 +81,7 @@ impl<R: Runtime> SyncJob<R> {
         }
         let (mut meta, mut meta_full) = (None, false);
         if let Some((content, start, next_segment)) = self.meta {
-            let path = format!("{}/{}", self.folder, crate::meta::FILE);
+            let path = format!("{}/{}", self.dir, crate::meta::FILE);
             match self.disk.publish(&path, content).await {
                 Ok(()) => meta = Some((start, next_segment)),
                 Err(error) if error.kind == DiskErrorKind::Full && !self.needs_meta => {
@@ -116,9 +116,9 @@ impl<R: Runtime> Log<R> {
     #[must_use]
     pub fn needs_sync(&self) -> bool {
         self.has_unsynced_bytes()
-            || !self.files_cut.is_empty()
+            || !self.truncated_files.is_empty()
             || !self.leftovers.is_empty()
-            || self.folder_dirty
+            || self.dir_dirty
             || self.root_dirty
             || (self.meta_dirty && !self.meta_stalled)
             || !self.snapshots.pending.is_empty()
@@ -133,8 +133,8 @@ impl<R: Runtime> Log<R> {
     /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
     /// again after [`Log::finish_sync`].
     pub fn begin_sync(&mut self) -> Option<SyncJob<R>> {
-        let stands_still = self.failed.is_some() || self.tail_in_doubt;
-        if self.sync_in_flight || stands_still || !self.needs_sync() {
+        let is_blocked = self.failed.is_some() || self.tail_unverified;
+        if self.sync_in_flight || is_blocked || !self.needs_sync() {
             return None;
         }
         if self.snapshot_is_due() {
@@ -143,12 +143,12 @@ impl<R: Runtime> Log<R> {
         let mut files = Vec::new();
         for segment in &self.segments {
             let is_dirty = segment.no > self.synced.segment
-                || self.files_cut.contains(&segment.no)
+                || self.truncated_files.contains(&segment.no)
                 || (segment.no == self.synced.segment && segment.len > self.synced.position);
             if !is_dirty {
                 continue;
             }
-            match segment.file(&self.disk, &self.folder) {
+            match segment.file(&self.disk, &self.dir) {
                 Ok(file) => files.push(file),
                 Err(error) => {
                     self.failed = Some(error);
@@ -157,7 +157,7 @@ impl<R: Runtime> Log<R> {
             }
         }
         let meta = self.meta_dirty.then(|| {
-            let log_start = self.front_lost.unwrap_or(self.start);
+            let log_start = self.start_before_loss.unwrap_or(self.start);
             let meta = PartitionMeta {
                 topic_id: self.topic_id,
                 log_start,
@@ -167,19 +167,19 @@ impl<R: Runtime> Log<R> {
             (meta.encode(), log_start, self.next_segment)
         });
         self.sync_in_flight = true;
-        self.files_cut.clear();
+        self.truncated_files.clear();
         self.meta_exists |= self.meta_dirty;
         self.meta_dirty = false;
         Some(SyncJob {
             disk: self.disk.clone(),
             kv: self.kv.clone(),
-            folder: self.folder.clone(),
-            sync_folder: std::mem::take(&mut self.folder_dirty),
+            dir: self.dir.clone(),
+            sync_dir: std::mem::take(&mut self.dir_dirty),
             sync_root: std::mem::take(&mut self.root_dirty),
             files,
             snapshots: self.snapshots.pending.clone(),
             meta,
-            needs_meta: self.restarted.is_some(),
+            needs_meta: self.synced_before_reset.is_some(),
             kv_ops: std::mem::take(&mut self.kv_pending),
             point: self.point_at_end(),
             truncations: self.truncations,
@@ -199,12 +199,12 @@ impl<R: Runtime> Log<R> {
         self.meta_stalled = done.meta_full;
         if done.meta_full {
             // Remove the oldest deleted file to free space for `partition.meta`: see `retain`.
-            self.remove_oldest_doomed();
+            self.remove_oldest_pending_delete();
         }
         if done.truncations == self.truncations {
             self.synced = done.point;
-            self.restarted = None;
-            self.opened = None;
+            self.synced_before_reset = None;
+            self.pinned_checkpoint = None;
             self.awaits_sync = false;
             self.remove_leftovers();
             self.snapshots_synced(&done.snapshots);

@@ -25,7 +25,7 @@ use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };
 
-use crate::{Appended, Content, Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport};
+use crate::{Appended, Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport, SegmentDigest};
 
 pub(super) type TestLog = Log<TestRuntime>;
 
@@ -138,8 +138,8 @@ pub(super) fn append_until_rolled(log: &mut TestLog, count: usize) {
 }
 
 /// Scrubs segment `no`. Returns `None` if it is not sealed.
-pub(super) fn content_of(rt: &TestRuntime, log: &TestLog, no: SegmentNo) -> Option<Content> {
-    let mut reading = log.reading(no).expect("it opens")?;
+pub(super) fn content_of(rt: &TestRuntime, log: &TestLog, no: SegmentNo) -> Option<SegmentDigest> {
+    let mut reading = log.begin_scrub(no).expect("it opens")?;
     rt.block_on(async {
         loop {
             if let Some(content) = reading.step().await.expect("it is good") {

@@ -13,19 +13,19 @@
 use highwater_runtime::{DiskErrorKind, File, Runtime};
 use highwater_types::Offset;
 
-use super::{Active, FileOf, Left, Leftover, Log, SyncPoint};
+use super::{Active, FileOf, Leftover, LeftoverKind, Log, SyncPoint};
 use crate::error::LogError;
-use crate::producer_state::Producers;
-use crate::scan::Hops;
-use crate::segment::{FIRST_AT, Segment};
+use crate::producer_state::ProducerState;
+use crate::scan::BatchScanner;
+use crate::segment::{FIRST_BATCH_AT, Segment};
 
 /// The point at which a log is truncated.
 #[derive(Clone, Copy, Debug)]
-struct Border {
+struct TruncationPoint {
     /// The index of the segment that contains the point.
     at: usize,
     /// The new log end offset.
-    cut: Offset,
+    offset: Offset,
     /// The number of bytes to keep in that segment's file.
     position: u64,
     /// Whether a batch starts at `position`. If not, corruption hides the batch boundary, and the
@@ -35,19 +35,19 @@ struct Border {
 
 /// The largest and first timestamps of a segment prefix; -1 for none.
 #[derive(Clone, Copy, Debug)]
-struct Stamps {
+struct Timestamps {
     max: i64,
     first: i64,
 }
 
-const NO_STAMPS: Stamps = Stamps { max: -1, first: -1 };
+const NO_TIMESTAMPS: Timestamps = Timestamps { max: -1, first: -1 };
 
 impl<R: Runtime> Log<R> {
     /// Truncates the log to the last batch boundary at or before `end`, or to `end` itself if
     /// corruption hides that boundary. Returns the new log end offset.
     ///
     /// If that is before the log start, the log is reset to an empty log at `end`: see
-    /// [`Log::restart`]. Epochs that start at or after the new end are removed even if no record is
+    /// [`Log::reset_to`]. Epochs that start at or after the new end are removed even if no record is
     /// (kafka rule 30). Durable after the next sync job. Appends may usually continue before then,
     /// and are rejected when that is unsafe.
     ///
@@ -57,7 +57,7 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// After `Full` nothing changed. After any other error the log is offline: reopen it.
     pub fn truncate_to(&mut self, end: Offset, now_ms: i64) -> Result<Offset, LogError> {
-        self.cut(end, now_ms, true)
+        self.truncate(end, now_ms, true)
     }
 
     /// Like [`Log::truncate_to`], but shortens no file, for records that readers may have mapped,
@@ -67,22 +67,27 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// As [`Log::truncate_to`].
     pub fn truncate_keeping_files(&mut self, end: Offset, now_ms: i64) -> Result<Offset, LogError> {
-        self.cut(end, now_ms, false)
+        self.truncate(end, now_ms, false)
     }
 
-    fn cut(&mut self, end: Offset, now_ms: i64, may_shorten: bool) -> Result<Offset, LogError> {
-        self.may_change("truncate")?;
+    fn truncate(
+        &mut self,
+        end: Offset,
+        now_ms: i64,
+        may_shorten: bool,
+    ) -> Result<Offset, LogError> {
+        self.ensure_writable("truncate")?;
         if end >= self.end() {
             self.meta_dirty |= self.epochs.truncate_end(end);
             return Ok(self.end());
         }
-        let done = self.cut_below_end(end, now_ms, may_shorten);
+        let done = self.truncate_below_end(end, now_ms, may_shorten);
         self.offline_unless_full(done)?;
         self.check();
         Ok(self.end())
     }
 
-    fn cut_below_end(
+    fn truncate_below_end(
         &mut self,
         end: Offset,
         now_ms: i64,
@@ -95,29 +100,29 @@ impl<R: Runtime> Log<R> {
             false => match self.producers_at(end, now_ms) {
                 // An unreadable sector must not stop the replica; it is repaired from the leader
                 // later.
-                Err(LogError::Disk(_)) => Producers::unknown(),
+                Err(LogError::Disk(_)) => ProducerState::unknown(),
                 found => found?,
             },
         };
-        let border = self.border(end);
-        if end < self.start || border.cut < self.start {
+        let border = self.truncation_point(end);
+        if end < self.start || border.offset < self.start {
             // No records remain, not even the batch that contains the log start offset.
-            self.restart_at(self.next_segment, end, now_ms)?;
+            self.reset_segments(self.next_segment, end, now_ms)?;
             self.awaits_sync = true;
         } else {
             // An earlier truncation is not durable yet: see `may_roll`.
             let is_second = !self.may_roll()
                 && border.at + 1 == self.segments.len()
-                && border.position > FIRST_AT;
-            match self.cut_at(border, now_ms, may_shorten) {
+                && border.position > FIRST_BATCH_AT;
+            match self.truncate_at(border, now_ms, may_shorten) {
                 // Records that no checkpoint covers may be truncated in place, which needs no
                 // space.
                 Err(LogError::Disk(error))
                     if error.kind == DiskErrorKind::Full
                         && may_shorten
-                        && self.is_unknown(border) =>
+                        && self.is_unsynced_after(border) =>
                 {
-                    self.cut_in_place(border)?;
+                    self.truncate_in_place(border)?;
                 }
                 done => done?,
             }
@@ -125,29 +130,29 @@ impl<R: Runtime> Log<R> {
         }
         let before = std::mem::replace(&mut self.producers, producers);
         // Batches below the log start may no longer be in any file, but the old state has them.
-        self.producers.recall(before, end);
+        self.producers.merge_previous(before, end);
         let end = self.end();
         self.drop_snapshots(|offset| *offset > end);
-        self.active.last_print = self.print_at_end();
+        self.active.last_fingerprint = self.fingerprint_at_end();
         self.take_snapshot();
         Ok(())
     }
 
     /// The start of the batch that contains `end`, or `end` itself if corruption or an unreadable
     /// sector hides that batch.
-    fn border(&self, end: Offset) -> Border {
+    fn truncation_point(&self, end: Offset) -> TruncationPoint {
         let at = self.segment_at(end);
         let segment = &self.segments[at];
         match self.seek(segment, end) {
-            Ok(found) => Border {
+            Ok(found) => TruncationPoint {
                 at,
-                cut: found.head.base_offset(),
+                offset: found.head.base_offset(),
                 position: found.at,
                 is_batch: true,
             },
-            Err(_) => Border {
+            Err(_) => TruncationPoint {
                 at,
-                cut: end,
+                offset: end,
                 position: segment.len,
                 is_batch: false,
             },
@@ -155,25 +160,33 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Ends the log at `border` and creates the segment in which it continues.
-    fn cut_at(&mut self, border: Border, now_ms: i64, may_shorten: bool) -> Result<(), LogError> {
-        let Border {
-            at, cut, position, ..
+    fn truncate_at(
+        &mut self,
+        border: TruncationPoint,
+        now_ms: i64,
+        may_shorten: bool,
+    ) -> Result<(), LogError> {
+        let TruncationPoint {
+            at,
+            offset: cut,
+            position,
+            ..
         } = border;
         if !border.is_batch {
             // The truncated records stay in their file. Until the next segment is durable, recovery
             // must start from the same checkpoint as before the truncation.
             let known = self.checkpoint();
-            self.opened.get_or_insert(known);
+            self.pinned_checkpoint.get_or_insert(known);
         }
         // A segment with no remaining batch is removed entirely.
-        let (kept, position) = match (position > FIRST_AT, at.checked_sub(1)) {
+        let (kept, position) = match (position > FIRST_BATCH_AT, at.checked_sub(1)) {
             (true, _) => (Some(at), position),
             (false, Some(before)) => (Some(before), self.segments[before].len),
             (false, None) => (None, 0),
         };
         let stamps = match kept {
-            Some(kept) => self.stamps_before(&self.segments[kept], position),
-            None => NO_STAMPS,
+            Some(kept) => self.timestamps_before(&self.segments[kept], position),
+            None => NO_TIMESTAMPS,
         };
         // Derive the creation time from the remaining records, not the clock, so that replicas
         // truncated at the same offset continue with identical files. It is no earlier than the
@@ -186,7 +199,7 @@ impl<R: Runtime> Log<R> {
         let next = self.segments.pop().expect("a segment was added");
         let gone = self.segments.split_off(kept.map_or(0, |kept| kept + 1));
         for segment in &gone {
-            self.leave(segment);
+            self.discard_segment(segment);
         }
         self.truncations += 1;
         self.meta_dirty |= self.epochs.truncate_end(cut);
@@ -219,7 +232,7 @@ impl<R: Runtime> Log<R> {
         &mut self,
         at: usize,
         position: u64,
-        stamps: Stamps,
+        stamps: Timestamps,
         may_shorten: bool,
     ) -> Result<(), LogError> {
         let segment = &mut self.segments[at];
@@ -233,14 +246,14 @@ impl<R: Runtime> Log<R> {
         }
         if self.kv.is_some() {
             let index = self.kv_index;
-            self.kv_pending.push(index.forget(no, position));
+            self.kv_pending.push(index.delete_from(no, position));
             self.kv_pending
                 .push(index.put_summary(no, position, stamps.max));
         }
-        let file = self.segments[at].file(&self.disk, &self.folder)?;
+        let file = self.segments[at].file(&self.disk, &self.dir)?;
         let len = if may_shorten { position } else { file.len() };
         self.leftovers.push(Leftover {
-            what: Left::Tail { no, len },
+            kind: LeftoverKind::Tail { no, len },
             has_records: true,
         });
         match file.seal() {
@@ -251,17 +264,22 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Whether nothing after `border` was synced, so that no checkpoint can cover it.
-    fn is_unknown(&self, border: Border) -> bool {
-        border.is_batch && border.at + 1 == self.segments.len() && border.cut >= self.synced.offset
+    fn is_unsynced_after(&self, border: TruncationPoint) -> bool {
+        border.is_batch
+            && border.at + 1 == self.segments.len()
+            && border.offset >= self.synced.offset
     }
 
     /// Truncates the active segment's file in place. Appends are blocked until the next sync.
-    fn cut_in_place(&mut self, border: Border) -> Result<(), LogError> {
-        let Border {
-            at, cut, position, ..
+    fn truncate_in_place(&mut self, border: TruncationPoint) -> Result<(), LogError> {
+        let TruncationPoint {
+            at,
+            offset: cut,
+            position,
+            ..
         } = border;
-        let stamps = self.stamps_before(&self.segments[at], position);
-        let file = self.segments[at].file(&self.disk, &self.folder)?;
+        let stamps = self.timestamps_before(&self.segments[at], position);
+        let file = self.segments[at].file(&self.disk, &self.dir)?;
         file.truncate(position)?;
         let segment = &mut self.segments[at];
         (segment.len, segment.end) = (position, cut);
@@ -270,18 +288,22 @@ impl<R: Runtime> Log<R> {
             index.truncate(position);
         }
         if self.kv.is_some() {
-            self.kv_pending.push(self.kv_index.forget(no, position));
+            self.kv_pending
+                .push(self.kv_index.delete_from(no, position));
         }
         self.active = Active {
             max_timestamp: stamps.max,
             first_timestamp: stamps.first,
-            first_append_ms: self.active.first_append_ms.filter(|_| position > FIRST_AT),
+            first_append_ms: self
+                .active
+                .first_append_ms
+                .filter(|_| position > FIRST_BATCH_AT),
             roll_checked: self.active.roll_checked.min(cut),
             kv_due: position,
-            last_print: 0,
+            last_fingerprint: 0,
         };
         self.truncations += 1;
-        self.files_cut.push(no);
+        self.truncated_files.push(no);
         self.awaits_sync = true;
         self.meta_dirty |= self.epochs.truncate_end(cut);
         Ok(())
@@ -289,20 +311,23 @@ impl<R: Runtime> Log<R> {
 
     /// The timestamps of the batches of `segment` before `position`. If the segment is corrupt or
     /// unreadable, `max` is an upper bound and `first` is -1.
-    fn stamps_before(&self, segment: &Segment<FileOf<R>>, position: u64) -> Stamps {
-        let unknown = Stamps {
+    fn timestamps_before(&self, segment: &Segment<FileOf<R>>, position: u64) -> Timestamps {
+        let unknown = Timestamps {
             max: self.newest_possible_ms(segment),
             first: -1,
         };
-        let Some(last) = position.checked_sub(1).filter(|last| *last >= FIRST_AT) else {
-            return NO_STAMPS;
+        let Some(last) = position
+            .checked_sub(1)
+            .filter(|last| *last >= FIRST_BATCH_AT)
+        else {
+            return NO_TIMESTAMPS;
         };
-        let found = self.hops_from(segment, |index| index.floor_place(last, u32::MAX));
+        let found = self.scanner_from(segment, |index| index.floor_position(last, u32::MAX));
         let Ok((mut hops, entry)) = found else {
             return unknown;
         };
-        let first = Hops::new(hops.file(), FIRST_AT, position).next();
-        let mut stamps = Stamps {
+        let first = BatchScanner::new(hops.file(), FIRST_BATCH_AT, position).next();
+        let mut stamps = Timestamps {
             max: entry.map_or(-1, |entry| entry.max_before.max(-1)),
             first: match first {
                 Ok(Some((_, head))) => head.facts.max_timestamp,
@@ -314,7 +339,7 @@ impl<R: Runtime> Log<R> {
                 Ok(Some((at, head))) if at < position => {
                     stamps.max = stamps.max.max(head.facts.max_timestamp);
                 }
-                Ok(None) if !hops.is_whole() => return unknown,
+                Ok(None) if !hops.reached_end() => return unknown,
                 Ok(_) => return stamps,
                 Err(_) => return unknown,
             }

@@ -16,15 +16,15 @@
 use bytes::{BufMut, Bytes};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
-use super::{ANYBODY, BatchEntry, NOBODY, ProducerEntry, Producers, WINDOW};
-use crate::coding::{self, Opened, Take};
+use super::{ALL_FORGOTTEN, BatchEntry, NONE_FORGOTTEN, ProducerEntry, ProducerState, WINDOW};
+use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWPS";
 const VERSION: u8 = 3;
 
 /// Encodes the producer state of a log that ends at `offset`. `print` is the fingerprint of the
 /// last batch.
-pub(crate) fn encode(producers: &Producers, offset: Offset, print: u32) -> Bytes {
+pub(crate) fn encode(producers: &ProducerState, offset: Offset, print: u32) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
     out.put_u64(offset.0);
     out.put_u32(print);
@@ -50,8 +50,8 @@ pub(crate) fn encode(producers: &Producers, offset: Offset, print: u32) -> Bytes
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     pub(crate) offset: Offset,
-    pub(crate) print: u32,
-    pub(crate) producers: Producers,
+    pub(crate) fingerprint: u32,
+    pub(crate) producers: ProducerState,
 }
 
 /// Decodes a snapshot file. Returns `None` if it is corrupt or has a newer version; the caller then
@@ -62,21 +62,21 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
         match coding::open(MAGIC, version, content) {
             Opened::Body(body) => break body,
             Opened::OtherVersion(older) if (1..version).contains(&older) => version = older,
-            Opened::OtherVersion(_) | Opened::Damaged => return None,
+            Opened::OtherVersion(_) | Opened::Corrupt => return None,
         }
     };
-    let mut take = Take(body);
+    let mut take = Decoder(body);
     let offset = Offset(take.u64()?);
     let print = take.u32()?;
     let forgotten = match version {
-        1 => ANYBODY,
-        2 if take.u8()? != 0 => ANYBODY,
-        2 => NOBODY,
+        1 => ALL_FORGOTTEN,
+        2 if take.u8()? != 0 => ALL_FORGOTTEN,
+        2 => NONE_FORGOTTEN,
         _ => ProducerId(take.i64()?),
     };
-    let mut producers = Producers {
+    let mut producers = ProducerState {
         forgotten,
-        ..Producers::default()
+        ..ProducerState::default()
     };
     for _ in 0..take.u32()? {
         let id = ProducerId(take.i64()?);
@@ -86,7 +86,7 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
             return None;
         }
         for _ in 0..batch_count {
-            entry.remember(BatchEntry {
+            entry.push_batch(BatchEntry {
                 first_sequence: take.i32()?,
                 last_sequence: take.i32()?,
                 base_offset: Offset(take.u64()?),
@@ -99,7 +99,7 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
     take.done()?;
     Some(Snapshot {
         offset,
-        print,
+        fingerprint: print,
         producers,
     })
 }

@@ -31,7 +31,7 @@ fn head(id: i64, epoch: i16, sequence: i32, base: u64, count: u32) -> BatchHead 
 }
 
 /// Checks a batch against `table`; `Ok(Some(base))` is a duplicate.
-fn check(table: &Producers, head: &BatchHead) -> Result<Option<u64>, ProducerRefusal> {
+fn check(table: &ProducerState, head: &BatchHead) -> Result<Option<u64>, ProducerRejection> {
     let batch = incoming(&head.facts).expect("the test batch has a producer");
     match table.check(&batch)? {
         Verdict::New => Ok(None),
@@ -39,8 +39,8 @@ fn check(table: &Producers, head: &BatchHead) -> Result<Option<u64>, ProducerRef
     }
 }
 
-fn table_of(batches: &[(i16, i32, u64, u32)]) -> Producers {
-    let mut table = Producers::default();
+fn table_of(batches: &[(i16, i32, u64, u32)]) -> ProducerState {
+    let mut table = ProducerState::default();
     for (epoch, sequence, base, count) in batches {
         table.appended(&head(7, *epoch, *sequence, *base, *count), 0);
     }
@@ -49,12 +49,12 @@ fn table_of(batches: &[(i16, i32, u64, u32)]) -> Producers {
 
 #[test]
 fn a_never_written_partition_takes_only_sequence_0() {
-    let table = Producers::default();
+    let table = ProducerState::default();
     assert_eq!(check(&table, &head(7, 0, 0, 0, 1)), Ok(None));
     let refusal = check(&table, &head(7, 0, 3, 0, 1)).unwrap_err();
     assert!(matches!(
         refusal,
-        ProducerRefusal::OutOfOrder {
+        ProducerRejection::OutOfOrder {
             expected: 0,
             got: 3,
             ..
@@ -92,9 +92,9 @@ fn older_snapshot_versions_are_read_with_a_coarser_forgotten_id() {
     let table = table_of(&[(0, 0, 0, 2)]);
     let new = encode(&table, Offset(2), 1).to_vec();
     for (version, flag, forgotten) in [
-        (1, None, ANYBODY),
-        (2, Some(1), ANYBODY),
-        (2, Some(0), NOBODY),
+        (1, None, ALL_FORGOTTEN),
+        (2, Some(1), ALL_FORGOTTEN),
+        (2, Some(0), NONE_FORGOTTEN),
     ] {
         let mut old = new.clone();
         old[4] = version;
@@ -149,7 +149,7 @@ fn a_newer_epoch_starts_at_0_and_an_older_one_is_rejected() {
     let refusal = check(&table, &head(7, 2, 2, 2, 1)).unwrap_err();
     assert!(matches!(
         refusal,
-        ProducerRefusal::OldEpoch {
+        ProducerRejection::OldEpoch {
             current: ProducerEpoch(3),
             ..
         }
@@ -175,10 +175,10 @@ fn a_marker_raises_the_epoch_and_leaves_no_batch() {
 
 #[test]
 fn a_forgotten_producer_resumes_at_its_rejected_batch() {
-    let refuse = |table: &mut Producers, head: &BatchHead| {
-        table.refuse(&head.facts.producer.expect("it has one"));
+    let refuse = |table: &mut ProducerState, head: &BatchHead| {
+        table.record_rejection(&head.facts.producer.expect("it has one"));
     };
-    let mut table = Producers::unknown();
+    let mut table = ProducerState::unknown();
     let batches = [40, 41, 42].map(|sequence| head(7, 0, sequence, 0, 1));
     refuse(&mut table, &batches[1]);
     assert_eq!(check(&table, &batches[0]), Ok(None), "the one before it");
@@ -187,7 +187,7 @@ fn a_forgotten_producer_resumes_at_its_rejected_batch() {
     let refusal = check(&table, &batches[1]).expect_err("it was in flight after the first one");
     assert!(matches!(
         refusal,
-        ProducerRefusal::OutOfOrder { expected: 40, .. }
+        ProducerRejection::OutOfOrder { expected: 40, .. }
     ));
     assert_eq!(
         check(&table, &head(8, 0, 41, 0, 1)),
@@ -201,18 +201,18 @@ fn a_forgotten_producer_resumes_at_its_rejected_batch() {
     );
     table.appended(&batches[0], 0);
     assert_eq!(check(&table, &batches[1]), Ok(None));
-    for id in 0..2 * REFUSED_MAX as i64 {
+    for id in 0..2 * REJECTED_MAX as i64 {
         refuse(&mut table, &head(id, 0, 5, 0, 1));
     }
-    assert_eq!(table.refused.len(), REFUSED_MAX);
+    assert_eq!(table.rejected.len(), REJECTED_MAX);
 }
 
 #[test]
 fn a_rejected_batch_stays_first_across_a_sequence_wrap() {
-    let mut table = Producers::unknown();
+    let mut table = ProducerState::unknown();
     let (last, first) = (head(7, 0, i32::MAX, 0, 1), head(7, 0, 0, 0, 1));
     for head in [&first, &last] {
-        table.refuse(&head.facts.producer.expect("it has one"));
+        table.record_rejection(&head.facts.producer.expect("it has one"));
     }
     check(&table, &first).expect_err("it was in flight after the other one");
     assert_eq!(check(&table, &last), Ok(None));
@@ -220,12 +220,12 @@ fn a_rejected_batch_stays_first_across_a_sequence_wrap() {
 
 #[test]
 fn a_new_producers_rejected_batch_is_not_overtaken_when_others_are_forgotten() {
-    let mut table = Producers::default();
+    let mut table = ProducerState::default();
     let batches = [0, 1].map(|sequence| head(7, 0, sequence, 0, 1));
-    table.refuse(&batches[0].facts.producer.expect("it has one"));
+    table.record_rejection(&batches[0].facts.producer.expect("it has one"));
     table.forget_up_to(ProducerId(9));
-    let mut next = Producers::unknown();
-    next.replaces(&table);
+    let mut next = ProducerState::unknown();
+    next.inherit_from(&table);
     for table in [table, next] {
         check(&table, &batches[1]).expect_err("it was in flight after the first one");
         assert_eq!(check(&table, &batches[0]), Ok(None));
@@ -255,7 +255,7 @@ fn a_snapshot_round_trips_and_detects_all_corruption() {
     let bytes = encode(&table, Offset(7), 0xfeed);
     let snapshot = Snapshot {
         offset: Offset(7),
-        print: 0xfeed,
+        fingerprint: 0xfeed,
         producers: table,
     };
     assert_eq!(decode(&bytes), Some(snapshot));
@@ -278,7 +278,7 @@ fn mutated_snapshots_never_panic() {
         let Some(found) = decode(bytes) else {
             return false;
         };
-        let again = encode(&found.producers, found.offset, found.print);
+        let again = encode(&found.producers, found.offset, found.fingerprint);
         assert_eq!(decode(&again), Some(found), "round {round}");
         true
     });

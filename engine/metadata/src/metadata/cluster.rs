@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, IsrChange, SealedReport, TopicId};
 
 use super::{CommitError, Metadata};
 use crate::settings::Durability;
 use crate::state::{
-    AlterRefused, ElectError, Election, ElectionContext, InSyncChange, Loss, MetadataRecord,
-    MetadataState, ReassignError, Registration, SealedReport, Standing, Topic,
+    AlterIsrError, BrokerStatus, ElectError, Election, ElectionContext, Loss, MetadataRecord,
+    MetadataState, ReassignError, Registration, Topic,
 };
 use crate::state_machine::Draft;
 
@@ -28,44 +28,48 @@ impl<R: Runtime> Metadata<R> {
     /// The controller, as far as this node knows.
     #[must_use]
     pub fn controller(&self) -> Option<BrokerId> {
-        self.shared.ledger.lock().leader(self.broker())
+        self.shared.state_machine.lock().leader(self.broker())
     }
 
     /// The log index of the last commit visible on this node.
     #[must_use]
     pub fn applied(&self) -> u64 {
-        self.shared.ledger.lock().applied()
+        self.shared.state_machine.lock().applied()
     }
 
     /// The index of the latest commit published to this broker's partitions, settings and groups;
     /// `None` while newer commits are still being published.
     #[must_use]
-    pub fn acted(&self) -> Option<u64> {
-        self.shared.ledger.acted()
+    pub fn published(&self) -> Option<u64> {
+        self.shared.state_machine.published()
     }
 
     /// Signals that committed changes have been published on this broker, waking the callers of
-    /// [`Metadata::news`].
-    pub fn tell_acted(&self) {
-        self.shared.ledger.lock().wake();
+    /// [`Metadata::next_event`].
+    pub fn notify_published(&self) {
+        self.shared.state_machine.lock().wake();
     }
 
     /// Waits for the next metadata event: a commit, its publication on this broker, a controller
     /// change, or a disk failure or recovery.
-    pub async fn news(&self) {
-        let news = self.shared.ledger.lock().wait();
+    pub async fn next_event(&self) {
+        let update = self.shared.state_machine.lock().wait();
         // A dropped sender also counts as an event.
-        let _ = news.await;
+        let _ = update.await;
     }
 
     /// Marks `broker` as alive after a heartbeat. Returns whether it was not marked before.
-    pub fn hear(&self, broker: BrokerId) -> bool {
-        self.shared.ledger.lock().heard().insert(broker)
+    pub fn mark_responsive(&self, broker: BrokerId) -> bool {
+        self.shared.state_machine.lock().responsive().insert(broker)
     }
 
     /// Stops counting `broker` as alive until its next heartbeat.
-    pub fn doubt(&self, broker: BrokerId) {
-        self.shared.ledger.lock().heard().remove(&broker);
+    pub fn mark_unresponsive(&self, broker: BrokerId) {
+        self.shared
+            .state_machine
+            .lock()
+            .responsive()
+            .remove(&broker);
     }
 
     /// Registers a new incarnation of a broker, and ends the leader epochs of its previous one.
@@ -87,13 +91,13 @@ impl<R: Runtime> Metadata<R> {
             // directory.
             let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known))
                 && !self.shared.runtime.buggify("bug.stale-copy-trusted");
-            let is_doubted = (!registration.clean || is_old_copy) && known.is_some();
+            let may_have_lost = (!registration.clean || is_old_copy) && known.is_some();
             let lost = {
                 let state = draft.state();
-                let replicated = |topic: &Topic, _| self.is_from_memory(state, topic);
-                match (is_old_copy, is_doubted) {
-                    (true, _) => state.forgot(id, Loss::Disk, &|_, _| true),
-                    (false, true) => state.forgot(id, Loss::Memory, &replicated),
+                let replicated = |topic: &Topic, _| self.acks_before_fsync(state, topic);
+                match (is_old_copy, may_have_lost) {
+                    (true, _) => state.remove_lost_replicas(id, Loss::Total, &|_, _| true),
+                    (false, true) => state.remove_lost_replicas(id, Loss::Partial, &replicated),
                     (false, false) => Vec::new(),
                 }
             };
@@ -104,7 +108,7 @@ impl<R: Runtime> Metadata<R> {
                      caught up, it will not lead partitions that have other replicas"
                 ));
                 for record in &lost {
-                    self.tell_lost(draft.state(), id, record);
+                    self.log_data_loss(draft.state(), id, record);
                 }
             }
             let mut registration = registration.clone();
@@ -116,9 +120,10 @@ impl<R: Runtime> Metadata<R> {
             let record = draft.state().register(&registration);
             draft.add(record);
             lost.into_iter().for_each(|record| draft.add(record));
-            self.settle(draft, (!goes_on).then_some(id));
-            if is_doubted {
-                let records = self.ruled(draft, |state, rulers| state.doubted(id, rulers));
+            self.reconcile(draft, (!goes_on).then_some(id));
+            if may_have_lost {
+                let records = self
+                    .with_draft_context(draft, |state, rulers| state.remove_from_elr(id, rulers));
                 records.into_iter().for_each(|record| draft.add(record));
             }
             Ok(())
@@ -127,13 +132,13 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.applied())
     }
 
-    /// Sets the `earlier` incarnations recorded in the data directory ([`Registration::after`]).
+    /// Sets the `earlier` incarnations recorded in the data directory ([`Registration::earlier_incarnations`]).
     /// Call this before the quorum receives messages: a node restored from an old copy must not
     /// vote.
-    pub fn starts_after(&self, earlier: &[u64]) {
+    pub fn set_earlier_incarnations(&self, earlier: &[u64]) {
         if !earlier.is_empty() {
             let this = self.shared.runtime.incarnation();
-            self.shared.ledger.lock().starts = [earlier, &[this]].concat();
+            self.shared.state_machine.lock().incarnations = [earlier, &[this]].concat();
         }
     }
 
@@ -142,20 +147,23 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn lost_disk(
+    pub async fn record_lost_disk(
         &self,
         broker: BrokerId,
         address: &str,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            if let Some(record) = draft.state().forget_starts(broker, address) {
+            if let Some(record) = draft.state().invalidate_incarnations(broker, address) {
                 draft.add(record);
             }
-            for record in draft.state().forgot(broker, Loss::Disk, &|_, _| true) {
-                self.tell_lost(draft.state(), broker, &record);
+            for record in draft
+                .state()
+                .remove_lost_replicas(broker, Loss::Total, &|_, _| true)
+            {
+                self.log_data_loss(draft.state(), broker, &record);
                 draft.add(record);
             }
-            self.settle(draft, None);
+            self.reconcile(draft, None);
             Ok(())
         };
         self.run(command, false).await.map(drop)
@@ -167,14 +175,14 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn lost_records(
+    pub async fn record_lost_records(
         &self,
         broker: BrokerId,
         partitions: &BTreeSet<(TopicId, u32)>,
         loss: Loss,
     ) -> Result<u64, CommitError<Infallible>> {
         let is_lost = |topic: &Topic, partition| partitions.contains(&(topic.id, partition));
-        self.forget(broker, loss, is_lost).await
+        self.commit_loss(broker, loss, is_lost).await
     }
 
     /// Records that the logs of `partitions` are shorter on `broker` than on `ahead`. Where `ahead`
@@ -183,32 +191,32 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn fell_behind(
+    pub async fn record_shorter_logs(
         &self,
         broker: BrokerId,
         ahead: BrokerId,
         partitions: &BTreeSet<(TopicId, u32)>,
     ) -> Result<u64, CommitError<Infallible>> {
-        self.forget(broker, Loss::Memory, |topic, partition| {
+        self.commit_loss(broker, Loss::Partial, |topic, partition| {
             partitions.contains(&(topic.id, partition))
                 && ahead != broker
-                && topic.partitions[partition as usize].is_complete(ahead)
+                && topic.partitions[partition as usize].is_in_isr_or_elr(ahead)
         })
         .await
     }
 
-    /// Commits [`MetadataState::forgot`] and the elections that follow from it.
-    async fn forget(
+    /// Commits [`MetadataState::remove_lost_replicas`] and the elections that follow from it.
+    async fn commit_loss(
         &self,
         broker: BrokerId,
         loss: Loss,
         is_lost: impl Fn(&Topic, u32) -> bool,
     ) -> Result<u64, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            for record in draft.state().forgot(broker, loss, &is_lost) {
+            for record in draft.state().remove_lost_replicas(broker, loss, &is_lost) {
                 draft.add(record);
             }
-            self.settle(draft, None);
+            self.reconcile(draft, None);
             Ok(())
         };
         self.run(command, false).await?;
@@ -217,7 +225,7 @@ impl<R: Runtime> Metadata<R> {
 
     /// Logs possible data loss if `record` changes a partition whose only ISR or ELR member was
     /// `broker`, which has lost its disk.
-    fn tell_lost(&self, state: &MetadataState, broker: BrokerId, record: &MetadataRecord) {
+    fn log_data_loss(&self, state: &MetadataState, broker: BrokerId, record: &MetadataRecord) {
         let MetadataRecord::PartitionChanged { id, partition, .. } = record else {
             return;
         };
@@ -253,7 +261,7 @@ impl<R: Runtime> Metadata<R> {
             if let Some(record) = draft.state().change_broker(broker, fenced, leaving) {
                 draft.add(record);
             }
-            self.settle(draft, None);
+            self.reconcile(draft, None);
             Ok(())
         };
         self.run(command, false).await.map(drop)
@@ -263,9 +271,9 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn settle_partitions(&self) -> Result<(), CommitError<Infallible>> {
+    pub async fn reconcile_partitions(&self) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            self.settle(draft, None);
+            self.reconcile(draft, None);
             Ok(())
         };
         self.run(command, false).await.map(drop)
@@ -282,7 +290,7 @@ impl<R: Runtime> Metadata<R> {
             if !gone || state.holds_replicas(broker) {
                 return Ok(false);
             }
-            let records = state.forget_broker(broker);
+            let records = state.unregister_broker(broker);
             records.into_iter().for_each(|record| draft.add(record));
             Ok(true)
         };
@@ -294,14 +302,14 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn alter_in_sync(
+    pub async fn alter_isr(
         &self,
         sender: BrokerId,
-        changes: &[InSyncChange],
-    ) -> Result<PerItem<AlterRefused>, CommitError<Infallible>> {
-        self.each(changes, |state, change, rulers| {
-            let decided = state.alter_in_sync(sender, change, rulers);
-            if decided == Err(AlterRefused::Outdated) {
+        changes: &[IsrChange],
+    ) -> Result<PerItem<AlterIsrError>, CommitError<Infallible>> {
+        self.run_each(changes, |state, change, rulers| {
+            let decided = state.alter_isr(sender, change, rulers);
+            if decided == Err(AlterIsrError::Outdated) {
                 // A duplicate or stale request: nothing changes.
                 self.shared.runtime.mark("isr.stale-request");
             }
@@ -315,13 +323,13 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn note_sealed(
+    pub async fn record_sealed(
         &self,
         sender: BrokerId,
         reports: &[SealedReport],
-    ) -> Result<PerItem<AlterRefused>, CommitError<Infallible>> {
-        self.each(reports, |state, report, _| {
-            state.note_sealed(sender, report)
+    ) -> Result<PerItem<AlterIsrError>, CommitError<Infallible>> {
+        self.run_each(reports, |state, report, _| {
+            state.record_sealed(sender, report)
         })
         .await
     }
@@ -334,7 +342,7 @@ impl<R: Runtime> Metadata<R> {
         &self,
         elections: &[(TopicId, u32, Election)],
     ) -> Result<PerItem<ElectError>, CommitError<Infallible>> {
-        self.each(elections, |state, (id, partition, election), rulers| {
+        self.run_each(elections, |state, (id, partition, election), rulers| {
             state.elect(*id, *partition, *election, rulers).map(Some)
         })
         .await
@@ -348,7 +356,7 @@ impl<R: Runtime> Metadata<R> {
         &self,
         moves: &[(TopicId, u32, Option<Vec<i32>>)],
     ) -> Result<PerItem<ReassignError>, CommitError<Infallible>> {
-        self.each(moves, |state, (id, partition, target), rulers| {
+        self.run_each(moves, |state, (id, partition, target), rulers| {
             state.reassign(*id, *partition, target.as_deref(), rulers)
         })
         .await
@@ -356,24 +364,24 @@ impl<R: Runtime> Metadata<R> {
 
     /// The controller's current view of `broker`.
     #[must_use]
-    pub fn standing(&self, broker: BrokerId) -> Standing {
+    pub fn broker_status(&self, broker: BrokerId) -> BrokerStatus {
         let state = self.state();
-        let mut ledger = self.shared.ledger.lock();
-        state.standing(broker, ledger.heard())
+        let mut ledger = self.shared.state_machine.lock();
+        state.broker_status(broker, ledger.responsive())
     }
 
     /// Whether `broker` still leads a partition that another replica could lead.
     #[must_use]
-    pub fn leads_in_vain(&self, broker: BrokerId) -> bool {
+    pub fn has_movable_leaders(&self, broker: BrokerId) -> bool {
         let state = self.state();
-        let heard = self.shared.ledger.lock().heard().clone();
-        let standing = |id| state.standing(id, &heard);
+        let heard = self.shared.state_machine.lock().responsive().clone();
+        let standing = |id| state.broker_status(id, &heard);
         self.with_election_context(&state, &standing, |rulers| {
-            state.leads_in_vain(broker, rulers)
+            state.has_movable_leaders(broker, rulers)
         })
     }
 
-    async fn each<C, E>(
+    async fn run_each<C, E>(
         &self,
         commands: &[C],
         decide: impl Fn(&MetadataState, &C, &ElectionContext<'_>) -> Result<Option<MetadataRecord>, E>,
@@ -381,11 +389,12 @@ impl<R: Runtime> Metadata<R> {
         let command = |draft: &mut Draft<'_>| {
             let mut answers = Vec::with_capacity(commands.len());
             for one in commands {
-                let decided = self.ruled(draft, |state, rulers| decide(state, one, rulers));
+                let decided =
+                    self.with_draft_context(draft, |state, rulers| decide(state, one, rulers));
                 answers.push(decided.map(|record| {
                     record
                         .into_iter()
-                        .for_each(|record| self.enact(draft, record));
+                        .for_each(|record| self.add_decision(draft, record));
                 }));
             }
             Ok(answers)
@@ -395,7 +404,7 @@ impl<R: Runtime> Metadata<R> {
 
     /// Adds `record` to the draft, and records a coverage mark if it elects an ELR member
     /// (KIP-966).
-    fn enact(&self, draft: &mut Draft<'_>, record: MetadataRecord) {
+    fn add_decision(&self, draft: &mut Draft<'_>, record: MetadataRecord) {
         if let MetadataRecord::PartitionChanged {
             id,
             partition,
@@ -414,31 +423,31 @@ impl<R: Runtime> Metadata<R> {
 
     /// Adds the leader and ISR changes that follow from the draft's state. The leader epochs of
     /// broker `over` end.
-    pub(super) fn settle(&self, draft: &mut Draft<'_>, over: Option<BrokerId>) {
+    pub(super) fn reconcile(&self, draft: &mut Draft<'_>, over: Option<BrokerId>) {
         if draft.state().brokers().next().is_none() {
             // No broker has registered yet, so no broker counts as alive.
             return;
         }
-        let records = self.ruled(draft, |state, rulers| state.settle(rulers, over));
+        let records = self.with_draft_context(draft, |state, rulers| state.reconcile(rulers, over));
         for record in records {
-            self.enact(draft, record);
+            self.add_decision(draft, record);
         }
     }
 
-    pub(super) fn ruled<T>(
+    pub(super) fn with_draft_context<T>(
         &self,
         draft: &Draft<'_>,
         decide: impl FnOnce(&MetadataState, &ElectionContext<'_>) -> T,
     ) -> T {
-        let (state, heard) = (draft.state(), draft.heard());
-        let standing = |id| state.standing(id, heard);
+        let (state, heard) = (draft.state(), draft.responsive());
+        let standing = |id| state.broker_status(id, heard);
         self.with_election_context(state, &standing, |rulers| decide(state, rulers))
     }
 
     fn with_election_context<T>(
         &self,
         state: &MetadataState,
-        standing: &dyn Fn(BrokerId) -> Standing,
+        standing: &dyn Fn(BrokerId) -> BrokerStatus,
         decide: impl FnOnce(&ElectionContext<'_>) -> T,
     ) -> T {
         let topic = |topic: &Topic| {
@@ -449,14 +458,14 @@ impl<R: Runtime> Metadata<R> {
             (min, settings.unclean_leader_election || unclean)
         };
         decide(&ElectionContext {
-            standing,
+            broker_status: standing,
             topic: &topic,
-            from_memory: &|topic| self.is_from_memory(state, topic),
+            acks_before_fsync: &|topic| self.acks_before_fsync(state, topic),
         })
     }
 
     /// Whether `topic` acknowledges records before they are fsynced (`durability=replicated`).
-    pub(super) fn is_from_memory(&self, state: &MetadataState, topic: &Topic) -> bool {
+    pub(super) fn acks_before_fsync(&self, state: &MetadataState, topic: &Topic) -> bool {
         let layers = state.layers(self.broker(), self.statics());
         layers.topic_settings(&topic.configs).durability == Durability::Replicated
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use highwater_quorum::{Begin, Cut, Post, Quorum};
+use highwater_quorum::{Quorum, StartMode, Transport, Truncation};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 use highwater_types::BrokerId;
 use thiserror::Error;
@@ -14,7 +14,7 @@ use crate::codec;
 use crate::old;
 use crate::settings::{Layers, SettingError, StaticSettings, broker_key, topic_key};
 use crate::state::{Limits, MetadataRecord, MetadataState};
-use crate::state_machine::Ledger;
+use crate::state_machine::MetadataStateMachine;
 
 /// Options for the metadata store. [`Default`] gives the production values.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ pub struct Recovery {
     /// Whether the data directory had no metadata.
     pub fresh: bool,
     /// The torn tail that was truncated, if any.
-    pub cut: Option<Cut>,
+    pub truncation: Option<Truncation>,
 }
 
 /// Why the metadata could not be opened.
@@ -80,23 +80,23 @@ impl<R: Runtime> Metadata<R> {
         statics: StaticSettings,
         options: MetadataOptions,
     ) -> Result<(Self, Recovery), OpenError> {
-        Self::open_among(runtime, statics, options, Arc::new(Nobody)).await
+        Self::open_with_transport(runtime, statics, options, Arc::new(NullTransport)).await
     }
 
     /// Like [`Metadata::open`], for a node that reaches its peers through `post`.
     ///
     /// # Errors
     /// As [`Metadata::open`].
-    pub async fn open_among(
+    pub async fn open_with_transport(
         runtime: R,
         statics: StaticSettings,
         options: MetadataOptions,
-        post: Arc<dyn Post>,
+        post: Arc<dyn Transport>,
     ) -> Result<(Self, Recovery), OpenError> {
         let broker = BrokerId(Layers::of_statics(&statics).broker_settings().node_id);
         let changes = Arc::new(ChangeQueue::default());
-        let ledger = Arc::new(Ledger::new(broker, Arc::clone(&changes)));
-        let found = Quorum::<R, Ledger>::exists(&runtime)?;
+        let ledger = Arc::new(MetadataStateMachine::new(broker, Arc::clone(&changes)));
+        let found = Quorum::<R, MetadataStateMachine>::exists(&runtime)?;
         let older = if found {
             None
         } else {
@@ -104,15 +104,15 @@ impl<R: Runtime> Metadata<R> {
         };
         let fresh = !found && older.is_none();
         let begin = match &older {
-            _ if found => Begin::Existing,
-            Some(older) => Begin::Found {
+            _ if found => StartMode::Existing,
+            Some(older) => StartMode::Bootstrap {
                 snapshot: codec::encode_all(&older.state.records()).into(),
             },
-            None if options.joins => Begin::Join,
+            None if options.joins => StartMode::Join,
             None => {
                 let id = Arc::from(cluster_id(&runtime));
                 let first = [MetadataRecord::Cluster { id }];
-                Begin::Found {
+                StartMode::Bootstrap {
                     snapshot: codec::encode_all(&first).into(),
                 }
             }
@@ -124,32 +124,32 @@ impl<R: Runtime> Metadata<R> {
         let opened = Quorum::open(runtime.clone(), broker, begin, post, machine, bounds).await?;
         let (quorum, recovery) = opened;
         check_stored_settings(&ledger.state())?;
-        if found && matches!(runtime.disk().list(old::FOLDER), Ok(entries) if !entries.is_empty()) {
+        if found && matches!(runtime.disk().list(old::DIR), Ok(entries) if !entries.is_empty()) {
             // An earlier startup has durably migrated this directory, so it is no longer needed.
-            let _ = runtime.disk().remove_dir(old::FOLDER);
+            let _ = runtime.disk().remove_dir(old::DIR);
         }
         // Recovered records are already in the state and must not be delivered as changes.
-        let mut turn = changes.turn().await;
+        let mut turn = changes.acquire().await;
         while turn.next_commit().is_some() {}
         drop(turn);
         let shared = Shared {
             runtime,
             quorum,
-            ledger,
+            state_machine: ledger,
             statics,
             limits: options.limits,
             broker,
             changes,
             producer_ids: Mutex::new((0, 0)),
         };
-        let cut = older.and_then(|older| older.cut).map(|cut| Cut {
+        let cut = older.and_then(|older| older.cut).map(|cut| Truncation {
             path: cut.path,
             at: cut.at,
             bytes: cut.bytes,
         });
         let recovery = Recovery {
             fresh,
-            cut: recovery.cut.or(cut),
+            truncation: recovery.truncation.or(cut),
         };
         Ok((
             Self {
@@ -164,10 +164,10 @@ impl<R: Runtime> Metadata<R> {
     /// # Errors
     /// [`DiskError`] if the directory cannot be read.
     pub fn exists(runtime: &R) -> Result<bool, DiskError> {
-        if Quorum::<R, Ledger>::exists(runtime)? {
+        if Quorum::<R, MetadataStateMachine>::exists(runtime)? {
             return Ok(true);
         }
-        match runtime.disk().list(old::FOLDER) {
+        match runtime.disk().list(old::DIR) {
             Ok(entries) => Ok(!entries.is_empty()),
             Err(error) if error.kind == DiskErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -176,9 +176,9 @@ impl<R: Runtime> Metadata<R> {
 }
 
 /// The transport of a node without peers: drops every message.
-struct Nobody;
+struct NullTransport;
 
-impl Post for Nobody {
+impl Transport for NullTransport {
     fn send(&self, _to: BrokerId, _message: Bytes) {}
 }
 

@@ -16,7 +16,7 @@ const SKIPPED_MAX: i64 = 1 << 40;
 impl<R: Runtime> Metadata<R> {
     /// A producer id that was never used, from this broker's block. `None` when the block is used
     /// up: then call [`Metadata::allocate_producer_ids`] on the controller and
-    /// [`Metadata::give_producer_ids`] here.
+    /// [`Metadata::set_producer_id_block`] here.
     #[must_use]
     pub fn take_producer_id(&self) -> Option<ProducerId> {
         let mut block = self.lock_block();
@@ -29,7 +29,7 @@ impl<R: Runtime> Metadata<R> {
 
     /// Sets this broker's block to `[first, end)`. If two callers allocated blocks concurrently,
     /// the rest of the older block is wasted.
-    pub fn give_producer_ids(&self, first: i64, end: i64) {
+    pub fn set_producer_id_block(&self, first: i64, end: i64) {
         *self.lock_block() = (first, end);
     }
 

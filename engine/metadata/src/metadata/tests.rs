@@ -50,7 +50,7 @@ fn producer_ids_are_unique_over_restarts() {
                 None => {
                     let block = world.block_on(metadata.allocate_producer_ids());
                     let (first, end) = block.expect("on disk");
-                    metadata.give_producer_ids(first + 1, end);
+                    metadata.set_producer_id_block(first + 1, end);
                     highwater_types::ProducerId(first)
                 }
             };
@@ -215,6 +215,8 @@ fn dynamic_settings_apply_immediately_and_survive_a_restart() {
     let other = metadata.alter_broker_configs(Some(BrokerId(2)), ConfigsChange::Ops(&[]), false);
     assert!(matches!(
         world.block_on(other),
-        Err(CommitError::Refused(AlterConfigError::UnknownBroker { .. }))
+        Err(CommitError::Rejected(
+            AlterConfigError::UnknownBroker { .. }
+        ))
     ));
 }

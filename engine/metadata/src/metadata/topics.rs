@@ -9,8 +9,8 @@ use highwater_types::{BrokerId, TopicId};
 use super::{Applied, CommitError, Metadata};
 use crate::settings::BrokerSettings;
 use crate::state::{
-    AlterConfigError, ConfigOp, CreatePartitionsError, CreateTopicError, DeleteTopicError,
-    MetadataRecord, NewTopic, PlacementRules, Standing, Topic,
+    AlterConfigError, BrokerStatus, ConfigOp, CreatePartitionsError, CreateTopicError,
+    DeleteTopicError, MetadataRecord, NewTopic, PlacementRules, Topic,
 };
 use crate::state_machine::Draft;
 
@@ -40,7 +40,7 @@ impl<R: Runtime> Metadata<R> {
                 .state()
                 .layers(self.broker(), self.statics())
                 .broker_settings();
-            let places = self.places(draft);
+            let places = self.placement_brokers(draft);
             let rules = self.rules(&settings, &places);
             let mut answers = Vec::with_capacity(topics.len());
             for (new, id) in topics.iter().zip(&ids) {
@@ -98,7 +98,7 @@ impl<R: Runtime> Metadata<R> {
                 .state()
                 .layers(self.broker(), self.statics())
                 .broker_settings();
-            let places = self.places(draft);
+            let places = self.placement_brokers(draft);
             let rules = self.rules(&settings, &places);
             let record = draft
                 .state()
@@ -130,14 +130,15 @@ impl<R: Runtime> Metadata<R> {
             };
             let from_memory = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);
-                topic.is_some_and(|topic| self.is_from_memory(draft.state(), topic))
+                topic.is_some_and(|topic| self.acks_before_fsync(draft.state(), topic))
             };
             let was_from_memory = from_memory(draft);
             draft.add(record);
             // `min.insync.replicas` affects the ELR.
-            self.settle(draft, None);
+            self.reconcile(draft, None);
             if was_from_memory && !from_memory(draft) {
-                let records = self.ruled(draft, |state, rulers| state.not_on_disk(name, rulers));
+                let records = self
+                    .with_draft_context(draft, |state, rulers| state.switch_to_fsync(name, rulers));
                 records.into_iter().for_each(|record| draft.add(record));
             }
             Ok(())
@@ -170,14 +171,14 @@ impl<R: Runtime> Metadata<R> {
                 }
             };
             draft.add(record);
-            self.settle(draft, None);
+            self.reconcile(draft, None);
             Ok(())
         };
         Ok(self.run(command, validate_only).await?.1)
     }
 
     /// The brokers that can host replicas, interleaved by rack.
-    fn places(&self, draft: &Draft<'_>) -> Places {
+    fn placement_brokers(&self, draft: &Draft<'_>) -> PlacementBrokers {
         let state = draft.state();
         let mut racks: std::collections::BTreeMap<Option<&str>, Vec<BrokerId>> = Default::default();
         for broker in state.brokers() {
@@ -193,24 +194,28 @@ impl<R: Runtime> Metadata<R> {
         if brokers.is_empty() {
             // Before the first registration this broker is the only one.
             brokers.push(self.broker());
-            return Places {
+            return PlacementBrokers {
                 live: brokers.clone(),
                 drained: Vec::new(),
                 brokers,
             };
         }
         let are = |wanted| {
-            let is = |id: &BrokerId| state.standing(*id, draft.heard()) == wanted;
+            let is = |id: &BrokerId| state.broker_status(*id, draft.responsive()) == wanted;
             brokers.iter().copied().filter(is).collect()
         };
-        Places {
-            live: are(Standing::Live),
-            drained: are(Standing::Drained),
+        PlacementBrokers {
+            live: are(BrokerStatus::Live),
+            drained: are(BrokerStatus::Drained),
             brokers,
         }
     }
 
-    fn rules<'a>(&self, settings: &BrokerSettings, places: &'a Places) -> PlacementRules<'a> {
+    fn rules<'a>(
+        &self,
+        settings: &BrokerSettings,
+        places: &'a PlacementBrokers,
+    ) -> PlacementRules<'a> {
         PlacementRules {
             limits: self.shared.limits,
             settings: self.statics().limits(),
@@ -243,7 +248,7 @@ impl<R: Runtime> Metadata<R> {
 }
 
 /// The brokers available for new partitions, and which of them are live or drained.
-struct Places {
+struct PlacementBrokers {
     brokers: Vec<BrokerId>,
     live: Vec<BrokerId>,
     drained: Vec<BrokerId>,

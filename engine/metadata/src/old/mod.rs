@@ -12,9 +12,9 @@ mod tests;
 pub use recover::{RecoverError, recover};
 
 /// The folder, in the data folder.
-pub const FOLDER: &str = "metadata";
+pub const DIR: &str = "metadata";
 const SNAPSHOT: &str = "metadata/snapshot";
 
 fn journal_path(first: u64) -> String {
-    format!("{FOLDER}/{first:020}.journal")
+    format!("{DIR}/{first:020}.journal")
 }

@@ -5,7 +5,7 @@ use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind};
 use thiserror::Error;
 
 use super::frame::{self, BadHeader, FileKind, Frame, HEADER_LEN};
-use super::{FOLDER, SNAPSHOT, journal_path};
+use super::{DIR, SNAPSHOT, journal_path};
 use crate::state::{Inconsistent, MetadataState};
 
 /// Why the metadata folder cannot be used. Nothing in it was changed.
@@ -35,10 +35,10 @@ pub enum RecoverError {
         why: Damage,
     },
     /// A file between two others is missing: restore it from a backup.
-    #[error("{folder:?} lacks commit {expected}: the next file starts with commit {found}")]
+    #[error("{dir:?} lacks commit {expected}: the next file starts with commit {found}")]
     Gap {
         /// The metadata folder.
-        folder: &'static str,
+        dir: &'static str,
         /// The first commit that is not there.
         expected: u64,
         /// The next one that is.
@@ -100,7 +100,7 @@ struct JournalBytes {
 /// # Errors
 /// [`RecoverError`]; nothing was changed.
 pub fn recover<D: Disk>(disk: &D) -> Result<Option<Recovered>, RecoverError> {
-    let entries = match disk.list(FOLDER) {
+    let entries = match disk.list(DIR) {
         Ok(entries) => entries,
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.into()),
@@ -221,7 +221,7 @@ fn replay(
     };
     if *first > *last + 1 {
         return Err(RecoverError::Gap {
-            folder: FOLDER,
+            dir: DIR,
             expected: *last + 1,
             found: *first,
         });

@@ -70,7 +70,7 @@ fn journal() -> Vec<u8> {
 
 fn world_with(seed: u64, files: &[(&str, &[u8])]) -> TestRuntime {
     let world = TestRuntime::new(seed);
-    world.disk().create_dir(FOLDER).expect("an empty disk");
+    world.disk().create_dir(DIR).expect("an empty disk");
     for (path, content) in files {
         let file = world.disk().create(path).expect("an empty disk");
         file.append(&[content]).expect("an empty disk");
@@ -89,7 +89,7 @@ fn check(state: &MetadataState) {
 }
 
 #[test]
-fn a_folder_of_version_1_is_taken_over_and_stays_so() {
+fn a_dir_of_version_1_is_taken_over_and_stays_so() {
     let world = world_with(1, &[(&journal_path(1), &journal())]);
     let open = |world: &TestRuntime| {
         let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
@@ -99,7 +99,7 @@ fn a_folder_of_version_1_is_taken_over_and_stays_so() {
     check(&open(&world).state());
     let world = world.kill();
     check(&open(&world).state());
-    assert!(world.disk().list(FOLDER).is_err(), "the old folder is gone");
+    assert!(world.disk().list(DIR).is_err(), "the old folder is gone");
 }
 
 #[test]

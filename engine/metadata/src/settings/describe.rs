@@ -3,13 +3,13 @@
 use super::broker_keys::BROKER_KEYS;
 use super::key::{Key, Update};
 use super::kind::ValueType;
-use super::layers::{Layers, Source, Sourced};
+use super::layers::{Layers, Source, SourcedValue};
 use super::statics::Configs;
 use super::topic_keys::TOPIC_KEYS;
 
 /// A setting with its effective value and the source of that value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct SettingDescription {
     /// The key.
     pub name: &'static str,
     /// The effective value; `None` when none is set and the key has no default.
@@ -21,7 +21,7 @@ pub struct Described {
     /// Whether the value must be hidden. No Highwater setting is sensitive.
     pub sensitive: bool,
     /// Every value that is set at some level, the effective one first.
-    pub synonyms: Vec<Sourced>,
+    pub synonyms: Vec<SourcedValue>,
     /// The type.
     pub value_type: ValueType,
     /// What the setting does.
@@ -31,7 +31,7 @@ pub struct Described {
 impl Layers<'_> {
     /// Describes every setting of a topic with the given `overrides`, sorted by name.
     #[must_use]
-    pub fn describe_topic(&self, overrides: &Configs) -> Vec<Described> {
+    pub fn describe_topic(&self, overrides: &Configs) -> Vec<SettingDescription> {
         TOPIC_KEYS
             .iter()
             .map(|key| {
@@ -40,7 +40,7 @@ impl Layers<'_> {
                 if effective.source == Source::DynamicTopic {
                     synonyms.push(effective.clone());
                 }
-                synonyms.extend(self.chain_below(key));
+                synonyms.extend(self.synonym_chain(key));
                 described(key, Some(effective), synonyms)
             })
             .collect()
@@ -48,13 +48,13 @@ impl Layers<'_> {
 
     /// Describes every setting of this broker, sorted by name.
     #[must_use]
-    pub fn describe_broker(&self) -> Vec<Described> {
+    pub fn describe_broker(&self) -> Vec<SettingDescription> {
         BROKER_KEYS
             .iter()
             .map(|key| {
                 let synonyms = match key.synonyms {
                     [] => self.chain_of(key.name),
-                    _ => self.chain_below(key),
+                    _ => self.synonym_chain(key),
                 };
                 described(key, self.broker_value(key.name), synonyms)
             })
@@ -64,13 +64,13 @@ impl Layers<'_> {
     /// Describes the cluster-wide dynamic defaults. Kafka reports them as the broker resource with
     /// an empty name.
     #[must_use]
-    pub fn describe_cluster(&self) -> Vec<Described> {
+    pub fn describe_cluster(&self) -> Vec<SettingDescription> {
         BROKER_KEYS
             .iter()
             .filter_map(|key| {
                 let value = self.cluster.get(key.name)?.clone();
                 let source = Source::DynamicDefaultBroker;
-                let sourced = Sourced {
+                let sourced = SourcedValue {
                     key: key.name,
                     value,
                     source,
@@ -81,8 +81,8 @@ impl Layers<'_> {
     }
 
     /// Returns the values of the broker keys that are synonyms of `key`, in order of precedence.
-    fn chain_below(&self, key: &'static Key) -> Vec<Sourced> {
-        let mut chain: Vec<Sourced> = key
+    fn synonym_chain(&self, key: &'static Key) -> Vec<SourcedValue> {
+        let mut chain: Vec<SourcedValue> = key
             .synonyms
             .iter()
             .flat_map(|synonym| self.chain_of(synonym.key))
@@ -93,11 +93,15 @@ impl Layers<'_> {
     }
 }
 
-fn described(key: &'static Key, effective: Option<Sourced>, synonyms: Vec<Sourced>) -> Described {
+fn described(
+    key: &'static Key,
+    effective: Option<SourcedValue>,
+    synonyms: Vec<SourcedValue>,
+) -> SettingDescription {
     let source = effective
         .as_ref()
         .map_or(Source::Default, |sourced| sourced.source);
-    Described {
+    SettingDescription {
         name: key.name,
         value: effective.map(|sourced| sourced.value),
         source,

@@ -41,7 +41,7 @@ pub enum SettingError {
     },
     /// Two values that contradict each other.
     #[error("Setting {low_key} ({low}) must not be larger than {high_key} ({high})")]
-    Crossed {
+    Conflict {
         /// The key that must be smaller.
         low_key: &'static str,
         /// Its value.
@@ -84,14 +84,14 @@ pub enum BadValue {
     #[error("it must be true or false")]
     NotBool,
     /// The value is not one of the allowed choices.
-    #[error("it must be one of {}", .acts.join(", "))]
+    #[error("it must be one of {}", .supported.join(", "))]
     NotOneOf {
         /// The supported values.
-        acts: &'static [&'static str],
+        supported: &'static [&'static str],
     },
     /// Kafka knows the value, but Highwater does not support it.
     #[error("{why}")]
-    Refused {
+    Unsupported {
         /// The reason, as a sentence.
         why: &'static str,
     },
@@ -112,7 +112,7 @@ pub enum BadValue {
     },
     /// Two nodes have the same id.
     #[error("node {id} is listed twice")]
-    NodeTwice {
+    DuplicateNode {
         /// The duplicate id.
         id: BrokerId,
     },

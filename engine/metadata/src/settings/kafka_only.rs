@@ -4,24 +4,24 @@
 //! key gets would be misleading for them.
 
 /// The reason why a setting is absent, or an alternative; may be empty.
-type Why = &'static str;
+type Reason = &'static str;
 
-const NO_ZOOKEEPER: Why = "metadata is stored in the data directory, not in ZooKeeper";
-const NO_CONTROLLER: Why = "any broker can become the controller without configuration";
-const NO_LOGIN: Why = "authentication and TLS are not implemented yet";
-const NO_ACLS: Why = "there are no ACLs yet";
-const NO_COMPACTION: Why = "compaction is not implemented";
-const NO_TRANSACTIONS: Why = "transactions are not implemented";
-const NO_REPLICATION: Why = "replication does not need it";
-const NO_QUOTAS: Why = "there are no quotas";
-const NO_TIERS: Why = "there is no tiered storage";
-const NEW_GROUPS: Why = "KIP-848 consumer groups and share groups are not implemented";
-const THREADS: Why = "the broker runs one thread per core";
-const OFFSETS: Why = "for `__consumer_offsets`, only `offsets.topic.num.partitions` and `offsets.topic.replication.factor` can be set";
-const FLUSH: Why = "use `durability` and `log.flush.interval.ms`";
+const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in ZooKeeper";
+const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
+const NO_AUTH: Reason = "authentication and TLS are not implemented yet";
+const NO_ACLS: Reason = "there are no ACLs yet";
+const NO_COMPACTION: Reason = "compaction is not implemented";
+const NO_TRANSACTIONS: Reason = "transactions are not implemented";
+const NO_REPLICATION: Reason = "replication does not need it";
+const NO_QUOTAS: Reason = "there are no quotas";
+const NO_TIERS: Reason = "there is no tiered storage";
+const NEW_GROUPS: Reason = "KIP-848 consumer groups and share groups are not implemented";
+const THREADS: Reason = "the broker runs one thread per core";
+const OFFSETS: Reason = "for `__consumer_offsets`, only `offsets.topic.num.partitions` and `offsets.topic.replication.factor` can be set";
+const FLUSH: Reason = "use `durability` and `log.flush.interval.ms`";
 
 /// Broker keys, sorted.
-const BROKER: &[(&str, Why)] = &[
+const BROKER: &[(&str, Reason)] = &[
     ("alter.config.policy.class.name", ""),
     ("auto.include.jmx.reporter", ""),
     ("background.threads", THREADS),
@@ -30,8 +30,8 @@ const BROKER: &[(&str, Why)] = &[
     ("compression.gzip.level", "the broker never recompresses"),
     ("compression.lz4.level", "the broker never recompresses"),
     ("compression.zstd.level", "the broker never recompresses"),
-    ("connection.failed.authentication.delay.ms", NO_LOGIN),
-    ("connections.max.reauth.ms", NO_LOGIN),
+    ("connection.failed.authentication.delay.ms", NO_AUTH),
+    ("connections.max.reauth.ms", NO_AUTH),
     ("control.plane.listener.name", NO_CONTROLLER),
     ("controlled.shutdown.enable", NO_REPLICATION),
     ("controlled.shutdown.max.retries", NO_REPLICATION),
@@ -44,7 +44,7 @@ const BROKER: &[(&str, Why)] = &[
     ("inter.broker.listener.name", NO_REPLICATION),
     ("inter.broker.protocol.version", NO_REPLICATION),
     ("leader.imbalance.per.broker.percentage", NO_REPLICATION),
-    ("listener.security.protocol.map", NO_LOGIN),
+    ("listener.security.protocol.map", NO_AUTH),
     ("log.dir.failure.timeout.ms", ""),
     ("log.flush.interval.messages", FLUSH),
     ("log.flush.scheduler.interval.ms", FLUSH),
@@ -88,7 +88,7 @@ const BROKER: &[(&str, Why)] = &[
     ),
     ("offsets.topic.compression.codec", OFFSETS),
     ("offsets.topic.segment.bytes", OFFSETS),
-    ("principal.builder.class", NO_LOGIN),
+    ("principal.builder.class", NO_AUTH),
     ("process.roles", NO_CONTROLLER),
     (
         "producer.id.expiration.check.interval.ms",
@@ -99,7 +99,7 @@ const BROKER: &[(&str, Why)] = &[
     ("request.timeout.ms", "it is a client setting"),
     ("reserved.broker.max.id", "set `node.id`"),
     ("security.inter.broker.protocol", NO_REPLICATION),
-    ("security.providers", NO_LOGIN),
+    ("security.providers", NO_AUTH),
     ("server.max.startup.time.ms", ""),
     ("socket.connection.setup.timeout.max.ms", NO_REPLICATION),
     ("socket.connection.setup.timeout.ms", NO_REPLICATION),
@@ -113,12 +113,12 @@ const BROKER: &[(&str, Why)] = &[
 ];
 
 /// Prefixes of broker keys, sorted.
-const BROKER_BEGINNINGS: &[(&str, Why)] = &[
+const BROKER_PREFIXES: &[(&str, Reason)] = &[
     ("allow.everyone.if.no.acl.found", NO_ACLS),
     ("alter.log.dirs.replication.quota.", NO_QUOTAS),
     ("authorizer.", NO_ACLS),
     ("controller.", NO_CONTROLLER),
-    ("delegation.token.", NO_LOGIN),
+    ("delegation.token.", NO_AUTH),
     ("follower.replication.", NO_QUOTAS),
     ("group.consumer.", NEW_GROUPS),
     ("group.coordinator.", NEW_GROUPS),
@@ -129,21 +129,21 @@ const BROKER_BEGINNINGS: &[(&str, Why)] = &[
     ("metadata.log.", NO_CONTROLLER),
     ("metadata.max.", NO_CONTROLLER),
     ("metrics.", "there are no metrics yet"),
-    ("password.encoder.", NO_LOGIN),
+    ("password.encoder.", NO_AUTH),
     ("quota.", NO_QUOTAS),
     ("remote.", NO_TIERS),
     ("replica.", NO_REPLICATION),
     ("replication.quota.", NO_QUOTAS),
-    ("sasl.", NO_LOGIN),
+    ("sasl.", NO_AUTH),
     ("share.coordinator.", NEW_GROUPS),
-    ("ssl.", NO_LOGIN),
+    ("ssl.", NO_AUTH),
     ("transaction.", NO_TRANSACTIONS),
     ("transactional.", NO_TRANSACTIONS),
     ("zookeeper.", NO_ZOOKEEPER),
 ];
 
 /// Topic keys, sorted.
-const TOPIC: &[(&str, Why)] = &[
+const TOPIC: &[(&str, Reason)] = &[
     ("compression.gzip.level", "the broker never recompresses"),
     ("compression.lz4.level", "the broker never recompresses"),
     ("compression.zstd.level", "the broker never recompresses"),
@@ -175,20 +175,20 @@ const TOPIC: &[(&str, Why)] = &[
 ];
 
 /// Returns why Highwater lacks the Kafka broker key `name`, or `None` if Kafka has no such key.
-pub(super) fn broker(name: &str) -> Option<Why> {
-    exactly(BROKER, name).or_else(|| {
-        let mut beginnings = BROKER_BEGINNINGS.iter();
+pub(super) fn broker(name: &str) -> Option<Reason> {
+    find_exact(BROKER, name).or_else(|| {
+        let mut beginnings = BROKER_PREFIXES.iter();
         let found = beginnings.find(|(beginning, _)| name.starts_with(beginning));
         found.map(|(_, why)| *why)
     })
 }
 
 /// Returns why Highwater lacks the Kafka topic key `name`, or `None` if Kafka has no such key.
-pub(super) fn topic(name: &str) -> Option<Why> {
-    exactly(TOPIC, name)
+pub(super) fn topic(name: &str) -> Option<Reason> {
+    find_exact(TOPIC, name)
 }
 
-fn exactly(table: &'static [(&str, Why)], name: &str) -> Option<Why> {
+fn find_exact(table: &'static [(&str, Reason)], name: &str) -> Option<Reason> {
     let found = table.iter().find(|(key, _)| *key == name);
     found.map(|(_, why)| *why)
 }
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn tables_are_sorted_and_contain_no_highwater_setting() {
-        for table in [BROKER, BROKER_BEGINNINGS, TOPIC] {
+        for table in [BROKER, BROKER_PREFIXES, TOPIC] {
             assert!(table.is_sorted_by_key(|(key, _)| *key), "sorted by name");
         }
         let names = |keys: &'static [Key]| {
@@ -208,7 +208,7 @@ mod tests {
                 .flat_map(|key| std::iter::once(&key.name).chain(key.aliases))
         };
         for name in names(BROKER_KEYS) {
-            assert_eq!(exactly(BROKER, name), None, "{name}");
+            assert_eq!(find_exact(BROKER, name), None, "{name}");
         }
         for name in names(TOPIC_KEYS) {
             assert_eq!(topic(name), None, "{name}");

@@ -106,7 +106,7 @@ impl Key {
 
     /// Whether `name` is this key's name or one of its aliases.
     #[must_use]
-    pub fn answers_to(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         self.name == name || self.aliases.contains(&name)
     }
 }

@@ -24,9 +24,9 @@ pub enum Kind {
     /// One of a fixed set of strings.
     Choice {
         /// The supported values.
-        acts: &'static [&'static str],
+        supported: &'static [&'static str],
         /// The values that only Kafka supports, each with the reason for rejecting it.
-        refused: &'static [(&'static str, &'static str)],
+        unsupported: &'static [(&'static str, &'static str)],
     },
     /// `delete` or the empty list.
     CleanupPolicy {
@@ -97,13 +97,16 @@ impl Kind {
                 }
                 Ok(number.to_string())
             }
-            Self::Choice { acts, refused } => {
+            Self::Choice {
+                supported: acts,
+                unsupported: refused,
+            } => {
                 if acts.contains(&value) {
                     return Ok(value.to_owned());
                 }
                 match refused.iter().find(|(word, _)| *word == value) {
-                    Some((_, why)) => Err(BadValue::Refused { why }),
-                    None => Err(BadValue::NotOneOf { acts }),
+                    Some((_, why)) => Err(BadValue::Unsupported { why }),
+                    None => Err(BadValue::NotOneOf { supported: acts }),
                 }
             }
             Self::CleanupPolicy { compact } => check_cleanup_policy(value, compact),
@@ -112,7 +115,7 @@ impl Kind {
                 Ok(value.to_owned())
             }
             Self::Address => match super::listeners::parse_one(value)?.port {
-                0 => Err(BadValue::Refused {
+                0 => Err(BadValue::Unsupported {
                     why: "the port cannot be 0, because the other nodes must know it",
                 }),
                 _ => Ok(value.to_owned()),
@@ -135,7 +138,9 @@ impl Kind {
                 true => format!("{min} or more"),
                 false => format!("{min} to {max}"),
             },
-            Self::Choice { acts, .. } => acts
+            Self::Choice {
+                supported: acts, ..
+            } => acts
                 .iter()
                 .map(|word| format!("`{word}`"))
                 .collect::<Vec<_>>()
@@ -169,10 +174,12 @@ fn check_cleanup_policy(value: &str, compact: bool) -> Result<String, BadValue> 
         .iter()
         .any(|word| *word != "delete" && *word != "compact")
     {
-        return Err(BadValue::NotOneOf { acts: &["delete"] });
+        return Err(BadValue::NotOneOf {
+            supported: &["delete"],
+        });
     }
     if words.contains(&"compact") && !compact {
-        return Err(BadValue::Refused { why: NO_COMPACTION });
+        return Err(BadValue::Unsupported { why: NO_COMPACTION });
     }
     let mut once: Vec<&str> = Vec::new();
     for word in words {

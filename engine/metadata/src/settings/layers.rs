@@ -27,7 +27,7 @@ pub enum Source {
 
 /// One value of a setting and where it comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sourced {
+pub struct SourcedValue {
     /// The key that holds it: the setting itself or a synonym.
     pub key: &'static str,
     /// The value, in that key's unit.
@@ -66,12 +66,12 @@ impl<'a> Layers<'a> {
     /// # Panics
     /// If the key does not exist. Callers pass literal key names.
     #[must_use]
-    pub fn broker_value(&self, name: &'static str) -> Option<Sourced> {
+    pub fn broker_value(&self, name: &'static str) -> Option<SourcedValue> {
         self.chain_of(name).into_iter().next()
     }
 
     /// Returns the static settings that a dynamic setting overrides, each with its effective value.
-    pub fn overridden(&self) -> impl Iterator<Item = Sourced> {
+    pub fn overridden(&self) -> impl Iterator<Item = SourcedValue> {
         let given = self.statics.values().iter();
         given.filter_map(|(name, value)| {
             let effective = self.broker_value(broker_key(name).ok()?.name)?;
@@ -84,17 +84,17 @@ impl<'a> Layers<'a> {
     /// # Panics
     /// If the key does not exist. Callers pass literal key names.
     #[must_use]
-    pub fn topic_value(&self, name: &'static str, overrides: &Configs) -> Sourced {
+    pub fn topic_value(&self, name: &'static str, overrides: &Configs) -> SourcedValue {
         let key = topic_key(name).expect("the key is in the table");
         if let Some(value) = overrides.get(name) {
-            return Sourced {
+            return SourcedValue {
                 key: name,
                 value: value.clone(),
                 source: Source::DynamicTopic,
             };
         }
-        let below = self.below_topic(key);
-        below.unwrap_or_else(|| Sourced {
+        let below = self.broker_default(key);
+        below.unwrap_or_else(|| SourcedValue {
             key: key.name,
             value: key.default.expect("a topic key has a default").to_owned(),
             source: Source::Default,
@@ -102,7 +102,7 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns a topic key's default from the broker settings, in the topic key's unit.
-    fn below_topic(&self, key: &'static Key) -> Option<Sourced> {
+    fn broker_default(&self, key: &'static Key) -> Option<SourcedValue> {
         let levels = [
             (self.broker, Source::DynamicBroker),
             (self.cluster, Source::DynamicDefaultBroker),
@@ -111,7 +111,7 @@ impl<'a> Layers<'a> {
         levels.into_iter().find_map(|(configs, source)| {
             key.synonyms.iter().find_map(|synonym| {
                 let value = converted(configs.get(synonym.key)?, *synonym);
-                Some(Sourced {
+                Some(SourcedValue {
                     key: key.name,
                     value,
                     source,
@@ -121,9 +121,9 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns a broker key's values at all levels where it is set, the effective one first.
-    pub(super) fn chain_of(&self, name: &'static str) -> Vec<Sourced> {
+    pub(super) fn chain_of(&self, name: &'static str) -> Vec<SourcedValue> {
         let key = broker_key(name).expect("the key is in the table");
-        let at = |value: &String, source| Sourced {
+        let at = |value: &String, source| SourcedValue {
             key: key.name,
             value: value.clone(),
             source,
@@ -133,7 +133,7 @@ impl<'a> Layers<'a> {
             (self.cluster, Source::DynamicDefaultBroker),
             (self.statics.values(), Source::Static),
         ];
-        let mut chain: Vec<Sourced> = levels
+        let mut chain: Vec<SourcedValue> = levels
             .into_iter()
             .filter_map(|(configs, source)| configs.get(key.name).map(|value| at(value, source)))
             .collect();
@@ -159,14 +159,14 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns the first conflict between two effective settings.
-    pub(crate) fn crossed(&self) -> Option<SettingError> {
+    pub(crate) fn find_conflict(&self) -> Option<SettingError> {
         const ORDERED: &[(&str, &str)] = &[(
             "group.min.session.timeout.ms",
             "group.max.session.timeout.ms",
         )];
         ORDERED.iter().find_map(|(low_key, high_key)| {
             let (low, high) = (self.number(low_key), self.number(high_key));
-            (low > high).then_some(SettingError::Crossed {
+            (low > high).then_some(SettingError::Conflict {
                 low_key,
                 low,
                 high_key,

@@ -19,13 +19,13 @@ mod topic_keys;
 mod view;
 
 pub use broker_keys::BROKER_KEYS;
-pub use describe::Described;
+pub use describe::SettingDescription;
 pub use documentation::configuration_page;
 pub use error::{BadValue, SettingError};
 pub use key::{Key, SettingsLimits, Synonym, Update};
 pub(crate) use kind::NO_COMPACTION;
 pub use kind::{Kind, ValueType};
-pub use layers::{Layers, Source, Sourced};
+pub use layers::{Layers, Source, SourcedValue};
 pub use listeners::{Listener, parse as parse_listeners};
 pub use nearest::nearest;
 pub use nodes::{ClusterNode, parse as parse_nodes};

@@ -29,7 +29,7 @@ pub fn parse(text: &str) -> Result<Vec<ClusterNode>, BadValue> {
     nodes.sort_by_key(|node| node.id);
     let twice = nodes.windows(2).find(|pair| pair[0].id == pair[1].id);
     match twice {
-        Some(pair) => Err(BadValue::NodeTwice { id: pair[0].id }),
+        Some(pair) => Err(BadValue::DuplicateNode { id: pair[0].id }),
         None => Ok(nodes),
     }
 }

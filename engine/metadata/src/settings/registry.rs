@@ -31,18 +31,15 @@ fn find(
     kafka_only: fn(&str) -> Option<&'static str>,
     name: &str,
 ) -> Result<&'static Key, SettingError> {
-    table
-        .iter()
-        .find(|key| key.answers_to(name))
-        .ok_or_else(|| {
-            let key = name.chars().take(100).collect();
-            match kafka_only(name) {
-                Some(why) => SettingError::KafkaOnly { level, key, why },
-                None => SettingError::UnknownKey {
-                    level,
-                    key,
-                    nearest: nearest(name, table.iter().map(|key| key.name)),
-                },
-            }
-        })
+    table.iter().find(|key| key.has_name(name)).ok_or_else(|| {
+        let key = name.chars().take(100).collect();
+        match kafka_only(name) {
+            Some(why) => SettingError::KafkaOnly { level, key, why },
+            None => SettingError::UnknownKey {
+                level,
+                key,
+                nearest: nearest(name, table.iter().map(|key| key.name)),
+            },
+        }
+    })
 }

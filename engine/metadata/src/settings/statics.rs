@@ -66,7 +66,7 @@ impl StaticSettings {
         }
         self.values.extend(added);
         if errors.is_empty() {
-            errors.extend(self.crossed());
+            errors.extend(self.find_conflict());
         }
         if errors.is_empty() {
             Ok(self)
@@ -93,7 +93,7 @@ impl StaticSettings {
         self.limits
     }
 
-    fn crossed(&self) -> Option<SettingError> {
-        Layers::of_statics(self).crossed()
+    fn find_conflict(&self) -> Option<SettingError> {
+        Layers::of_statics(self).find_conflict()
     }
 }

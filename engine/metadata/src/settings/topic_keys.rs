@@ -7,20 +7,20 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;
 
 pub(super) const TIMESTAMP_TYPE: Kind = Kind::Choice {
-    acts: &["CreateTime", "LogAppendTime"],
-    refused: &[],
+    supported: &["CreateTime", "LogAppendTime"],
+    unsupported: &[],
 };
 
 pub(super) const DURABILITY: Kind = Kind::Choice {
-    acts: &["fsync", "replicated"],
-    refused: &[],
+    supported: &["fsync", "replicated"],
+    unsupported: &[],
 };
 
 const ONLY_PRODUCER: &str = "only 'producer' is supported: records are stored and served as the producer sent them, never recompressed";
 
 pub(super) const COMPRESSION: Kind = Kind::Choice {
-    acts: &["producer"],
-    refused: &[
+    supported: &["producer"],
+    unsupported: &[
         ("uncompressed", ONLY_PRODUCER),
         ("gzip", ONLY_PRODUCER),
         ("snappy", ONLY_PRODUCER),

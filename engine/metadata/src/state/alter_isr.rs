@@ -1,40 +1,16 @@
 //! AlterIsr on the controller: a leader changes its partition's ISR by compare-and-set. Source:
 //! KIP-497, KIP-903.
 
-use highwater_types::{BrokerId, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, TopicId};
 use thiserror::Error;
 
 use super::MetadataState;
-use super::elect::{ElectionContext, Standing};
+use super::elect::{BrokerStatus, ElectionContext};
 use super::record::{MetadataRecord, PartitionState};
-
-/// An AlterIsr request for one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InSyncChange {
-    /// The topic.
-    pub topic: TopicId,
-    /// The partition.
-    pub partition: u32,
-    /// The sender's leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that the change is based on.
-    pub partition_epoch: u32,
-    /// The proposed ISR, each member with the incarnation in which it caught up, or 0 if it was
-    /// already in the ISR. A leader resigns by omitting itself. An empty list also means that its
-    /// disk may have lost records that other replicas have.
-    pub in_sync: Vec<(BrokerId, u64)>,
-}
-
-impl InSyncChange {
-    /// Whether the sender, `leader`, resigns with this change.
-    fn resigns(&self, leader: BrokerId) -> bool {
-        self.in_sync.iter().all(|(broker, _)| *broker != leader)
-    }
-}
 
 /// Why the controller rejected an ISR change (kafka rule 45).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum AlterRefused {
+pub enum AlterIsrError {
     /// No such partition: it was deleted.
     #[error("there is no such partition")]
     Unknown,
@@ -54,28 +30,28 @@ impl MetadataState {
     /// Returns the record for the ISR `change` requested by `sender`; `None` if nothing changes.
     ///
     /// # Errors
-    /// [`AlterRefused`]; nothing changes.
-    pub fn alter_in_sync(
+    /// [`AlterIsrError`]; nothing changes.
+    pub fn alter_isr(
         &self,
         sender: BrokerId,
-        change: &InSyncChange,
+        change: &IsrChange,
         rulers: &ElectionContext<'_>,
-    ) -> Result<Option<MetadataRecord>, AlterRefused> {
+    ) -> Result<Option<MetadataRecord>, AlterIsrError> {
         let topic = self
             .topic_by_id(change.topic)
-            .ok_or(AlterRefused::Unknown)?;
+            .ok_or(AlterIsrError::Unknown)?;
         let state = topic
             .partitions
             .get(change.partition as usize)
-            .ok_or(AlterRefused::Unknown)?;
+            .ok_or(AlterIsrError::Unknown)?;
         if state.leader != Some(sender) || state.leader_epoch != change.leader_epoch {
-            return Err(AlterRefused::Fenced);
+            return Err(AlterIsrError::Fenced);
         }
         if state.partition_epoch != change.partition_epoch {
-            return Err(AlterRefused::Outdated);
+            return Err(AlterIsrError::Outdated);
         }
         if change.resigns(sender) {
-            let (rules, from_memory) = ((rulers.topic)(topic), (rulers.from_memory)(topic));
+            let (rules, from_memory) = ((rulers.topic)(topic), (rulers.acks_before_fsync)(topic));
             let leader = (sender, !change.in_sync.is_empty());
             let next = resigned(state, leader, rulers, rules, from_memory)?;
             return Ok(Some(MetadataRecord::PartitionChanged {
@@ -92,21 +68,21 @@ impl MetadataState {
             .filter(|replica| members.clone().any(|member| member == *replica))
             .collect();
         if !in_sync.contains(&sender) || in_sync.len() != change.in_sync.len() {
-            return Err(AlterRefused::Ineligible);
+            return Err(AlterIsrError::Ineligible);
         }
         for (broker, incarnation) in &change.in_sync {
             let joins = !state.in_sync.contains(broker);
             let current = self.broker(*broker).map(|broker| broker.incarnation);
             let same_start = current == Some(*incarnation) || (!joins && *incarnation == 0);
             // A member that restarted is out of sync until it has caught up again (KIP-903).
-            if !same_start || (joins && !(rulers.standing)(*broker).stays()) {
-                return Err(AlterRefused::Ineligible);
+            if !same_start || (joins && !(rulers.broker_status)(*broker).is_active()) {
+                return Err(AlterIsrError::Ineligible);
             }
         }
         let mut next = state.clone();
         let (min, unclean) = (rulers.topic)(topic);
         next.in_sync = in_sync;
-        if next.in_sync.len() < min.min(next.replica_count_before_move()) {
+        if next.in_sync.len() < min.min(next.original_replica_count()) {
             // Under min ISR nothing is committed, so the removed replicas keep all committed
             // records and move to the ELR.
             let left = state.in_sync.iter().chain(&state.eligible).copied();
@@ -116,12 +92,12 @@ impl MetadataState {
         } else {
             next.eligible.clear();
         }
-        next.note_last_known(state);
+        next.update_last_known(state);
         if next == *state {
             return Ok(None);
         }
         // The change may complete a reassignment, too.
-        let settled = next.settled(rulers.standing, (min, unclean), None);
+        let settled = next.reconciled(rulers.broker_status, (min, unclean), None);
         let mut next = settled.unwrap_or(next);
         next.partition_epoch = state.partition_epoch + 1;
         next.check();
@@ -138,7 +114,7 @@ impl MetadataState {
 ///
 /// If none of them is alive, the topic's durability decides. With `durability=fsync` the old leader
 /// still has all committed records, so it continues in a new epoch, in which followers truncate any
-/// divergence. With `durability=replicated` (`from_memory`) it may have lost records that others
+/// divergence. With `durability=replicated` (`acks_before_fsync`) it may have lost records that others
 /// have. The partition then waits for one of those, and the old leader continues only if the ISR
 /// and ELR have no other member.
 ///
@@ -151,29 +127,32 @@ fn resigned(
     rulers: &ElectionContext<'_>,
     rules: (usize, bool),
     from_memory: bool,
-) -> Result<PartitionState, AlterRefused> {
-    let mut heirs = state.clone();
-    heirs.in_sync.retain(|member| *member != leader);
-    if heirs.in_sync.is_empty() {
-        heirs.in_sync = std::mem::take(&mut heirs.eligible);
+) -> Result<PartitionState, AlterIsrError> {
+    let mut successors = state.clone();
+    successors.in_sync.retain(|member| *member != leader);
+    if successors.in_sync.is_empty() {
+        successors.in_sync = std::mem::take(&mut successors.eligible);
     }
-    let complete = heirs.in_sync.iter().chain(&heirs.eligible);
-    let standings: Vec<Standing> = complete.map(|member| (rulers.standing)(*member)).collect();
-    let is_there = |standing: &Standing| standing.stays() || *standing == Standing::Leaving;
+    let complete = successors.in_sync.iter().chain(&successors.eligible);
+    let standings: Vec<BrokerStatus> = complete
+        .map(|member| (rulers.broker_status)(*member))
+        .collect();
+    let is_there =
+        |standing: &BrokerStatus| standing.is_active() || *standing == BrokerStatus::Leaving;
     if is_complete {
-        heirs.eligible.push(leader);
+        successors.eligible.push(leader);
     }
     let next = if standings.iter().any(is_there) {
-        heirs
-    } else if standings.contains(&Standing::Silent) {
+        successors
+    } else if standings.contains(&BrokerStatus::Silent) {
         // The controller will soon know which brokers are alive, and the leader retries.
-        return Err(AlterRefused::Ineligible);
+        return Err(AlterIsrError::Ineligible);
     } else if from_memory && !standings.is_empty() {
-        heirs
+        successors
     } else {
         state.clone()
     };
-    let next = next.settled(rulers.standing, rules, Some(leader));
+    let next = next.reconciled(rulers.broker_status, rules, Some(leader));
     Ok(next.expect("a resignation always bumps the leader epoch"))
 }
 

@@ -109,7 +109,7 @@ impl MetadataState {
                 *slot = state.clone();
                 if is_unclean {
                     // The new leader may lack these segments, and reports the ones that it has.
-                    self.sealed.forget_partition((id, partition));
+                    self.sealed.remove_partition((id, partition));
                 }
             }
             MetadataRecord::TopicConfigured { id, changes } => {
@@ -152,7 +152,7 @@ impl MetadataState {
                     let (id, partition) = (*id, *partition);
                     return Err(Inconsistent::PartitionBack { id, partition });
                 }
-                self.sealed.take((*id, *partition), *start, segments);
+                self.sealed.merge((*id, *partition), *start, segments);
             }
         }
         Ok(())
@@ -239,7 +239,7 @@ impl MetadataState {
             self.folded.remove(&folded);
         }
         self.partition_count -= topic.partitions.len() as u64;
-        self.sealed.forget(id);
+        self.sealed.remove_topic(id);
         Ok(())
     }
 

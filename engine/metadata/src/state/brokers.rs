@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use super::MetadataState;
-use super::elect::{ElectionContext, Standing};
+use super::elect::{BrokerStatus, ElectionContext};
 use super::record::{BrokerState, MetadataRecord, PartitionState, Topic};
 
 /// The registration that a broker sends at startup.
@@ -18,7 +18,7 @@ pub struct Registration {
     pub clean: bool,
     /// The incarnations recorded in the data directory, which should include the last registered
     /// one. Empty if unknown.
-    pub after: Vec<u64>,
+    pub earlier_incarnations: Vec<u64>,
 }
 
 impl Registration {
@@ -27,32 +27,32 @@ impl Registration {
     /// missing.
     #[must_use]
     pub fn is_old_copy(&self, known: &BrokerState) -> bool {
-        lacks_start(&self.after, known.incarnation)
+        lacks_incarnation(&self.earlier_incarnations, known.incarnation)
     }
 }
 
 /// Whether a data directory that records the incarnations `starts` predates the incarnation
 /// `registered`.
-pub(crate) fn lacks_start(starts: &[u64], registered: u64) -> bool {
-    !starts.is_empty() && !starts.contains(&registered) && registered != NO_START
+pub(crate) fn lacks_incarnation(starts: &[u64], registered: u64) -> bool {
+    !starts.is_empty() && !starts.contains(&registered) && registered != NO_INCARNATION
 }
 
 /// The extent of a broker's data loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// Some records: the unsynced ones after an unclean shutdown, or part of a log on disk.
-    Memory,
+    Partial,
     /// The whole disk: it is empty or was restored from an old copy.
-    Disk,
+    Total,
     /// The log failed to open with an I/O error; its data may be intact.
-    Sight,
+    Unreadable,
 }
 
 /// A placeholder that matches no incarnation. Real ones start at 1.
-pub(crate) const NO_START: u64 = 0;
+pub(crate) const NO_INCARNATION: u64 = 0;
 
 /// The brokers from which the controller has a recent heartbeat.
-pub type Heard = BTreeSet<BrokerId>;
+pub type ResponsiveBrokers = BTreeSet<BrokerId>;
 
 impl PartitionState {
     /// The record that gives `partition` of the topic `id` this state, in the next partition epoch.
@@ -88,14 +88,14 @@ impl MetadataState {
     /// The status of `broker`. `heard` is the set of brokers that this controller knows to be
     /// alive.
     #[must_use]
-    pub fn standing(&self, broker: BrokerId, heard: &Heard) -> Standing {
+    pub fn broker_status(&self, broker: BrokerId, heard: &ResponsiveBrokers) -> BrokerStatus {
         match self.broker(broker) {
-            None => Standing::Gone,
-            Some(state) if state.fenced => Standing::Gone,
-            Some(_) if !heard.contains(&broker) => Standing::Silent,
-            Some(state) if state.leaving => Standing::Leaving,
-            Some(_) if self.is_drained(broker) => Standing::Drained,
-            Some(_) => Standing::Live,
+            None => BrokerStatus::Gone,
+            Some(state) if state.fenced => BrokerStatus::Gone,
+            Some(_) if !heard.contains(&broker) => BrokerStatus::Silent,
+            Some(state) if state.leaving => BrokerStatus::Leaving,
+            Some(_) if self.is_drained(broker) => BrokerStatus::Drained,
+            Some(_) => BrokerStatus::Live,
         }
     }
 
@@ -123,13 +123,17 @@ impl MetadataState {
     /// disk and now listens at `address`. Without it, a leader unaware of the loss could still add
     /// the broker to the ISR. Returns `None` if the metadata is already up to date.
     #[must_use]
-    pub fn forget_starts(&self, broker: BrokerId, address: &str) -> Option<MetadataRecord> {
+    pub fn invalidate_incarnations(
+        &self,
+        broker: BrokerId,
+        address: &str,
+    ) -> Option<MetadataRecord> {
         let known = self
             .broker(broker)
-            .filter(|known| known.incarnation != NO_START || &*known.address != address)?;
+            .filter(|known| known.incarnation != NO_INCARNATION || &*known.address != address)?;
         Some(MetadataRecord::BrokerRegistered {
             broker: Arc::new(BrokerState {
-                incarnation: NO_START,
+                incarnation: NO_INCARNATION,
                 address: address.into(),
                 fenced: true,
                 leaving: false,
@@ -142,10 +146,10 @@ impl MetadataState {
     /// partitions selected by `forgotten`.
     ///
     /// If it was their only member, the best remaining copy forms the ISR: the broker's own after
-    /// [`Loss::Memory`], another replica's after [`Loss::Disk`]. After [`Loss::Sight`] the
+    /// [`Loss::Partial`], another replica's after [`Loss::Total`]. After [`Loss::Unreadable`] the
     /// partition waits for the broker. Source: KIP-966; kafka rule 58.
     #[must_use]
-    pub fn forgot(
+    pub fn remove_lost_replicas(
         &self,
         broker: BrokerId,
         loss: Loss,
@@ -157,7 +161,7 @@ impl MetadataState {
             for (state, partition) in partitions.filter(|(_, number)| forgotten(topic, *number)) {
                 let mut next = state.clone();
                 next.eligible.retain(|member| *member != broker);
-                if loss != Loss::Memory {
+                if loss != Loss::Partial {
                     next.last_known = next.last_known.filter(|last| *last != broker);
                 }
                 if next.in_sync.len() > 1 {
@@ -167,22 +171,22 @@ impl MetadataState {
                     next.in_sync = std::mem::take(&mut next.eligible);
                 } else if next.in_sync == [broker]
                     && match loss {
-                        Loss::Memory => next.replicas.len() > 1,
-                        Loss::Disk => true,
-                        Loss::Sight => false,
+                        Loss::Partial => next.replicas.len() > 1,
+                        Loss::Total => true,
+                        Loss::Unreadable => false,
                     }
                 {
-                    if loss == Loss::Disk {
+                    if loss == Loss::Total {
                         let is_there = |id| self.broker(id).is_some_and(|broker| !broker.fenced);
                         next.in_sync = next.best_without(broker, is_there);
                     }
                     // The next leader may lack committed records.
                     next.unclean = LeaderEpoch(state.leader_epoch.0 + 1);
                 }
-                if loss == Loss::Memory {
+                if loss == Loss::Partial {
                     // This broker lacks at most the newest records; other replicas may lack far
                     // more.
-                    next.note_last_known(state);
+                    next.update_last_known(state);
                 }
                 if next == *state {
                     continue;
@@ -201,12 +205,12 @@ impl MetadataState {
     /// may have lost acknowledged records, and under the new setting their return is not treated as
     /// a loss. So they are removed from the ISR and ELR now, wherever an ISR member is still up.
     #[must_use]
-    pub fn not_on_disk(&self, name: &str, rulers: &ElectionContext<'_>) -> Vec<MetadataRecord> {
+    pub fn switch_to_fsync(&self, name: &str, rulers: &ElectionContext<'_>) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let Some(topic) = self.topic(name) else {
             return records;
         };
-        let is_there = |one: &BrokerId| (rulers.standing)(*one) != Standing::Gone;
+        let is_there = |one: &BrokerId| (rulers.broker_status)(*one) != BrokerStatus::Gone;
         for (state, partition) in topic.partitions.iter().zip(0..) {
             let mut next = state.clone();
             if next.in_sync.iter().any(is_there) {
@@ -224,13 +228,17 @@ impl MetadataState {
     /// ISR member is alive. Its disk should have every record that it acknowledged, but may be an
     /// older copy or may have ignored an fsync. Source: KIP-966; kafka rule 58.
     #[must_use]
-    pub fn doubted(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> Vec<MetadataRecord> {
+    pub fn remove_from_elr(
+        &self,
+        broker: BrokerId,
+        rulers: &ElectionContext<'_>,
+    ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for topic in self.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let mut in_sync = state.in_sync.iter();
                 let is_eligible = state.eligible.contains(&broker);
-                if is_eligible && in_sync.any(|one| (rulers.standing)(*one).stays()) {
+                if is_eligible && in_sync.any(|one| (rulers.broker_status)(*one).is_active()) {
                     let mut next = state.clone();
                     next.eligible.retain(|member| *member != broker);
                     records.push(next.changed(topic.id, partition));
@@ -260,11 +268,11 @@ impl MetadataState {
 
     /// Whether `broker` leads a partition that another replica can lead, now or soon.
     #[must_use]
-    pub fn leads_in_vain(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> bool {
+    pub fn has_movable_leaders(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> bool {
         // A silent broker either sends a heartbeat soon or is fenced within a session timeout.
         let may_lead = |member| {
-            let standing = (rulers.standing)(member);
-            matches!(standing, Standing::Live | Standing::Silent)
+            let standing = (rulers.broker_status)(member);
+            matches!(standing, BrokerStatus::Live | BrokerStatus::Silent)
         };
         let could_move = |state: &PartitionState| {
             state.leader == Some(broker)

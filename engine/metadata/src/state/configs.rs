@@ -103,7 +103,7 @@ impl MetadataState {
     ) -> Result<MetadataRecord, AlterConfigError> {
         let present = broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker));
         let changes = checked_broker_changes(present, ops, statics.limits())?;
-        self.check_crossed(broker, &changes, statics)?;
+        self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
     }
 
@@ -124,14 +124,14 @@ impl MetadataState {
             .collect();
         let changes = checked_broker_changes(present, &ops, statics.limits())?;
         let changes = with_the_rest_deleted(present, changes, false);
-        self.check_crossed(broker, &changes, statics)?;
+        self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
     }
 
     /// Returns the records that remove a broker and its dynamic settings, since its id may be
     /// reused.
     #[must_use]
-    pub fn forget_broker(&self, broker: BrokerId) -> Vec<MetadataRecord> {
+    pub fn unregister_broker(&self, broker: BrokerId) -> Vec<MetadataRecord> {
         let changes = with_the_rest_deleted(self.broker_configs(broker), Vec::new(), false);
         let configured = (!changes.is_empty()).then_some(MetadataRecord::BrokerConfigured {
             broker: Some(broker),
@@ -142,7 +142,7 @@ impl MetadataState {
     }
 
     /// Rejects changes that would make two effective settings conflict.
-    fn check_crossed(
+    fn check_conflicts(
         &self,
         broker: Option<BrokerId>,
         changes: &[ConfigChange],
@@ -156,7 +156,7 @@ impl MetadataState {
         let first = brokers.chain([BrokerId(1)]).collect::<BTreeSet<_>>();
         match first
             .into_iter()
-            .find_map(|broker| after.layers(broker, statics).crossed())
+            .find_map(|broker| after.layers(broker, statics).find_conflict())
         {
             Some(error) => Err(error.into()),
             None => Ok(()),

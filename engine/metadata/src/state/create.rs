@@ -118,7 +118,7 @@ impl MetadataState {
         assert!(self.topic_by_id(id).is_none(), "topic id {id} is taken");
         self.check_new_name(&new.name)?;
         let replicas = match new.assignments.as_slice() {
-            [] => self.homes(new, id, rules)?,
+            [] => self.assign_replicas(new, id, rules)?,
             assignments => {
                 if new.partitions != -1 {
                     return Err(CreateTopicError::CountAndAssignment {
@@ -130,7 +130,7 @@ impl MetadataState {
                     return Err(CreateTopicError::CountAndAssignment { field });
                 }
                 self.check_count(assignments.len() as u64, rules)?;
-                assigned(assignments, rules.brokers)?
+                check_assignments(assignments, rules.brokers)?
             }
         };
         let partition = |replicas| rules.partition(replicas);
@@ -205,7 +205,7 @@ impl MetadataState {
         Ok(MetadataRecord::TopicDeleted { id })
     }
 
-    fn homes(
+    fn assign_replicas(
         &self,
         new: &NewTopic,
         id: TopicId,
@@ -233,7 +233,7 @@ impl MetadataState {
             return Err(CreateTopicError::ReplicationFactor { asked, brokers });
         }
         Ok((0..count)
-            .map(|partition| self.placed(id, partition, replicas, rules))
+            .map(|partition| self.place_replicas(id, partition, replicas, rules))
             .collect())
     }
 
@@ -251,7 +251,7 @@ impl MetadataState {
 }
 
 /// Checks a manual assignment and returns it in the order of partitions.
-fn assigned(
+fn check_assignments(
     assignments: &[Assignment],
     brokers: &[BrokerId],
 ) -> Result<Vec<Vec<BrokerId>>, AssignmentError> {
@@ -269,12 +269,12 @@ fn assigned(
         .map_or(0, |assignment| assignment.brokers.len());
     sorted
         .into_iter()
-        .map(|assignment| assigned_one(&assignment.brokers, expected, brokers))
+        .map(|assignment| check_replica_list(&assignment.brokers, expected, brokers))
         .collect()
 }
 
 /// Validates the replica list of one partition.
-pub(super) fn assigned_one(
+pub(super) fn check_replica_list(
     asked: &[i32],
     expected: usize,
     brokers: &[BrokerId],

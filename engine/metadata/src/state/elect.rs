@@ -1,6 +1,6 @@
 //! Leader election and ISR maintenance on the controller, based on each broker's status.
 //!
-//! One function, [`PartitionState::settled`], runs after every event: a broker is fenced, returns,
+//! One function, [`PartitionState::reconciled`], runs after every event: a broker is fenced, returns,
 //! shuts down, restarts or is removed from the replicas. It is safe under any order of events
 //! because it elects only replicas that have all committed records:
 //! - ISR members: the leader commits nothing without them;
@@ -18,7 +18,7 @@ use super::{MetadataState, UnknownTopic};
 
 /// The controller's view of a broker, for elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum BrokerStatus {
     /// Alive and caught up.
     Live,
     /// Alive, but drained by an operator so that other brokers lead. Its replicas stay in the ISR.
@@ -31,9 +31,9 @@ pub enum Standing {
     Gone,
 }
 
-impl Standing {
+impl BrokerStatus {
     /// Whether the broker is alive and not shutting down, so that it may be in an ISR.
-    pub(super) fn stays(self) -> bool {
+    pub(super) fn is_active(self) -> bool {
         matches!(self, Self::Live | Self::Drained)
     }
 }
@@ -42,12 +42,12 @@ impl Standing {
 #[derive(Clone, Copy)]
 pub struct ElectionContext<'a> {
     /// Returns a broker's status.
-    pub standing: &'a dyn Fn(BrokerId) -> Standing,
+    pub broker_status: &'a dyn Fn(BrokerId) -> BrokerStatus,
     /// Returns a topic's `min.insync.replicas` and `unclean.leader.election.enable`.
     pub topic: &'a dyn Fn(&Topic) -> (usize, bool),
     /// Returns whether a topic acknowledges records before they are fsynced
     /// (`durability=replicated`).
-    pub from_memory: &'a dyn Fn(&Topic) -> bool,
+    pub acks_before_fsync: &'a dyn Fn(&Topic) -> bool,
 }
 
 /// The type of election that an operator requests. Source: KIP-460.
@@ -92,30 +92,35 @@ impl PartitionState {
     /// bumped, because a broker must never write in an epoch in which its previous incarnation
     /// wrote. It may be re-elected in the new epoch.
     #[must_use]
-    pub fn settled(
+    pub fn reconciled(
         &self,
-        standing: &dyn Fn(BrokerId) -> Standing,
+        standing: &dyn Fn(BrokerId) -> BrokerStatus,
         (min_in_sync, unclean): (usize, bool),
         over: Option<BrokerId>,
     ) -> Option<Self> {
         let mut next = self.clone();
         let is = |broker: BrokerId, wanted| standing(broker) == wanted;
-        let min = min_in_sync.min(self.replica_count_before_move());
-        if self.in_sync.iter().any(|broker| standing(*broker).stays()) {
-            let keeps = |standing: Standing| standing.stays() || standing == Standing::Silent;
+        let min = min_in_sync.min(self.original_replica_count());
+        if self
+            .in_sync
+            .iter()
+            .any(|broker| standing(*broker).is_active())
+        {
+            let keeps =
+                |standing: BrokerStatus| standing.is_active() || standing == BrokerStatus::Silent;
             next.in_sync.retain(|broker| keeps(standing(*broker)));
         } else if !self
             .in_sync
             .iter()
-            .any(|broker| is(*broker, Standing::Silent))
+            .any(|broker| is(*broker, BrokerStatus::Silent))
         {
             // A broker that is shutting down still has all records, so it rules out an unclean
             // election.
             let all_gone = !self
                 .in_sync
                 .iter()
-                .any(|broker| is(*broker, Standing::Leaving));
-            next.take_over(standing, unclean && all_gone);
+                .any(|broker| is(*broker, BrokerStatus::Leaving));
+            next.elect_outside_isr(standing, unclean && all_gone);
         }
         if next.in_sync.len() < min {
             let left = self.in_sync.iter().chain(&self.eligible).copied();
@@ -124,27 +129,35 @@ impl PartitionState {
             left.sort_unstable();
             left.dedup();
             // An unclean election clears the ELR.
-            let clean = next.in_sync.iter().all(|broker| self.is_complete(*broker));
+            let clean = next
+                .in_sync
+                .iter()
+                .all(|broker| self.is_in_isr_or_elr(*broker));
             next.eligible = if clean { left } else { Vec::new() };
         } else if next
             .in_sync
             .iter()
-            .any(|broker| !matches!(standing(*broker), Standing::Gone | Standing::Silent))
+            .any(|broker| !matches!(standing(*broker), BrokerStatus::Gone | BrokerStatus::Silent))
         {
             // Keep the ELR until an ISR member is known to be alive. Without a leader nothing is
             // committed that the ELR lacks, and a silent leader may be down.
             next.eligible.clear();
         }
-        next.finish_move(standing, min_in_sync.min(self.replicas.len()));
-        next.note_last_known(self);
-        next.leader = next.choose(standing, self.leader.filter(|leader| Some(*leader) != over));
+        next.maybe_complete_reassignment(standing, min_in_sync.min(self.replicas.len()));
+        next.update_last_known(self);
+        next.leader =
+            next.choose_leader(standing, self.leader.filter(|leader| Some(*leader) != over));
         let ended = self.leader != next.leader
             || (over.is_some() && self.leader == over)
             || self.replicas != next.replicas;
         if ended {
             next.leader_epoch.0 += 1;
         }
-        if !next.in_sync.iter().any(|broker| self.is_complete(*broker)) {
+        if !next
+            .in_sync
+            .iter()
+            .any(|broker| self.is_in_isr_or_elr(*broker))
+        {
             next.unclean = next.leader_epoch;
         }
         if *self == next {
@@ -159,13 +172,13 @@ impl PartitionState {
     /// `min.insync.replicas`; otherwise a single-replica partition could commit nothing until a
     /// second replica had fetched its whole log.
     #[must_use]
-    pub fn replica_count_before_move(&self) -> usize {
+    pub fn original_replica_count(&self) -> usize {
         let is_old = |broker: &&BrokerId| !self.adding.contains(broker);
         self.replicas.iter().filter(is_old).count()
     }
 
     /// Updates `last_known` to the replica that left the ISR last. `before` is the previous state.
-    pub(super) fn note_last_known(&mut self, before: &Self) {
+    pub(super) fn update_last_known(&mut self, before: &Self) {
         let is_out =
             |broker: &BrokerId| self.replicas.contains(broker) && !self.in_sync.contains(broker);
         let mut left = before.in_sync.iter().copied().filter(is_out);
@@ -176,46 +189,46 @@ impl PartitionState {
     }
 
     /// The replicas that have all committed records: the ISR, then the ELR.
-    pub fn complete(&self) -> impl Iterator<Item = BrokerId> {
+    pub fn isr_and_elr(&self) -> impl Iterator<Item = BrokerId> {
         self.in_sync.iter().chain(&self.eligible).copied()
     }
 
     /// Whether `broker` is in the ISR or ELR, and so has all committed records.
     #[must_use]
-    pub fn is_complete(&self, broker: BrokerId) -> bool {
-        self.complete().any(|one| one == broker)
+    pub fn is_in_isr_or_elr(&self, broker: BrokerId) -> bool {
+        self.isr_and_elr().any(|one| one == broker)
     }
 
     /// Replaces the ISR with a live ELR member when all ISR members are down or shutting down. If
     /// there is none and `unclean` is set, uses `last_known`, or else any live replica that is not
     /// being added by a reassignment. Followers truncate to the new leader's log, so an unclean
     /// election waits while an ELR member may still be alive.
-    fn take_over(&mut self, standing: &dyn Fn(BrokerId) -> Standing, unclean: bool) {
+    fn elect_outside_isr(&mut self, standing: &dyn Fn(BrokerId) -> BrokerStatus, unclean: bool) {
         let first = |may: &dyn Fn(&BrokerId) -> bool| {
-            let mut wanted = [Standing::Live, Standing::Drained].into_iter();
+            let mut wanted = [BrokerStatus::Live, BrokerStatus::Drained].into_iter();
             wanted.find_map(|wanted| {
                 let is = |broker: &&BrokerId| standing(**broker) == wanted && may(broker);
                 self.replicas.iter().find(is).copied()
             })
         };
-        let heir = first(&|broker| self.eligible.contains(broker));
+        let successor = first(&|broker| self.eligible.contains(broker));
         let mut eligible = self.eligible.iter();
-        let unclean = unclean && !eligible.any(|broker| standing(*broker) == Standing::Silent);
+        let unclean = unclean && !eligible.any(|broker| standing(*broker) == BrokerStatus::Silent);
         let is_old = |broker: &BrokerId| !self.adding.contains(broker);
-        let heir = heir.or_else(|| {
+        let successor = successor.or_else(|| {
             let last_known = first(&|broker| self.last_known == Some(*broker));
             last_known.or_else(|| first(&is_old)).filter(|_| unclean)
         });
-        if let Some(heir) = heir {
-            self.in_sync = vec![heir];
+        if let Some(successor) = successor {
+            self.in_sync = vec![successor];
         }
     }
 
     /// Chooses the leader from the ISR. The current leader stays while it is live or silent.
     /// Otherwise the order of preference is live, drained, leaving.
-    fn choose(
+    fn choose_leader(
         &self,
-        standing: &dyn Fn(BrokerId) -> Standing,
+        standing: &dyn Fn(BrokerId) -> BrokerStatus,
         leader: Option<BrokerId>,
     ) -> Option<BrokerId> {
         let in_sync = |wanted| {
@@ -228,19 +241,23 @@ impl PartitionState {
         };
         let leader = leader.filter(|leader| self.in_sync.contains(leader));
         let current = |wanted| leader.filter(|leader| standing(*leader) == wanted);
-        current(Standing::Live)
-            .or_else(|| current(Standing::Silent))
-            .or_else(|| in_sync(Standing::Live))
-            .or_else(|| current(Standing::Drained))
-            .or_else(|| in_sync(Standing::Drained))
-            .or_else(|| current(Standing::Leaving))
-            .or_else(|| in_sync(Standing::Leaving))
+        current(BrokerStatus::Live)
+            .or_else(|| current(BrokerStatus::Silent))
+            .or_else(|| in_sync(BrokerStatus::Live))
+            .or_else(|| current(BrokerStatus::Drained))
+            .or_else(|| in_sync(BrokerStatus::Drained))
+            .or_else(|| current(BrokerStatus::Leaving))
+            .or_else(|| in_sync(BrokerStatus::Leaving))
     }
 
     /// Completes a reassignment once every added replica is in the ISR, a target replica is alive,
     /// and enough target replicas are in the ISR: at least `min_in_sync` and the current ISR size,
     /// or all of them. Otherwise the last good copy of a record could be removed.
-    fn finish_move(&mut self, standing: &dyn Fn(BrokerId) -> Standing, min_in_sync: usize) {
+    fn maybe_complete_reassignment(
+        &mut self,
+        standing: &dyn Fn(BrokerId) -> BrokerStatus,
+        min_in_sync: usize,
+    ) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
         }
@@ -252,7 +269,7 @@ impl PartitionState {
         let led = self
             .in_sync
             .iter()
-            .any(|broker| stays(broker) && standing(*broker).stays());
+            .any(|broker| stays(broker) && standing(*broker).is_active());
         let staying = self.replicas.iter().filter(|broker| stays(broker)).count();
         let complete = self.in_sync.iter().filter(|broker| stays(broker)).count();
         let needed = min_in_sync.max(self.in_sync.len()).min(staying);
@@ -292,9 +309,9 @@ impl PartitionState {
 }
 
 impl MetadataState {
-    /// Returns the records that apply [`PartitionState::settled`] to every partition.
+    /// Returns the records that apply [`PartitionState::reconciled`] to every partition.
     #[must_use]
-    pub fn settle(
+    pub fn reconcile(
         &self,
         rulers: &ElectionContext<'_>,
         over: Option<BrokerId>,
@@ -304,7 +321,7 @@ impl MetadataState {
             let mut rules = None;
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let rules = *rules.get_or_insert_with(|| (rulers.topic)(topic));
-                let settled = state.settled(rulers.standing, rules, over);
+                let settled = state.reconciled(rulers.broker_status, rules, over);
                 records.extend(settled.map(|state| MetadataRecord::PartitionChanged {
                     id: topic.id,
                     partition,
@@ -346,7 +363,7 @@ impl MetadataState {
                 let (min, _) = (rulers.topic)(topic);
                 let mut leaderless = state.clone();
                 let settled = |state: &PartitionState| {
-                    let settled = state.settled(rulers.standing, (min, true), None);
+                    let settled = state.reconciled(rulers.broker_status, (min, true), None);
                     settled.filter(|state| state.leader.is_some())
                 };
                 let led = settled(&leaderless).or_else(|| {
@@ -361,7 +378,8 @@ impl MetadataState {
         if state.leader == Some(wanted) {
             return Err(ElectError::NotNeeded);
         }
-        let can = state.in_sync.contains(&wanted) && (rulers.standing)(wanted) == Standing::Live;
+        let can =
+            state.in_sync.contains(&wanted) && (rulers.broker_status)(wanted) == BrokerStatus::Live;
         if !can {
             return Err(ElectError::PreferredNotAvailable);
         }

@@ -24,13 +24,13 @@ use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
 
-pub use alter_isr::{AlterRefused, InSyncChange};
+pub use alter_isr::AlterIsrError;
 pub use apply::Inconsistent;
-pub use brokers::{Heard, Loss, Registration};
-pub(crate) use brokers::{NO_START, lacks_start};
+pub use brokers::{Loss, Registration, ResponsiveBrokers};
+pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
 pub use configs::{ConfigOp, ConfigOpKind};
 pub use create::{Assignment, Limits, NewTopic, OFFSETS_TOPIC, PlacementRules};
-pub use elect::{ElectError, Election, ElectionContext, Standing};
+pub use elect::{BrokerStatus, ElectError, Election, ElectionContext};
 pub use error::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     NameError, UnknownTopic,
@@ -38,7 +38,6 @@ pub use error::{
 pub use names::check_topic_name;
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
-pub use sealed::SealedReport;
 
 /// How many producer ids a broker gets at once; ids that it does not use are lost.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;

@@ -3,7 +3,7 @@
 use highwater_types::BrokerId;
 
 use super::MetadataState;
-use super::create::{PlacementRules, assigned_one};
+use super::create::{PlacementRules, check_replica_list};
 use super::error::{AssignmentError, CreatePartitionsError, UnknownTopic};
 use super::record::MetadataRecord;
 
@@ -63,7 +63,7 @@ impl MetadataState {
                 return Err(CreatePartitionsError::ReplicationFactor { asked, brokers });
             }
             None => (first..wanted)
-                .map(|number| self.placed(topic.id, number, replicas, rules))
+                .map(|number| self.place_replicas(topic.id, number, replicas, rules))
                 .collect(),
             Some(given) => checked(given, added, replicas, rules.brokers)?,
         };
@@ -91,6 +91,6 @@ fn checked(
     }
     given
         .iter()
-        .map(|one| assigned_one(one, replicas, brokers))
+        .map(|one| check_replica_list(one, replicas, brokers))
         .collect()
 }

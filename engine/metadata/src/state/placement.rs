@@ -9,7 +9,7 @@ impl MetadataState {
     /// Chooses the replicas of a new partition, using brokers that are down only if too few are
     /// alive. Leaders are assigned round-robin over the ring of brokers. Each topic starts at a
     /// different position, or one broker would lead every single-partition topic.
-    pub(super) fn placed(
+    pub(super) fn place_replicas(
         &self,
         topic: TopicId,
         partition: u32,
@@ -102,7 +102,8 @@ mod tests {
             let all: BTreeSet<&&str> = racks.iter().collect();
             for replicas in 1..=ids.len() {
                 for partition in 0..20 {
-                    let placed = state.placed(TopicId([1; 16]), partition, replicas, &rules(&ids));
+                    let placed =
+                        state.place_replicas(TopicId([1; 16]), partition, replicas, &rules(&ids));
                     let brokers: BTreeSet<BrokerId> = placed.iter().copied().collect();
                     assert_eq!(brokers.len(), replicas, "{placed:?}");
                     let used: BTreeSet<&str> =
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn without_racks_placement_is_round_robin() {
         let (state, ids) = cluster(&["", "", ""]);
-        let placed = |partition| state.placed(TopicId([0; 16]), partition, 2, &rules(&ids));
+        let placed = |partition| state.place_replicas(TopicId([0; 16]), partition, 2, &rules(&ids));
         let numbers = [placed(0), placed(1), placed(2), placed(3)].map(|one| [one[0].0, one[1].0]);
         assert_eq!(numbers, [[1, 2], [2, 3], [3, 1], [1, 2]]);
     }

@@ -46,7 +46,7 @@ impl MetadataState {
                 return Err(ReassignError::NothingToCancel);
             }
             None => before.clone(),
-            Some(asked) => create::assigned_one(asked, asked.len(), &self.broker_ids())?,
+            Some(asked) => create::check_replica_list(asked, asked.len(), &self.broker_ids())?,
         };
         let is_new = |broker: &&BrokerId| !before.contains(broker);
         next.adding = target.iter().filter(is_new).copied().collect();
@@ -62,8 +62,8 @@ impl MetadataState {
         next.in_sync.retain(stays);
         next.eligible.retain(stays);
         let rules = (rulers.topic)(topic);
-        let is_there = |broker: &BrokerId| (rulers.standing)(*broker).stays();
-        let enough = rules.0.max(2).min(next.replica_count_before_move()).max(1);
+        let is_there = |broker: &BrokerId| (rulers.broker_status)(*broker).is_active();
+        let enough = rules.0.max(2).min(next.original_replica_count()).max(1);
         let complete = |one: &PartitionState| one.in_sync.len() + one.eligible.len();
         let loses = complete(&next) < complete(state);
         if loses && (next.in_sync.len() < enough || !next.in_sync.iter().any(is_there)) {
@@ -77,7 +77,9 @@ impl MetadataState {
         if next == *state {
             return Ok(None);
         }
-        let mut next = next.settled(rulers.standing, rules, None).unwrap_or(next);
+        let mut next = next
+            .reconciled(rulers.broker_status, rules, None)
+            .unwrap_or(next);
         next.partition_epoch = state.partition_epoch + 1;
         next.leader = next.leader.filter(|leader| next.in_sync.contains(leader));
         // A removed replica deletes its log. Bump the leader epoch so that its old fetch position

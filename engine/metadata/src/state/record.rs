@@ -99,7 +99,7 @@ pub enum MetadataRecord {
 impl MetadataRecord {
     /// Whether the record may affect a broker's partitions, settings or groups.
     #[must_use]
-    pub fn acts(&self) -> bool {
+    pub fn needs_publishing(&self) -> bool {
         match self {
             Self::TopicCreated { .. }
             | Self::TopicDeleted { .. }

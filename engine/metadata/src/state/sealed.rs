@@ -3,26 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, TopicId};
+use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedReport, SealedSegment, TopicId};
 
 use super::MetadataState;
-use super::alter_isr::AlterRefused;
+use super::alter_isr::AlterIsrError;
 use super::record::MetadataRecord;
-
-/// A leader's report of its partition's sealed segments.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SealedReport {
-    /// The topic.
-    pub topic: TopicId,
-    /// The partition.
-    pub partition: u32,
-    /// The sender's leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The leader's log start offset.
-    pub start: Offset,
-    /// New sealed segments, in order.
-    pub segments: Vec<SealedSegment>,
-}
 
 /// The sorted sealed segments of each partition. Copy-on-write, because the state is cloned often.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +15,7 @@ pub(super) struct Sealed(Arc<BTreeMap<(TopicId, u32), Arc<[SealedSegment]>>>);
 
 impl Sealed {
     /// Adds new segments, which are in order, and removes those that end at `start` or before.
-    pub fn take(&mut self, of: (TopicId, u32), start: Offset, new: &[SealedSegment]) {
+    pub fn merge(&mut self, of: (TopicId, u32), start: Offset, new: &[SealedSegment]) {
         let known = self.of(of);
         let all = merged(known, start, new);
         if all == known {
@@ -49,7 +34,7 @@ impl Sealed {
     }
 
     /// Removes a topic.
-    pub fn forget(&mut self, id: TopicId) {
+    pub fn remove_topic(&mut self, id: TopicId) {
         let of_topic = (id, 0)..=(id, u32::MAX);
         if self.0.range(of_topic).next().is_some() {
             Arc::make_mut(&mut self.0).retain(|(topic, _), _| *topic != id);
@@ -57,7 +42,7 @@ impl Sealed {
     }
 
     /// Removes a partition: after an unclean election its segments may be different ones.
-    pub fn forget_partition(&mut self, of: (TopicId, u32)) {
+    pub fn remove_partition(&mut self, of: (TopicId, u32)) {
         if self.0.contains_key(&of) {
             Arc::make_mut(&mut self.0).remove(&of);
         }
@@ -87,28 +72,28 @@ impl MetadataState {
     /// Returns the record for the `report` from `sender`; `None` if it contains nothing new.
     ///
     /// # Errors
-    /// [`AlterRefused`]; nothing changes.
-    pub fn note_sealed(
+    /// [`AlterIsrError`]; nothing changes.
+    pub fn record_sealed(
         &self,
         sender: BrokerId,
         report: &SealedReport,
-    ) -> Result<Option<MetadataRecord>, AlterRefused> {
+    ) -> Result<Option<MetadataRecord>, AlterIsrError> {
         let topic = self
             .topic_by_id(report.topic)
-            .ok_or(AlterRefused::Unknown)?;
+            .ok_or(AlterIsrError::Unknown)?;
         let state = topic
             .partitions
             .get(report.partition as usize)
-            .ok_or(AlterRefused::Unknown)?;
+            .ok_or(AlterIsrError::Unknown)?;
         if state.leader != Some(sender) || state.leader_epoch != report.leader_epoch {
-            return Err(AlterRefused::Fenced);
+            return Err(AlterIsrError::Fenced);
         }
         let segments = &report.segments;
         let is_sound = segments.iter().all(|one| one.start < one.end)
             && segments.is_sorted_by(|before, next| before.end <= next.start);
         if !is_sound {
             // The segments are empty, unsorted or overlapping.
-            return Err(AlterRefused::Ineligible);
+            return Err(AlterIsrError::Ineligible);
         }
         let known = self.sealed(report.topic, report.partition);
         if merged(known, report.start, segments) == known {

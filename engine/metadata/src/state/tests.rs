@@ -37,7 +37,7 @@ fn with_topic(name: &str) -> MetadataState {
     state
 }
 
-fn refusal(new: NewTopic) -> String {
+fn rejection(new: NewTopic) -> String {
     let mut state = with_topic("a.b");
     let before = state.clone();
     let error = create(&mut state, &new).expect_err("rejected");
@@ -229,7 +229,7 @@ fn invalid_topics_are_rejected_with_a_reason() {
             "compaction is not implemented",
         ),
     ] {
-        let text = refusal(new);
+        let text = rejection(new);
         assert!(text.contains(part), "{text:?} lacks {part:?}");
     }
 }
@@ -488,7 +488,7 @@ fn after_the_loss_of_the_only_one_in_sync(loss: Loss, adding: &[BrokerId]) -> Pa
         },
     };
     state.apply(&lagged).expect("it fits");
-    for record in state.forgot(BrokerId(1), loss, &|_, _| true) {
+    for record in state.remove_lost_replicas(BrokerId(1), loss, &|_, _| true) {
         state.apply(&record).expect("it fits");
     }
     state.topic("t").expect("it is there").partitions[0].clone()
@@ -514,18 +514,21 @@ fn a_broker_that_lost_its_disk_cannot_rejoin_the_isr_with_its_old_incarnation() 
     let topic = Arc::clone(state.topic("t").expect("it is there"));
     let leader = topic.partitions[0].leader.expect("all brokers are live");
     let lost = BROKERS.iter().find(|id| **id != leader).expect("others");
-    let mut records: Vec<MetadataRecord> = state.forget_starts(*lost, "b:1").into_iter().collect();
-    records.extend(state.forgot(*lost, Loss::Disk, &|_, _| true));
+    let mut records: Vec<MetadataRecord> = state
+        .invalidate_incarnations(*lost, "b:1")
+        .into_iter()
+        .collect();
+    records.extend(state.remove_lost_replicas(*lost, Loss::Total, &|_, _| true));
     for record in &records {
         state.apply(record).expect("it fits");
     }
-    assert_eq!(state.forget_starts(*lost, "b:1"), None);
+    assert_eq!(state.invalidate_incarnations(*lost, "b:1"), None);
     let known = state.broker(*lost).expect("it registered");
     assert_eq!(&*known.address, "b:1", "where it is now");
     let now = &state.topic("t").expect("it is there").partitions[0];
     assert!(!now.in_sync.contains(lost));
     // The leader does not know of the lost disk yet: in its view all brokers have caught up.
-    let change = InSyncChange {
+    let change = highwater_types::IsrChange {
         topic: topic.id,
         partition: 0,
         leader_epoch: now.leader_epoch,
@@ -534,12 +537,12 @@ fn a_broker_that_lost_its_disk_cannot_rejoin_the_isr_with_its_old_incarnation() 
     };
     let heard = BROKERS.iter().copied().collect();
     let rulers = ElectionContext {
-        standing: &|id| state.standing(id, &heard),
+        broker_status: &|id| state.broker_status(id, &heard),
         topic: &|_| (2, false),
-        from_memory: &|_| false,
+        acks_before_fsync: &|_| false,
     };
-    let answer = state.alter_in_sync(leader, &change, &rulers);
-    assert_eq!(answer, Err(AlterRefused::Ineligible));
+    let answer = state.alter_isr(leader, &change, &rulers);
+    assert_eq!(answer, Err(AlterIsrError::Ineligible));
 }
 
 #[test]
@@ -561,9 +564,9 @@ fn cancelling_a_reassignment_bumps_the_leader_epoch() {
     create(&mut state, &new).expect("a good topic");
     let id = state.topic("t").expect("it is there").id;
     let rulers = ElectionContext {
-        standing: &|_| Standing::Live,
+        broker_status: &|_| BrokerStatus::Live,
         topic: &|_| (1, false),
-        from_memory: &|_| false,
+        acks_before_fsync: &|_| false,
     };
     let mut epochs = Vec::new();
     for target in [Some(&[3, 2][..]), None, Some(&[3, 2])] {
@@ -600,12 +603,12 @@ fn a_cancelled_reassignment_keeps_an_added_replica_with_one_of_the_last_copies()
     };
     state.apply(&moved).expect("it fits");
     let rulers = ElectionContext {
-        standing: &|broker| match broker {
-            BrokerId(1) => Standing::Live,
-            _ => Standing::Gone,
+        broker_status: &|broker| match broker {
+            BrokerId(1) => BrokerStatus::Live,
+            _ => BrokerStatus::Gone,
         },
         topic: &|_| (2, false),
-        from_memory: &|_| false,
+        acks_before_fsync: &|_| false,
     };
     let record = state.reassign(id, 0, None, &rulers).expect("allowed");
     state.apply(&record.expect("a change")).expect("it fits");
@@ -618,10 +621,10 @@ fn a_cancelled_reassignment_keeps_an_added_replica_with_one_of_the_last_copies()
 
 #[test]
 fn an_empty_disk_never_leads_while_others_have_anything() {
-    let after = after_the_loss_of_the_only_one_in_sync(Loss::Disk, &[]);
+    let after = after_the_loss_of_the_only_one_in_sync(Loss::Total, &[]);
     assert_eq!((after.leader, after.leader_epoch), (None, LeaderEpoch(1)));
     assert_eq!(after.in_sync, [BrokerId(2), BrokerId(3)]);
-    let after = after_the_loss_of_the_only_one_in_sync(Loss::Disk, &[BrokerId(2)]);
+    let after = after_the_loss_of_the_only_one_in_sync(Loss::Total, &[BrokerId(2)]);
     assert_eq!(after.in_sync, [BrokerId(3)], "2 may have nothing yet");
 }
 
@@ -651,8 +654,8 @@ fn the_last_known_replica_succeeds_a_leader_that_lost_its_disk() {
     };
     state.apply(&changed).expect("it fits");
     // Broker 2 also lost power, and with it its unsynced records.
-    for (broker, loss) in [(two, Loss::Memory), (three, Loss::Disk)] {
-        for record in state.forgot(broker, loss, &|_, _| true) {
+    for (broker, loss) in [(two, Loss::Partial), (three, Loss::Total)] {
+        for record in state.remove_lost_replicas(broker, loss, &|_, _| true) {
             state.apply(&record).expect("it fits");
         }
     }
@@ -671,7 +674,7 @@ fn the_last_known_replica_succeeds_a_leader_that_lost_its_disk() {
 fn a_sole_replica_with_an_empty_disk_stays_leader_and_is_marked_unclean() {
     let mut state = with_topic("t");
     let leader = state.topic("t").expect("it is there").partitions[0].replicas[0];
-    for record in state.forgot(leader, Loss::Disk, &|_, _| true) {
+    for record in state.remove_lost_replicas(leader, Loss::Total, &|_, _| true) {
         state.apply(&record).expect("it fits");
     }
     let after = &state.topic("t").expect("it is there").partitions[0];
@@ -684,7 +687,7 @@ fn a_sole_replica_with_an_empty_disk_stays_leader_and_is_marked_unclean() {
 
 #[test]
 fn the_last_isr_member_stays_leader_after_losing_unsynced_records() {
-    let after = after_the_loss_of_the_only_one_in_sync(Loss::Memory, &[]);
+    let after = after_the_loss_of_the_only_one_in_sync(Loss::Partial, &[]);
     assert_eq!(
         (after.leader, after.leader_epoch),
         (Some(BrokerId(1)), LeaderEpoch(0))

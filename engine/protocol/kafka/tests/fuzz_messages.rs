@@ -52,7 +52,7 @@ fn requests() -> Vec<Bytes> {
 }
 
 /// Corrupts `frame` in a few places.
-fn damage(frame: &mut Vec<u8>, draw: &mut Draw) {
+fn corrupt(frame: &mut Vec<u8>, draw: &mut Draw) {
     for _ in 0..=draw.below(5) {
         if frame.len() < 5 {
             return;
@@ -102,7 +102,7 @@ fn corrupt_requests_do_not_panic() {
     for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {
         let mut draw = Draw(round);
         let mut frame = requests[draw.below(requests.len())].to_vec();
-        damage(&mut frame, &mut draw);
+        corrupt(&mut frame, &mut draw);
         let frame = Bytes::from(frame);
         let outcome = std::panic::catch_unwind(|| decode_request(&frame).is_ok());
         assert!(

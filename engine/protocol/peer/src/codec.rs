@@ -4,13 +4,16 @@
 //! [`PEER_VERSION`](super::PEER_VERSION). If a message has a field that is missing here, the code
 //! does not compile.
 
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
+use highwater_types::{
+    BrokerId, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport, SegmentNo,
+    TopicId,
+};
 
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
-    AlterRefusal, BadReason, Call, Heartbeat, InSyncChange, News, Notice, PeerRefusal,
-    Registration, ReplicaFetch, ReplicaNews, ReplicaPosition, Reply, SealedReport, SealedSegment,
-    SegmentFetch, SegmentPlace,
+    AlterIsrErrorCode, BadReason, Call, Heartbeat, Notice, PartitionFetchResponse, PeerRejection,
+    Registration, ReplicaFetch, ReplicaPosition, Reply, SealedSegment, SegmentBoundary,
+    SegmentFetch,
 };
 
 /// Implements `Field` for a struct: its fields in order.
@@ -70,11 +73,11 @@ macro_rules! tagged {
 // The tags of calls, replies and notices are the kinds of their frames: 1 to 63, 64 to 127, 128
 // to 191.
 tagged!(Call {
-    1 Look,
+    1 Discover,
     2 Join { node, address, voter },
     3 Register(registration),
     4 Heartbeat(heartbeat),
-    5 Alter(changes),
+    5 AlterIsr(changes),
     6 ProducerIds,
     7 Forward { client, frame },
     8 Fetch(fetch),
@@ -82,23 +85,23 @@ tagged!(Call {
     10 Segment(fetch),
     11 Records { topic, partition, from },
     12 Lost(partitions),
-    13 Unread(partitions),
-    14 Ends(partitions),
+    13 Unreadable(partitions),
+    14 LogEndOffsets(partitions),
     15 Behind { ahead, partitions },
 });
 
 tagged!(Reply {
-    64 Refused(refusal),
-    65 Seen { node, cluster, leader },
+    64 Rejected(refusal),
+    65 Discovered { node, cluster, leader },
     66 Joined,
     67 Registered { index },
-    68 Heard { fenced, may_leave },
+    68 HeartbeatAck { fenced, may_leave },
     69 Altered(outcomes),
     70 ProducerIds { first, end },
-    71 Answer(frame),
-    72 News(news),
-    73 Piece(bytes),
-    74 Ends(ends),
+    71 Forwarded(frame),
+    72 Fetched(update),
+    73 Chunk(bytes),
+    74 LogEndOffsets(ends),
 });
 
 tagged!(Notice {
@@ -106,7 +109,7 @@ tagged!(Notice {
     129 Progress(positions),
 });
 
-tagged!(PeerRefusal {
+tagged!(PeerRejection {
     1 NotController(controller),
     2 StaleIncarnation,
     3 Unavailable(why),
@@ -114,16 +117,21 @@ tagged!(PeerRefusal {
 });
 
 // Tag 0 means that the change was accepted.
-tagged!(AlterRefusal {
+tagged!(AlterIsrErrorCode {
     1 Unknown,
     2 Fenced,
     3 Outdated,
     4 Ineligible,
 });
 
-tagged!(News {
+fields!(EpochEnd {
+    epoch: LeaderEpoch,
+    end_offset: Offset,
+});
+
+tagged!(FetchResult {
     1 Records { from, segment, high_watermark, log_start, bytes },
-    2 Diverged { epoch, end },
+    2 Diverged(leader),
     3 OutOfRange { start, end },
     4 NotLeader,
     5 Unavailable,
@@ -143,11 +151,11 @@ fields!(Registration {
 fields!(Heartbeat {
     node: BrokerId,
     incarnation: u64,
-    acted: u64,
+    published: u64,
     leaving: bool,
 });
 
-fields!(InSyncChange {
+fields!(IsrChange {
     topic: TopicId,
     partition: u32,
     leader_epoch: LeaderEpoch,
@@ -175,14 +183,14 @@ fields!(ReplicaFetch {
     forgotten: Vec<(TopicId, u32)>,
 });
 
-fields!(ReplicaNews {
+fields!(PartitionFetchResponse {
     topic: TopicId,
     partition: u32,
     leader_epoch: LeaderEpoch,
-    news: News,
+    result: FetchResult,
 });
 
-fields!(SegmentPlace {
+fields!(SegmentBoundary {
     no: SegmentNo,
     start: Offset,
     created_ms: i64,
@@ -213,7 +221,7 @@ fields!(SegmentFetch {
     at: u64,
 });
 
-impl Field for Result<(), AlterRefusal> {
+impl Field for Result<(), AlterIsrErrorCode> {
     const LEN_MIN: usize = 1;
 
     fn put(&self, out: &mut Output) {
@@ -226,7 +234,7 @@ impl Field for Result<(), AlterRefusal> {
     fn take(input: &mut Input) -> Result<Self, BadReason> {
         match u8::take(input)? {
             0 => Ok(Ok(())),
-            tag => AlterRefusal::take_fields(tag, input).map(Err),
+            tag => AlterIsrErrorCode::take_fields(tag, input).map(Err),
         }
     }
 }

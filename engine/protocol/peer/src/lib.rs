@@ -17,7 +17,7 @@ pub use frame::{
 };
 pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 pub use message::{
-    AlterRefusal, Call, Heartbeat, InSyncChange, News, Notice, PeerRefusal, Registration,
-    ReplicaFetch, ReplicaNews, ReplicaPosition, Reply, SealedReport, SealedSegment, SegmentFetch,
-    SegmentPlace,
+    AlterIsrErrorCode, Call, Heartbeat, Notice, PartitionFetchResponse, PeerRejection,
+    Registration, ReplicaFetch, ReplicaPosition, Reply, SealedSegment, SegmentBoundary,
+    SegmentFetch,
 };

@@ -1,14 +1,16 @@
 //! The messages of the peer protocol. Their encoding is specified in `docs/format/peer.md`.
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
-pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentPlace};
+use highwater_types::{
+    BrokerId, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport, SegmentNo, TopicId,
+};
+pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
 /// A request. Each gets one [`Reply`]; replies may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Requests the receiver's cluster id and quorum leader. Nodes without a cluster respond too.
-    Look,
+    Discover,
     /// Asks the quorum leader to add the sender as a learner, or to promote it to voter.
     Join {
         /// The sender's node id.
@@ -25,7 +27,7 @@ pub enum Call {
     /// Reports to the controller that the sender is alive. Kafka: BrokerHeartbeat.
     Heartbeat(Heartbeat),
     /// Requests ISR changes, each of which is decided separately. Kafka: AlterPartition.
-    Alter(Vec<InSyncChange>),
+    AlterIsr(Vec<IsrChange>),
     /// Requests a block of unused producer ids. Kafka: AllocateProducerIds.
     ProducerIds,
     /// A client request that only the receiver can handle, as the controller or as a partition
@@ -57,9 +59,9 @@ pub enum Call {
     /// replicas no longer count as having all committed records.
     Lost(Vec<(TopicId, u32)>),
     /// Reports that the sender cannot read these partitions: other replicas should lead them.
-    Unread(Vec<(TopicId, u32)>),
+    Unreadable(Vec<(TopicId, u32)>),
     /// Requests the receiver's log end offsets for these partitions.
-    Ends(Vec<(TopicId, u32)>),
+    LogEndOffsets(Vec<(TopicId, u32)>),
     /// Reports that the sender's logs of these partitions are shorter than those of another
     /// replica. The sender leaves the ISR and ELR if that replica is still in either.
     Behind {
@@ -73,8 +75,8 @@ pub enum Call {
 /// The response to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Response to [`Call::Look`].
-    Seen {
+    /// Response to [`Call::Discover`].
+    Discovered {
         /// The responder's node id.
         node: BrokerId,
         /// The cluster id; `None` if the responder's data directory is empty and it is waiting to
@@ -85,7 +87,7 @@ pub enum Reply {
     },
     /// Response to [`Call::Join`]: the quorum replicates to the sender from now on.
     Joined,
-    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unread`] and [`Call::Behind`]: the
+    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unreadable`] and [`Call::Behind`]: the
     /// change was committed. After a registration, the broker must apply this commit before it
     /// serves clients.
     Registered {
@@ -93,7 +95,7 @@ pub enum Reply {
         index: u64,
     },
     /// Response to [`Call::Heartbeat`].
-    Heard {
+    HeartbeatAck {
         /// The broker's lease is not renewed, because it is fenced or its disk is stalled on
         /// metadata writes.
         fenced: bool,
@@ -101,8 +103,8 @@ pub enum Reply {
         /// lead.
         may_leave: bool,
     },
-    /// Response to [`Call::Alter`] and [`Call::Sealed`]: one result per entry, in request order.
-    Altered(Vec<Result<(), AlterRefusal>>),
+    /// Response to [`Call::AlterIsr`] and [`Call::Sealed`]: one result per entry, in request order.
+    Altered(Vec<Result<(), AlterIsrErrorCode>>),
     /// Response to [`Call::ProducerIds`]: the range `[first, end)`.
     ProducerIds {
         /// The first id.
@@ -112,18 +114,18 @@ pub enum Reply {
     },
     /// Response to [`Call::Forward`]: the client response with its length prefix. Empty if the
     /// client expects none (acks=0) or its connection must be closed.
-    Answer(Bytes),
+    Forwarded(Bytes),
     /// Response to [`Call::Fetch`]. Partitions with nothing to return are omitted.
-    News(Vec<ReplicaNews>),
+    Fetched(Vec<PartitionFetchResponse>),
     /// Response to [`Call::Segment`]: at most 1 MiB of the segment file, empty at its end. Response
     /// to [`Call::Records`]: about 1 MiB of whole stored batches, at least one; empty at the log
     /// end.
-    Piece(Bytes),
-    /// Response to [`Call::Ends`], in request order. `None` if the log is absent, offline, or
+    Chunk(Bytes),
+    /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline, or
     /// missing records.
-    Ends(Vec<Option<Offset>>),
+    LogEndOffsets(Vec<Option<Offset>>),
     /// Response to any call: the request was rejected.
-    Refused(PeerRefusal),
+    Rejected(PeerRejection),
 }
 
 /// A one-way message, which may be lost.
@@ -137,7 +139,7 @@ pub enum Notice {
 
 /// Why a node rejected a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PeerRefusal {
+pub enum PeerRejection {
     /// The receiver is not the controller: retry at the given quorum leader, if known.
     NotController(Option<BrokerId>),
     /// The caller is not the registered incarnation of its broker: register again.
@@ -179,40 +181,9 @@ pub struct Heartbeat {
     /// The broker's incarnation id.
     pub incarnation: u64,
     /// The last metadata commit that has taken effect on the broker.
-    pub acted: u64,
+    pub published: u64,
     /// The broker requests a controlled shutdown: move its leaderships away.
     pub leaving: bool,
-}
-
-/// A leader's request to change a partition's ISR, or to resign. Source: KIP-497, KIP-903.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InSyncChange {
-    /// The topic.
-    pub topic: TopicId,
-    /// The partition.
-    pub partition: u32,
-    /// The sender's leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that the change is based on.
-    pub partition_epoch: u32,
-    /// The new ISR, each member with the incarnation in which it caught up. A leader that omits
-    /// itself resigns; an empty list also means that it may lack records that other replicas have.
-    pub in_sync: Vec<(BrokerId, u64)>,
-}
-
-/// A leader's report of a partition's sealed segments.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SealedReport {
-    /// The topic.
-    pub topic: TopicId,
-    /// The partition.
-    pub partition: u32,
-    /// The sender's leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The log start offset: earlier segments have been deleted.
-    pub start: Offset,
-    /// New sealed segments, in order.
-    pub segments: Vec<SealedSegment>,
 }
 
 /// A request for raw bytes of a segment. Only a segment with the same number and offset range
@@ -236,7 +207,7 @@ pub struct SegmentFetch {
 /// Why the controller rejected an ISR change; modelled on the error codes of Kafka's AlterPartition
 /// (kafka rule 45).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AlterRefusal {
+pub enum AlterIsrErrorCode {
     /// No such partition: it was deleted.
     Unknown,
     /// The sender does not lead the partition in this epoch.
@@ -266,7 +237,7 @@ pub struct ReplicaFetch {
 
 /// One partition's part of the response to a follower fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaNews {
+pub struct PartitionFetchResponse {
     /// The topic.
     pub topic: TopicId,
     /// The partition.
@@ -275,44 +246,5 @@ pub struct ReplicaNews {
     /// another epoch.
     pub leader_epoch: LeaderEpoch,
     /// The result of the fetch.
-    pub news: News,
-}
-
-/// The result of a follower fetch for one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
-    /// Records from the follower's log end offset on, changed watermarks, or a segment roll.
-    Records {
-        /// The log end offset that the follower reported.
-        from: Offset,
-        /// The segment that contains the bytes, or in which the leader's log continues at `from`.
-        segment: SegmentPlace,
-        /// The leader's high watermark.
-        high_watermark: Offset,
-        /// The leader's log start offset.
-        log_start: Offset,
-        /// Whole stored batches, byte for byte as in the leader's file; may be empty.
-        bytes: Bytes,
-    },
-    /// The logs diverge before the follower's log end offset. Returns only the leader's largest
-    /// epoch at or below the follower's last epoch, and its end offset (KIP-101, KIP-279; kafka
-    /// rule 34).
-    Diverged {
-        /// The epoch.
-        epoch: LeaderEpoch,
-        /// The epoch's end offset in the leader's log.
-        end: Offset,
-    },
-    /// The follower's log end offset is beyond the leader's log end or below its log start. Kafka:
-    /// OFFSET_OUT_OF_RANGE (kafka rule 39).
-    OutOfRange {
-        /// The leader's log start offset.
-        start: Offset,
-        /// The leader's log end offset.
-        end: Offset,
-    },
-    /// The receiver does not lead the partition in this epoch: wait for new metadata.
-    NotLeader,
-    /// The leader cannot read the log now: retry later.
-    Unavailable,
+    pub result: FetchResult,
 }

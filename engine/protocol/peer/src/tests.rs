@@ -8,7 +8,7 @@ mod messages;
 use std::fmt::Write;
 
 use bytes::{Bytes, BytesMut};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
+use highwater_types::{BrokerId, FetchResult, LeaderEpoch, Offset, SegmentNo, TopicId};
 
 use self::messages::{any_frame, samples};
 use super::*;
@@ -81,7 +81,7 @@ fn random_messages_round_trip() {
 }
 
 /// Corrupts `frame` in a few places.
-fn damage(frame: &mut Vec<u8>, draw: &mut Draw) {
+fn corrupt(frame: &mut Vec<u8>, draw: &mut Draw) {
     for _ in 0..=draw.below(4) {
         let at = draw.below(frame.len().max(1) as u64) as usize;
         if at >= frame.len() {
@@ -111,7 +111,7 @@ fn decoding_corrupt_frames_does_not_panic_and_allocates_little() {
     for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {
         let mut draw = Draw::new(round);
         let mut bytes = encoded(&any_frame(&mut draw)).to_vec();
-        damage(&mut bytes, &mut draw);
+        corrupt(&mut bytes, &mut draw);
         let len = bytes.len();
         let bytes = Bytes::from(bytes);
         let outcome = std::panic::catch_unwind(|| peak_bytes(|| Frame::decode(bytes)));
@@ -127,11 +127,11 @@ fn decoding_corrupt_frames_does_not_panic_and_allocates_little() {
 
 #[test]
 fn a_declared_length_alone_allocates_nothing() {
-    let news = Frame::Reply {
+    let update = Frame::Reply {
         id: 1,
-        reply: Reply::News(Vec::new()),
+        reply: Reply::Fetched(Vec::new()),
     };
-    let mut bytes = encoded(&news).to_vec();
+    let mut bytes = encoded(&update).to_vec();
     let count_at = bytes.len() - 4;
     bytes[count_at..].fill(0xff);
     let (got, peak) = peak_bytes(|| Frame::decode(bytes.into()));
@@ -141,15 +141,15 @@ fn a_declared_length_alone_allocates_nothing() {
 
 #[test]
 fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
-    let one = ReplicaNews {
+    let one = PartitionFetchResponse {
         topic: TopicId([1; 16]),
         partition: 0,
         leader_epoch: LeaderEpoch(0),
-        news: News::NotLeader,
+        result: FetchResult::NotLeader,
     };
     let frame = Frame::Reply {
         id: 1,
-        reply: Reply::News(vec![one; 10_000]),
+        reply: Reply::Fetched(vec![one; 10_000]),
     };
     let bytes = encoded(&frame);
     let len = bytes.len();
@@ -161,13 +161,13 @@ fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
 #[test]
 fn records_are_not_copied_by_encode_or_decode() {
     let records = Bytes::from(vec![7; 100_000]);
-    let news = ReplicaNews {
+    let update = PartitionFetchResponse {
         topic: TopicId([1; 16]),
         partition: 0,
         leader_epoch: LeaderEpoch(0),
-        news: News::Records {
+        result: FetchResult::Records {
             from: Offset(0),
-            segment: SegmentPlace {
+            segment: SegmentBoundary {
                 no: SegmentNo(0),
                 start: Offset(0),
                 created_ms: 0,
@@ -179,7 +179,7 @@ fn records_are_not_copied_by_encode_or_decode() {
     };
     let frame = Frame::Reply {
         id: 1,
-        reply: Reply::News(vec![news.clone(), news]),
+        reply: Reply::Fetched(vec![update.clone(), update]),
     };
     let parts = frame.encode().expect("it fits");
     let sent = parts
@@ -190,14 +190,14 @@ fn records_are_not_copied_by_encode_or_decode() {
     let bytes = encoded(&frame);
     let place = bytes.as_ptr_range();
     let Ok(Frame::Reply {
-        reply: Reply::News(news),
+        reply: Reply::Fetched(update),
         ..
     }) = Frame::decode(bytes.clone())
     else {
         panic!("expected a fetch response");
     };
-    for one in news {
-        let News::Records { bytes, .. } = one.news else {
+    for one in update {
+        let FetchResult::Records { bytes, .. } = one.result else {
             panic!("expected records");
         };
         assert!(bytes == records && place.contains(&bytes.as_ptr()));

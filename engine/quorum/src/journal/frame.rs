@@ -19,7 +19,7 @@ use bytes::{Buf, BufMut, Bytes};
 use highwater_types::BrokerId;
 
 use crate::codec;
-use crate::entry::{Base, Entry, HardState, Place};
+use crate::entry::{Entry, HardState, LogId, Snapshot};
 
 /// The format version that this build writes, and the newest that it reads.
 pub(crate) const VERSION: u16 = 1;
@@ -35,16 +35,16 @@ const FRAME_MAGIC: [u8; 4] = *b"HWqf";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
     /// The header is too short, corrupt, or not that of a journal.
-    Damaged,
+    Corrupt,
     /// Written by a newer version of this program.
     Newer { version: u16 },
 }
 
 /// The content of a journal's first frame: the node's full Raft state when the journal was created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Whole {
+pub(crate) struct FullState {
     pub hard: HardState,
-    pub base: Base,
+    pub base: Snapshot,
     /// The entries after the snapshot.
     pub entries: Vec<Entry>,
 }
@@ -52,14 +52,14 @@ pub(crate) struct Whole {
 /// The content of a later frame: a new hard state, and entries that replace the log from index
 /// `first` onwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct Delta {
     pub hard: HardState,
     pub first: u64,
     pub entries: Vec<Entry>,
 }
 
 /// Encodes the header and the first frame of journal `number`.
-pub(crate) fn begin(number: u64, whole: &Whole) -> Vec<u8> {
+pub(crate) fn encode_start(number: u64, whole: &FullState) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + whole.base.state.len());
     out.put_slice(&HEADER_MAGIC);
     out.put_u16(VERSION);
@@ -76,7 +76,7 @@ pub(crate) fn begin(number: u64, whole: &Whole) -> Vec<u8> {
 }
 
 /// Encodes a later frame, for a file whose first `synced` bytes are durable.
-pub(crate) fn step(synced: u64, step: &Step) -> Vec<u8> {
+pub(crate) fn encode_delta(synced: u64, step: &Delta) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     put_frame(synced, &mut out, |out| {
         put_hard_state(&step.hard, out);
@@ -110,17 +110,17 @@ pub(crate) fn frame_crc(frame: &[u8]) -> u32 {
 /// # Errors
 /// [`BadHeader`]: the file must not be used.
 pub(crate) fn read_header(file: &[u8]) -> Result<u64, BadHeader> {
-    let head: &[u8; HEADER_LEN] = file.first_chunk().ok_or(BadHeader::Damaged)?;
+    let head: &[u8; HEADER_LEN] = file.first_chunk().ok_or(BadHeader::Corrupt)?;
     let (body, crc) = head.split_at(HEADER_LEN - 4);
     if body[..8] != HEADER_MAGIC || crc != crc32c::crc32c(body).to_be_bytes() {
-        return Err(BadHeader::Damaged);
+        return Err(BadHeader::Corrupt);
     }
     let version = u16::from_be_bytes([body[8], body[9]]);
     if version > VERSION {
         return Err(BadHeader::Newer { version });
     }
     if version == 0 || body[10..12] != [0, 0] {
-        return Err(BadHeader::Damaged);
+        return Err(BadHeader::Corrupt);
     }
     let number = body[12..20].try_into().expect("eight bytes");
     Ok(u64::from_be_bytes(number))
@@ -152,16 +152,16 @@ pub(crate) fn proves_synced(input: &[u8], position: u64) -> bool {
 }
 
 /// Decodes the payload of a journal's first frame; returns `None` if the contents are invalid.
-pub(crate) fn whole(mut payload: Bytes) -> Option<Whole> {
+pub(crate) fn read_full_state(mut payload: Bytes) -> Option<FullState> {
     let hard = hard_state(&mut payload)?;
     let base = codec::base(&mut payload)?;
-    let entries = codec::entries(&mut payload, base.place, hard.term)?;
-    let last = base.place.index + entries.len() as u64;
-    let is_sound = (base.place.index..=last).contains(&hard.commit)
-        && base.place.term <= hard.term
-        && (base.place.index > 0 || entries.is_empty())
+    let entries = codec::entries(&mut payload, base.log_id, hard.term)?;
+    let last = base.log_id.index + entries.len() as u64;
+    let is_sound = (base.log_id.index..=last).contains(&hard.commit)
+        && base.log_id.term <= hard.term
+        && (base.log_id.index > 0 || entries.is_empty())
         && payload.is_empty();
-    is_sound.then_some(Whole {
+    is_sound.then_some(FullState {
         hard,
         base,
         entries,
@@ -169,17 +169,17 @@ pub(crate) fn whole(mut payload: Bytes) -> Option<Whole> {
 }
 
 /// Decodes the payload of a later frame; returns `None` if the contents are invalid.
-pub(crate) fn read_step(mut payload: Bytes) -> Option<Step> {
+pub(crate) fn read_delta(mut payload: Bytes) -> Option<Delta> {
     let hard = hard_state(&mut payload)?;
     let first = codec::number(&mut payload).filter(|first| *first > 0)?;
-    let before = Place {
+    let before = LogId {
         index: first - 1,
         term: 0,
     };
     let entries = codec::entries(&mut payload, before, hard.term)?;
     let last = before.index + entries.len() as u64;
     let is_sound = hard.commit <= last && payload.is_empty();
-    is_sound.then_some(Step {
+    is_sound.then_some(Delta {
         hard,
         first,
         entries,

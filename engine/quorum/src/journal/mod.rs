@@ -15,18 +15,18 @@ mod recover;
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 
-pub use recover::Cut;
-pub(crate) use recover::{Found, recover};
+pub use recover::Truncation;
+pub(crate) use recover::{RecoveredJournal, recover};
 
-use self::frame::{Step, Whole};
+use self::frame::{Delta, FullState};
 
 /// The subdirectory of the data directory that holds the journal.
-pub const FOLDER: &str = "quorum";
+pub const DIR_NAME: &str = "quorum";
 
 const SUFFIX: &str = ".journal";
 
 pub(crate) fn journal_path(number: u64) -> String {
-    format!("{FOLDER}/{number:020}{SUFFIX}")
+    format!("{DIR_NAME}/{number:020}{SUFFIX}")
 }
 
 /// Parses the journal number from a file name; returns `None` for other files.
@@ -46,7 +46,7 @@ pub(crate) struct Journal<D: Disk> {
     /// The content recovered at startup, kept until this process has created a journal.
     found: Option<Bytes>,
     /// Whether the journal directory's own directory entry is durable.
-    is_rooted: bool,
+    is_dir_durable: bool,
     /// The number of bytes that a journal may grow by before it is replaced.
     growth_max: u64,
 }
@@ -61,23 +61,23 @@ struct Open<F> {
 
 impl<D: Disk> Journal<D> {
     /// Creates the writer; `found` is the journal recovered at startup, if any.
-    pub fn new(disk: D, found: Option<Found>, growth_max: u64) -> Self {
+    pub fn new(disk: D, found: Option<RecoveredJournal>, growth_max: u64) -> Self {
         Self {
             disk,
             number: found.as_ref().map_or(0, |found| found.number),
             open: None,
             found: found.map(|found| found.content),
-            is_rooted: false,
+            is_dir_durable: false,
             growth_max,
         }
     }
 
     /// Whether [`Journal::append`] can be called.
-    pub fn takes_steps(&self) -> bool {
+    pub fn can_append(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Whether the journal has reached its size limit, so that [`Journal::renew`] is due.
+    /// Whether the journal has reached its size limit, so that [`Journal::rotate`] is due.
     pub fn is_full(&self) -> bool {
         let open = self.open.as_ref();
         open.is_some_and(|open| open.synced >= open.full_at)
@@ -87,13 +87,13 @@ impl<D: Disk> Journal<D> {
     ///
     /// # Errors
     /// [`DiskError`]. If the append failed for lack of space, nothing changed and further appends
-    /// are allowed. After any other error the next write must be [`Journal::renew`].
-    pub async fn append(&mut self, step: &Step) -> Result<(), DiskError> {
+    /// are allowed. After any other error the next write must be [`Journal::rotate`].
+    pub async fn append(&mut self, step: &Delta) -> Result<(), DiskError> {
         let mut open = self
             .open
             .take()
             .expect("the caller checked that appends are allowed");
-        let frame = frame::step(open.synced, step);
+        let frame = frame::encode_delta(open.synced, step);
         let at = match open.file.append(&[&frame]) {
             Ok(at) => at,
             Err(error) => {
@@ -110,18 +110,18 @@ impl<D: Disk> Journal<D> {
     /// Durably writes the full state as the next journal.
     ///
     /// # Errors
-    /// [`DiskError`]. [`Journal::takes_steps`] returns whether the old journal is still usable.
-    pub async fn renew(&mut self, whole: &Whole) -> Result<(), DiskError> {
+    /// [`DiskError`]. [`Journal::can_append`] returns whether the old journal is still usable.
+    pub async fn rotate(&mut self, whole: &FullState) -> Result<(), DiskError> {
         let number = self.number + 1;
         let path = journal_path(number);
-        let content = Bytes::from(frame::begin(number, whole));
+        let content = Bytes::from(frame::encode_start(number, whole));
         let synced = content.len() as u64;
         match self.publish(&path, content).await {
             Ok(file) => {
                 self.number = number;
                 self.open = Some(self.opened(file, synced));
                 self.found = None;
-                self.sweep();
+                self.remove_obsolete();
                 Ok(())
             }
             Err(error) => {
@@ -141,16 +141,16 @@ impl<D: Disk> Journal<D> {
 
     async fn publish(&mut self, path: &str, content: Bytes) -> Result<D::File, DiskError> {
         self.disk.publish(path, content).await?;
-        if !self.is_rooted {
+        if !self.is_dir_durable {
             self.disk.sync_dir("").await?;
-            self.is_rooted = true;
+            self.is_dir_durable = true;
         }
         self.disk.open(path)
     }
 
     /// Falls back to the old journal, if that is safe, after creating journal `next` failed.
     async fn keep_old(&mut self, next: u64, error: &DiskError) {
-        let names = self.disk.list(FOLDER);
+        let names = self.disk.list(DIR_NAME);
         let is_free = names.is_ok_and(|names| {
             let mut numbers = names.iter().map(|entry| number_of(&entry.name));
             numbers.all(|number| number != Some(next))
@@ -166,9 +166,9 @@ impl<D: Disk> Journal<D> {
         if error.kind == DiskErrorKind::Full
             && let Some(found) = self.found.take()
         {
-            self.open = self.write_again(&found).await.ok();
+            self.open = self.rewrite_in_place(&found).await.ok();
             if self.open.is_some() {
-                self.sweep();
+                self.remove_obsolete();
             }
         }
     }
@@ -176,7 +176,7 @@ impl<D: Disk> Journal<D> {
     /// Makes the recovered journal durable in place, when there is no space for a new one. An fsync
     /// may have failed in the previous process, and the next fsync only flushes pages that were
     /// written again.
-    async fn write_again(&self, found: &Bytes) -> Result<Open<D::File>, DiskError> {
+    async fn rewrite_in_place(&self, found: &Bytes) -> Result<Open<D::File>, DiskError> {
         let file = self.disk.open(&journal_path(self.number))?;
         let len = found.len() as u64;
         if file.len() > len {
@@ -184,16 +184,16 @@ impl<D: Disk> Journal<D> {
         }
         file.rewrite(0, found)?;
         file.sync().await?;
-        self.disk.sync_dir(FOLDER).await?;
+        self.disk.sync_dir(DIR_NAME).await?;
         self.disk.sync_dir("").await?;
         Ok(self.opened(file, len))
     }
 
     /// Removes older journals and temporary files. Failures are ignored; a later call retries.
-    fn sweep(&self) {
+    fn remove_obsolete(&self) {
         let newest = journal_path(self.number);
-        for entry in self.disk.list(FOLDER).unwrap_or_default() {
-            let path = format!("{FOLDER}/{}", entry.name);
+        for entry in self.disk.list(DIR_NAME).unwrap_or_default() {
+            let path = format!("{DIR_NAME}/{}", entry.name);
             let is_old = number_of(&entry.name).is_some() || entry.name.ends_with(".tmp");
             if is_old && path != newest {
                 let _ = self.disk.remove(&path);

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskErrorKind};
 
-use super::frame::{self, BadHeader, HEADER_LEN, Step, Whole};
-use super::{FOLDER, journal_path, number_of};
+use super::frame::{self, BadHeader, Delta, FullState, HEADER_LEN};
+use super::{DIR_NAME, journal_path, number_of};
 use crate::entry::Entry;
-use crate::error::{Damage, OpenError};
+use crate::error::{Corruption, OpenError};
 
 /// A torn tail that recovery truncated. Its entries were never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct Truncation {
     /// The file's path.
     pub path: String,
     /// The byte position at which the file was truncated.
@@ -20,13 +20,13 @@ pub struct Cut {
 }
 
 /// The newest journal, as read at startup.
-pub(crate) struct Found {
+pub(crate) struct RecoveredJournal {
     pub number: u64,
     /// The state after replaying all valid frames.
-    pub log: Whole,
+    pub log: FullState,
     /// The bytes of the header and all valid frames.
     pub content: Bytes,
-    pub cut: Option<Cut>,
+    pub truncation: Option<Truncation>,
 }
 
 /// Reads the newest journal, or returns `None` if there is none. Journals are self-contained, so
@@ -34,8 +34,8 @@ pub(crate) struct Found {
 ///
 /// # Errors
 /// [`OpenError`], which names the file.
-pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
-    let names = match disk.list(FOLDER) {
+pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Option<RecoveredJournal>, OpenError> {
+    let names = match disk.list(DIR_NAME) {
         Ok(entries) => entries.into_iter().map(|entry| entry.name),
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.into()),
@@ -48,15 +48,15 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
     read(number, &path, content).map(Some)
 }
 
-fn read(number: u64, path: &str, content: Bytes) -> Result<Found, OpenError> {
-    let damaged = |at: usize, why| OpenError::Damaged {
+fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, OpenError> {
+    let damaged = |at: usize, why| OpenError::Corrupt {
         path: path.to_owned(),
         at: at as u64,
         why,
     };
     match frame::read_header(&content) {
         Ok(found) if found == number => {}
-        Ok(_) | Err(BadHeader::Damaged) => return Err(damaged(0, Damage::Header)),
+        Ok(_) | Err(BadHeader::Corrupt) => return Err(damaged(0, Corruption::Header)),
         Err(BadHeader::Newer { version }) => {
             return Err(OpenError::Newer {
                 path: path.to_owned(),
@@ -67,34 +67,34 @@ fn read(number: u64, path: &str, content: Bytes) -> Result<Found, OpenError> {
     }
     // The first frame was durable before the file was renamed into place, so a torn one is
     // corruption.
-    let (len, _) =
-        frame::measure(&content[HEADER_LEN..]).ok_or_else(|| damaged(HEADER_LEN, Damage::Frame))?;
-    let mut log = frame::whole(payload(&content, HEADER_LEN, len))
-        .ok_or_else(|| damaged(HEADER_LEN, Damage::Content))?;
+    let (len, _) = frame::measure(&content[HEADER_LEN..])
+        .ok_or_else(|| damaged(HEADER_LEN, Corruption::Frame))?;
+    let mut log = frame::read_full_state(payload(&content, HEADER_LEN, len))
+        .ok_or_else(|| damaged(HEADER_LEN, Corruption::Content))?;
     let mut at = HEADER_LEN + len;
     while at < content.len() {
         let rest = &content[at..];
         let Some((len, _)) = frame::measure(rest) else {
             if frame::proves_synced(rest, at as u64) {
-                return Err(damaged(at, Damage::Frame));
+                return Err(damaged(at, Corruption::Frame));
             }
             break;
         };
-        let step = frame::read_step(payload(&content, at, len))
-            .ok_or_else(|| damaged(at, Damage::Content))?;
-        take_step(&mut log, step).map_err(|why| damaged(at, why))?;
+        let step = frame::read_delta(payload(&content, at, len))
+            .ok_or_else(|| damaged(at, Corruption::Content))?;
+        apply_delta(&mut log, step).map_err(|why| damaged(at, why))?;
         at += len;
     }
-    let cut = (at < content.len()).then(|| Cut {
+    let cut = (at < content.len()).then(|| Truncation {
         path: path.to_owned(),
         at: at as u64,
         bytes: (content.len() - at) as u64,
     });
-    Ok(Found {
+    Ok(RecoveredJournal {
         number,
         log,
         content: content.slice(..at),
-        cut,
+        truncation: cut,
     })
 }
 
@@ -103,11 +103,11 @@ fn payload(content: &Bytes, at: usize, len: usize) -> Bytes {
 }
 
 /// Applies a later frame, whose entries replace the log from their first index onwards.
-fn take_step(log: &mut Whole, step: Step) -> Result<(), Damage> {
-    let base = log.base.place;
+fn apply_delta(log: &mut FullState, step: Delta) -> Result<(), Corruption> {
+    let base = log.base.log_id;
     let next = base.index + log.entries.len() as u64 + 1;
     if step.first <= base.index || step.first > next {
-        return Err(Damage::Order {
+        return Err(Corruption::Order {
             expected: next,
             found: step.first,
         });
@@ -119,7 +119,7 @@ fn take_step(log: &mut Whole, step: Step) -> Result<(), Damage> {
         && step.hard.term >= log.hard.term
         && step.hard.commit >= log.hard.commit;
     if !is_sound {
-        return Err(Damage::Content);
+        return Err(Corruption::Content);
     }
     log.entries.extend(step.entries);
     log.hard = step.hard;

@@ -8,9 +8,9 @@ use highwater_types::BrokerId;
 
 use crate::codec;
 use crate::consensus::Command;
-use crate::entry::{Base, Body, Entry, HardState, Place};
+use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
 use crate::members::{Change, Members};
-use crate::message::{Asks, Content, Letter, Message};
+use crate::message::{Content, Envelope, Message, VoteKind};
 
 pub(super) fn raft_id(id: BrokerId) -> u64 {
     u64::from(id.0)
@@ -99,22 +99,22 @@ pub(super) fn entry_of(raft: &eraftpb::Entry) -> Entry {
     Entry { index, term, body }
 }
 
-pub(super) fn raft_snapshot(base: Base) -> eraftpb::Snapshot {
+pub(super) fn raft_snapshot(base: Snapshot) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot {
         data: base.state,
         ..Default::default()
     };
     let about = snapshot.mut_metadata();
-    (about.index, about.term) = (base.place.index, base.place.term);
+    (about.index, about.term) = (base.log_id.index, base.log_id.term);
     about.set_conf_state(conf_state(&base.members));
     snapshot
 }
 
-pub(super) fn base_of(snapshot: &eraftpb::Snapshot) -> Base {
+pub(super) fn snapshot_of(snapshot: &eraftpb::Snapshot) -> Snapshot {
     let about = snapshot.get_metadata();
     let members = about.get_conf_state();
-    Base {
-        place: Place {
+    Snapshot {
+        log_id: LogId {
             index: about.index,
             term: about.term,
         },
@@ -144,11 +144,11 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
             raft.set_entries(entries.into());
             MessageType::MsgAppend
         }
-        Content::Appended { index, commit } => {
+        Content::AppendAccepted { index, commit } => {
             (raft.index, raft.commit) = (index, commit);
             MessageType::MsgAppendResponse
         }
-        Content::Refused {
+        Content::AppendRejected {
             index,
             commit,
             hint,
@@ -158,20 +158,23 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
             MessageType::MsgAppendResponse
         }
         Content::Vote {
-            last, commit, asks, ..
+            last,
+            commit,
+            kind: asks,
+            ..
         } => {
             (raft.index, raft.log_term) = (last.index, last.term);
             (raft.commit, raft.commit_term) = (commit.index, commit.term);
-            if asks == Asks::DoAtOnce {
+            if asks == VoteKind::Transfer {
                 raft.context = Bytes::from_static(CAMPAIGN_TRANSFER);
             }
             match asks {
-                Asks::WouldYou => MessageType::MsgRequestPreVote,
-                Asks::Do | Asks::DoAtOnce => MessageType::MsgRequestVote,
+                VoteKind::PreVote => MessageType::MsgRequestPreVote,
+                VoteKind::Vote | VoteKind::Transfer => MessageType::MsgRequestVote,
             }
         }
-        Content::Voted {
-            is_rehearsal,
+        Content::VoteResponse {
+            is_pre_vote: is_rehearsal,
             granted,
             commit,
         } => {
@@ -192,18 +195,18 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
             raft.commit = commit;
             MessageType::MsgHeartbeat
         }
-        Content::Alive { .. } => MessageType::MsgHeartbeatResponse,
-        Content::TakeOver => MessageType::MsgTimeoutNow,
+        Content::HeartbeatResponse { .. } => MessageType::MsgHeartbeatResponse,
+        Content::TimeoutNow => MessageType::MsgTimeoutNow,
     };
     raft
 }
 
-pub(super) fn letter_of(raft: eraftpb::Message) -> Letter {
-    let commit = Place {
+pub(super) fn envelope_of(raft: eraftpb::Message) -> Envelope {
+    let commit = LogId {
         index: raft.commit,
         term: raft.commit_term,
     };
-    let last = Place {
+    let last = LogId {
         index: raft.index,
         term: raft.log_term,
     };
@@ -213,54 +216,54 @@ pub(super) fn letter_of(raft: eraftpb::Message) -> Letter {
             commit: raft.commit,
             entries: raft.entries.iter().map(entry_of).collect(),
         },
-        MessageType::MsgAppendResponse if raft.reject => Content::Refused {
+        MessageType::MsgAppendResponse if raft.reject => Content::AppendRejected {
             index: raft.index,
             commit: raft.commit,
-            hint: Place {
+            hint: LogId {
                 index: raft.reject_hint,
                 term: raft.log_term,
             },
         },
-        MessageType::MsgAppendResponse => Content::Appended {
+        MessageType::MsgAppendResponse => Content::AppendAccepted {
             index: raft.index,
             commit: raft.commit,
         },
         MessageType::MsgRequestPreVote => Content::Vote {
             last,
             commit,
-            asks: Asks::WouldYou,
+            kind: VoteKind::PreVote,
             // `Task::send` fills this in from the state machine.
             incarnation: 0,
         },
         MessageType::MsgRequestVote => Content::Vote {
             last,
             commit,
-            asks: match raft.context.is_empty() {
-                true => Asks::Do,
-                false => Asks::DoAtOnce,
+            kind: match raft.context.is_empty() {
+                true => VoteKind::Vote,
+                false => VoteKind::Transfer,
             },
             incarnation: 0,
         },
         kind @ (MessageType::MsgRequestPreVoteResponse | MessageType::MsgRequestVoteResponse) => {
-            Content::Voted {
-                is_rehearsal: kind == MessageType::MsgRequestPreVoteResponse,
+            Content::VoteResponse {
+                is_pre_vote: kind == MessageType::MsgRequestPreVoteResponse,
                 granted: !raft.reject,
                 commit,
             }
         }
-        MessageType::MsgSnapshot => Content::Snapshot(base_of(raft.get_snapshot())),
+        MessageType::MsgSnapshot => Content::Snapshot(snapshot_of(raft.get_snapshot())),
         MessageType::MsgHeartbeat => Content::Heartbeat {
             commit: raft.commit,
             // `Task::send` fills in the time.
             sent_us: 0,
         },
-        MessageType::MsgHeartbeatResponse => Content::Alive {
+        MessageType::MsgHeartbeatResponse => Content::HeartbeatResponse {
             sent_us: raft.context[..].try_into().map_or(0, u64::from_be_bytes),
         },
-        MessageType::MsgTimeoutNow => Content::TakeOver,
+        MessageType::MsgTimeoutNow => Content::TimeoutNow,
         other => unreachable!("{other:?} is never sent: only a leader is given such requests"),
     };
-    Letter {
+    Envelope {
         to: broker(raft.to).expect("every receiver is a broker"),
         message: Message {
             term: raft.term,

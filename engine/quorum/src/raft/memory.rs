@@ -7,7 +7,7 @@ use ::raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use bytes::Bytes;
 
 use super::convert::{conf_state, raft_snapshot};
-use crate::entry::{Base, Place};
+use crate::entry::{LogId, Snapshot};
 use crate::members::Members;
 
 /// The entries after `base`, including some that may not be durable yet.
@@ -15,10 +15,10 @@ pub(super) struct Memory {
     pub hard: eraftpb::HardState,
     /// The membership as of `applied`.
     pub members: Members,
-    pub base: Place,
+    pub base: LogId,
     pub entries: VecDeque<eraftpb::Entry>,
     /// The last entry that was handed out to be applied.
-    pub applied: Place,
+    pub applied: LogId,
 }
 
 impl Memory {
@@ -27,10 +27,10 @@ impl Memory {
     }
 
     /// Resets the log to start after a snapshot from the leader.
-    pub fn begin_after(&mut self, base: &Base) {
+    pub fn install_snapshot(&mut self, base: &Snapshot) {
         self.entries.clear();
-        self.base = base.place;
-        self.applied = base.place;
+        self.base = base.log_id;
+        self.applied = base.log_id;
         self.members.clone_from(&base.members);
     }
 
@@ -49,14 +49,14 @@ impl Memory {
         if self.hard.commit <= known {
             return false;
         }
-        let news = self.entries.iter().rev();
-        let news = news.take_while(|entry| entry.index > known);
-        let mut news = news.filter(|entry| entry.index <= self.hard.commit);
-        news.any(|entry| entry.entry_type != eraftpb::EntryType::EntryNormal)
+        let update = self.entries.iter().rev();
+        let update = update.take_while(|entry| entry.index > known);
+        let mut update = update.filter(|entry| entry.index <= self.hard.commit);
+        update.any(|entry| entry.entry_type != eraftpb::EntryType::EntryNormal)
     }
 
     /// Drops the entries up to `index`, except for the newest `bytes_max` bytes of them.
-    pub fn forget(&mut self, index: u64, bytes_max: u64) {
+    pub fn compact(&mut self, index: u64, bytes_max: u64) {
         let covered = index.saturating_sub(self.base.index) as usize;
         let mut bytes = 0;
         let old = self.entries.iter().take(covered).rev();
@@ -66,7 +66,7 @@ impl Memory {
         });
         let gone = covered - stays.count();
         if let Some(last) = self.entries.drain(..gone).next_back() {
-            self.base = Place {
+            self.base = LogId {
                 index: last.index,
                 term: last.term,
             };
@@ -126,8 +126,8 @@ impl Storage for Memory {
     /// Returns only the log id and the membership. `Task::send` fills in the state machine's state,
     /// which may be newer.
     fn snapshot(&self, _request_index: u64, _to: u64) -> ::raft::Result<eraftpb::Snapshot> {
-        Ok(raft_snapshot(Base {
-            place: self.applied,
+        Ok(raft_snapshot(Snapshot {
+            log_id: self.applied,
             members: self.members.clone(),
             state: Bytes::new(),
         }))

@@ -4,8 +4,8 @@ use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
 use highwater_types::BrokerId;
 
 use super::Task;
-use crate::consensus::{Consensus, Standing};
-use crate::journal::FOLDER;
+use crate::consensus::{Consensus, RaftStatus};
+use crate::journal::DIR_NAME;
 use crate::machine::Machine;
 use crate::message::{Content, Message};
 
@@ -17,18 +17,18 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     /// only voter, but another leader refers to entries that it does not contain.
     ///
     /// Such a node would repeatedly elect itself and so depose that leader.
-    pub(super) fn is_outgrown(&self, message: &Message) -> bool {
+    pub(super) fn is_stale_sole_voter(&self, message: &Message) -> bool {
         let index = match &message.content {
             Content::Append { after, .. } => after.index,
             Content::Heartbeat { commit, .. } => *commit,
-            Content::Snapshot(base) => base.place.index,
+            Content::Snapshot(base) => base.log_id.index,
             _ => return false,
         };
-        let standing = self.consensus.standing();
+        let standing = self.consensus.raft_status();
         // This node was the leader when it shrank the quorum to itself, so messages from older
         // terms are merely delayed.
-        let is_news = message.term >= standing.term && index > standing.last;
-        is_news && self.consensus.members().is_sole_voter(self.me)
+        let is_newer = message.term >= standing.term && index > standing.last;
+        is_newer && self.consensus.members().is_sole_voter(self.me)
     }
 
     /// Whether `message` is a vote request showing that this node's data directory is a stale copy:
@@ -46,14 +46,14 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             return false;
         };
         // A lagging candidate may know an incarnation that is older than any recorded on disk.
-        commit.index > self.consensus.standing().last
-            && self.follow.machine().has_forgotten(incarnation)
+        commit.index > self.consensus.raft_status().last
+            && self.applier.machine().predates_incarnation(incarnation)
     }
 
     /// Logs, once, why this node does not vote for `candidate`.
-    pub(super) fn say_abstained(&mut self, candidate: BrokerId) {
+    pub(super) fn log_abstention(&mut self, candidate: BrokerId) {
         self.runtime.mark("quorum.abstained");
-        if !std::mem::replace(&mut self.said_abstained, true) {
+        if !std::mem::replace(&mut self.abstention_logged, true) {
             self.runtime.log(format_args!(
                 "this node does not vote: its data directory is an old copy (node {candidate} \
                  knows of a later incarnation). Start the other nodes. If they are permanently \
@@ -65,26 +65,26 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     /// Stops this node's participation in the quorum, and logs `why` and the operator's `remedy`.
     /// Nothing more is written, so entries that this version cannot decode are preserved for a
     /// newer one.
-    pub(super) fn give_up(&mut self, why: String, remedy: &str) {
+    pub(super) fn halt(&mut self, why: String, remedy: &str) {
         let log = format_args!(
             "this node cannot use its metadata and stops serving the quorum: {why}; {remedy}"
         );
         self.runtime.log(log);
-        (self.gave_up, self.is_ending) = (true, true);
-        self.follow.machine().disk(Some(DiskError {
+        (self.is_halted, self.is_ending) = (true, true);
+        self.applier.machine().disk(Some(DiskError {
             op: "restore",
-            path: FOLDER.to_owned(),
+            path: DIR_NAME.to_owned(),
             kind: DiskErrorKind::Failed(why),
         }));
     }
 
     /// Returns this node's role. A halted node is never the leader, regardless of its Raft state.
-    pub(super) fn standing(&self) -> Standing {
-        let standing = self.consensus.standing();
-        match self.gave_up {
-            true => Standing {
-                leads: false,
-                accepts: false,
+    pub(super) fn raft_status(&self) -> RaftStatus {
+        let standing = self.consensus.raft_status();
+        match self.is_halted {
+            true => RaftStatus {
+                is_leader: false,
+                accepts_proposals: false,
                 leader: None,
                 ..standing
             },

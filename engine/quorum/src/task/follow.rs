@@ -4,45 +4,45 @@ use std::sync::Arc;
 
 use highwater_runtime::task::oneshot;
 
-use super::writes::{Changed, Promise};
-use crate::consensus::Standing;
-use crate::entry::{Base, Body, Entry, Place};
+use super::writes::{Changed, HeldOutput};
+use crate::consensus::RaftStatus;
+use crate::entry::{Body, Entry, LogId, Snapshot};
 use crate::error::ChangeError;
 use crate::machine::{Committed, Machine, Role};
 
 /// The state machine together with its applied position in the log.
-pub(super) struct Follow<M> {
+pub(super) struct Applier<M> {
     machine: Arc<M>,
     /// The last entry applied to the state machine.
-    applied: Place,
+    applied: LogId,
     /// The role last reported to the state machine.
-    told: Option<Role>,
+    reported_role: Option<Role>,
     /// This node's proposals that are in the log but not yet applied.
-    open: Option<Open>,
-    change: Option<OpenChange>,
+    pending: Option<PendingProposals>,
+    change: Option<PendingChange>,
 }
 
 /// The outstanding proposals of one term: tickets `next` to `last`, inclusive.
-struct Open {
+struct PendingProposals {
     term: u64,
     next: u64,
     last: u64,
 }
 
 /// A membership change that a caller is waiting for.
-struct OpenChange {
-    at: Place,
-    answer: oneshot::Sender<Result<(), ChangeError>>,
+struct PendingChange {
+    at: LogId,
+    reply: oneshot::Sender<Result<(), ChangeError>>,
 }
 
-impl<M: Machine> Follow<M> {
+impl<M: Machine> Applier<M> {
     /// Wraps a state machine that has applied all entries up to `applied`.
-    pub fn new(machine: Arc<M>, applied: Place) -> Self {
+    pub fn new(machine: Arc<M>, applied: LogId) -> Self {
         Self {
             machine,
             applied,
-            told: None,
-            open: None,
+            reported_role: None,
+            pending: None,
             change: None,
         }
     }
@@ -51,24 +51,24 @@ impl<M: Machine> Follow<M> {
         &self.machine
     }
 
-    pub fn applied(&self) -> Place {
+    pub fn applied(&self) -> LogId {
         self.applied
     }
 
     /// Reports this node's role to the state machine if it has changed.
-    pub fn tell_role(&mut self, standing: &Standing) {
+    pub fn report_role(&mut self, standing: &RaftStatus) {
         let term = standing.term;
-        let role = match standing.leads {
+        let role = match standing.is_leader {
             // An entry of this term is applied, so all entries of earlier terms are, too.
-            true if self.applied.term == term => Role::Leads { term },
-            true => Role::Follows { term, leader: None },
-            false => Role::Follows {
+            true if self.applied.term == term => Role::Leader { term },
+            true => Role::Follower { term, leader: None },
+            false => Role::Follower {
                 term,
                 leader: standing.leader,
             },
         };
-        if self.told != Some(role) {
-            self.told = Some(role);
+        if self.reported_role != Some(role) {
+            self.reported_role = Some(role);
             self.machine.role(role);
         }
     }
@@ -77,16 +77,16 @@ impl<M: Machine> Follow<M> {
     ///
     /// # Errors
     /// The state machine's message if it rejects the snapshot.
-    pub fn restore(&mut self, base: &Base) -> Result<(), String> {
-        self.machine.restore(base.place.index, &base.state)?;
-        self.applied = base.place;
+    pub fn restore(&mut self, base: &Snapshot) -> Result<(), String> {
+        self.machine.restore(base.log_id.index, &base.state)?;
+        self.applied = base.log_id;
         // The snapshot may or may not include the outstanding proposals; see [`Machine::restore`].
-        self.open = None;
+        self.pending = None;
         let passed = self
             .change
-            .take_if(|change| change.at.index <= base.place.index);
+            .take_if(|change| change.at.index <= base.log_id.index);
         if let Some(change) = passed {
-            let _ = change.answer.send(Err(ChangeError::Undecided));
+            let _ = change.reply.send(Err(ChangeError::Undecided));
         }
         Ok(())
     }
@@ -94,10 +94,10 @@ impl<M: Machine> Follow<M> {
     /// Records that the proposals of `term` with tickets `first` to `last` were appended to the
     /// log.
     pub fn proposed(&mut self, term: u64, first: u64, last: u64) {
-        match &mut self.open {
+        match &mut self.pending {
             Some(open) if open.term == term => open.last = last,
             open => {
-                *open = Some(Open {
+                *open = Some(PendingProposals {
                     term,
                     next: first,
                     last,
@@ -107,10 +107,10 @@ impl<M: Machine> Follow<M> {
     }
 
     /// Records that a membership change was appended at `at`, and the channel for its result.
-    pub fn changes(&mut self, at: Place, answer: oneshot::Sender<Result<(), ChangeError>>) {
+    pub fn change_proposed(&mut self, at: LogId, answer: oneshot::Sender<Result<(), ChangeError>>) {
         // A change that is still pending was proposed in an earlier term.
-        if let Some(old) = self.change.replace(OpenChange { at, answer }) {
-            let _ = old.answer.send(Err(ChangeError::Undecided));
+        if let Some(old) = self.change.replace(PendingChange { at, reply: answer }) {
+            let _ = old.reply.send(Err(ChangeError::Undecided));
         }
     }
 
@@ -118,22 +118,22 @@ impl<M: Machine> Follow<M> {
     ///
     /// # Errors
     /// The state machine's message if it rejects the entry, in which case it applied none of it.
-    pub fn apply(&mut self, entry: Entry) -> Result<Option<Promise>, String> {
-        let place = entry.place();
+    pub fn apply(&mut self, entry: Entry) -> Result<Option<HeldOutput>, String> {
+        let place = entry.log_id();
         assert!(
             place.index > self.applied.index,
             "entry {} was already applied",
             place.index
         );
         // A later term has started, so this node's unapplied older proposals were overwritten.
-        if let Some(open) = self.open.take_if(|open| open.term < place.term) {
+        if let Some(open) = self.pending.take_if(|open| open.term < place.term) {
             self.machine.dropped(open.term, open.next);
         }
         if let Body::Command { ticket, payload } = entry.body {
-            if let Some(open) = self.open.as_mut().filter(|open| open.term == place.term) {
+            if let Some(open) = self.pending.as_mut().filter(|open| open.term == place.term) {
                 open.next = ticket + 1;
             }
-            self.open.take_if(|open| open.next > open.last);
+            self.pending.take_if(|open| open.next > open.last);
             self.machine.apply(&Committed {
                 index: place.index,
                 term: place.term,
@@ -142,17 +142,17 @@ impl<M: Machine> Follow<M> {
             })?;
         }
         self.applied = place;
-        let passed = |change: &mut OpenChange| change.at.index <= place.index;
+        let passed = |change: &mut PendingChange| change.at.index <= place.index;
         let Some(change) = self.change.take_if(passed) else {
             return Ok(None);
         };
         if change.at != place {
-            let _ = change.answer.send(Err(ChangeError::Undecided));
+            let _ = change.reply.send(Err(ChangeError::Undecided));
             return Ok(None);
         }
-        Ok(Some(Promise::Changed(Changed {
+        Ok(Some(HeldOutput::Changed(Changed {
             index: place.index,
-            answer: change.answer,
+            reply: change.reply,
         })))
     }
 }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use highwater_runtime::{DiskError, Runtime};
 
 use super::Task;
-use super::writes::{Ended, Next, Promise};
+use super::writes::{HeldOutput, Next, WriteOutcome};
 use crate::consensus::Consensus;
-use crate::entry::Base;
+use crate::entry::Snapshot;
 use crate::journal::Journal;
-use crate::journal::frame::{Step, Whole};
+use crate::journal::frame::{Delta, FullState};
 use crate::machine::Machine;
 
 impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     /// Takes a snapshot of the state machine at the last applied entry.
-    pub(super) fn base(&self) -> Base {
-        let place = self.follow.applied();
+    pub(super) fn snapshot(&self) -> Snapshot {
+        let place = self.applier.applied();
         if place.index == 0 {
-            return Base::default();
+            return Snapshot::default();
         }
-        Base {
-            place,
+        Snapshot {
+            log_id: place,
             members: self.consensus.members().clone(),
-            state: self.follow.machine().snapshot(),
+            state: self.applier.machine().snapshot(),
         }
     }
 
@@ -32,14 +32,17 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         let hard = self.consensus.hard_state();
         match self.writes.next(self.runtime.mono()) {
             Next::Wait => return false,
-            Next::Kept { number, promises } => {
-                self.keep(number, promises);
+            Next::Durable {
+                number,
+                released: promises,
+            } => {
+                self.on_durable(number, promises);
                 return true;
             }
             Next::Append { mut journal, from } => {
-                let first = from.unwrap_or(self.consensus.standing().last + 1);
+                let first = from.unwrap_or(self.consensus.raft_status().last + 1);
                 let entries = self.consensus.entries_from(first);
-                let step = Step {
+                let step = Delta {
                     hard,
                     first,
                     entries,
@@ -50,18 +53,18 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                     shared.push(|batch| batch.written = Some((journal, outcome)));
                 });
             }
-            Next::Renew { mut journal } => {
-                let base = self.base();
-                self.covers = Some(base.place.index);
-                let entries = self.consensus.entries_from(base.place.index + 1);
-                let whole = Whole {
+            Next::Rotate { mut journal } => {
+                let base = self.snapshot();
+                self.covers = Some(base.log_id.index);
+                let entries = self.consensus.entries_from(base.log_id.index + 1);
+                let whole = FullState {
                     hard,
                     base,
                     entries,
                 };
                 let shared = Arc::clone(&self.shared);
                 self.runtime.spawn("quorum-renew", async move {
-                    let outcome = journal.renew(&whole).await;
+                    let outcome = journal.rotate(&whole).await;
                     shared.push(|batch| batch.written = Some((journal, outcome)));
                 });
             }
@@ -76,46 +79,46 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     ) {
         let covers = self.covers.take();
         match self.writes.ended(journal, outcome, self.runtime.mono()) {
-            Ended::Kept {
+            WriteOutcome::Durable {
                 number,
-                promises,
-                is_relief,
+                released: promises,
+                was_failing: is_relief,
             } => {
-                self.keep(number, promises);
+                self.on_durable(number, promises);
                 if let Some(index) = covers {
-                    self.consensus.forget(index, self.kept_bytes_max);
+                    self.consensus.compact(index, self.kept_bytes_max);
                 }
                 if is_relief {
-                    self.follow.machine().disk(None);
+                    self.applier.machine().disk(None);
                 }
             }
-            Ended::OtherWay => self.runtime.mark("quorum.write-failed"),
-            Ended::Refused { error, is_first } => {
+            WriteOutcome::Fallback => self.runtime.mark("quorum.write-failed"),
+            WriteOutcome::Failed { error, is_first } => {
                 if is_first {
                     let log =
                         format_args!("metadata changes wait until the disk is writable: {error}");
                     self.runtime.log(log);
-                    self.follow.machine().disk(Some(error.clone()));
+                    self.applier.machine().disk(Some(error.clone()));
                 }
                 self.is_ending |= self.is_new;
-                self.say_started(if self.is_new { Err(error) } else { Ok(()) });
+                self.report_started(if self.is_new { Err(error) } else { Ok(()) });
             }
         }
     }
 
     /// Reports that all work up to `number` is durable, and releases the output held for it.
-    fn keep(&mut self, number: u64, promises: Vec<Promise>) {
+    fn on_durable(&mut self, number: u64, promises: Vec<HeldOutput>) {
         self.is_new = false;
         self.consensus.written(number);
         for promise in promises {
             match promise {
-                Promise::Letter(letter) => self.send(letter),
-                Promise::Changed(changed) => self.changed.push(changed),
+                HeldOutput::Message(letter) => self.send(letter),
+                HeldOutput::Changed(changed) => self.changed.push(changed),
             }
         }
     }
 
-    pub(super) fn say_started(&mut self, outcome: Result<(), DiskError>) {
+    pub(super) fn report_started(&mut self, outcome: Result<(), DiskError>) {
         if let Some(started) = self.started.take() {
             // The caller of `open` may have dropped its receiver.
             let _ = started.send(outcome);

@@ -14,39 +14,39 @@ use highwater_runtime::{Disk, DiskError};
 
 use crate::error::ChangeError;
 use crate::journal::Journal;
-use crate::message::Letter;
+use crate::message::Envelope;
 
-/// The backoff after the first failed write; it doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The backoff after the first failed write; it doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
 /// The maximum backoff between retries.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A Raft message or reply, held back until all earlier journal writes are fsynced.
-pub(super) enum Promise {
-    Letter(Letter),
+pub(super) enum HeldOutput {
+    Message(Envelope),
     Changed(Changed),
 }
 
 /// A committed membership change at `index`, whose caller is waiting for the result.
 pub(super) struct Changed {
     pub index: u64,
-    pub answer: oneshot::Sender<Result<(), ChangeError>>,
+    pub reply: oneshot::Sender<Result<(), ChangeError>>,
 }
 
 /// The state that has not been written to the journal yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lacking {
+pub(super) struct Unwritten {
     /// Whether anything must be written.
     pub any: bool,
     /// The index of the first unwritten entry.
     pub from: Option<u64>,
     /// Whether a snapshot was installed. An appended frame cannot express that, so a new journal is
     /// needed.
-    pub whole: bool,
+    pub needs_new_journal: bool,
 }
 
-impl Lacking {
+impl Unwritten {
     fn and(self, other: Self) -> Self {
         Self {
             any: self.any || other.any,
@@ -54,7 +54,7 @@ impl Lacking {
                 (Some(one), Some(two)) => Some(one.min(two)),
                 (one, two) => one.or(two),
             },
-            whole: self.whole || other.whole,
+            needs_new_journal: self.needs_new_journal || other.needs_new_journal,
         }
     }
 }
@@ -63,26 +63,26 @@ impl Lacking {
 pub(super) struct Writes<D: Disk> {
     /// `None` while a write is in flight.
     journal: Option<Journal<D>>,
-    under_way: Option<UnderWay>,
-    lacking: Lacking,
+    in_flight: Option<InFlight>,
+    unwritten: Unwritten,
     /// The numbers of the last recorded work and of the last work known to be durable.
     noted: u64,
     written: u64,
-    /// `Writes::riding` waits for the write in flight, `Writes::waiting` for the next write.
-    riding: Vec<Promise>,
-    waiting: Vec<Promise>,
-    refusal: Option<Refusal>,
+    /// `Writes::held_for_current` waits for the write in flight, `Writes::held_for_next` for the next write.
+    held_for_current: Vec<HeldOutput>,
+    held_for_next: Vec<HeldOutput>,
+    backoff: Option<Backoff>,
 }
 
 #[derive(Clone, Copy)]
-struct UnderWay {
+struct InFlight {
     number: u64,
-    lacking: Lacking,
-    renews: bool,
+    unwritten: Unwritten,
+    rotates: bool,
 }
 
 #[derive(Clone, Copy)]
-struct Refusal {
+struct Backoff {
     pause: Duration,
     until: Duration,
 }
@@ -92,30 +92,33 @@ pub(super) enum Next<D: Disk> {
     /// Do nothing: everything is written, a write is in flight, or the backoff has not elapsed.
     Wait,
     /// No write is needed: all work up to `number` is durable.
-    Kept { number: u64, promises: Vec<Promise> },
+    Durable {
+        number: u64,
+        released: Vec<HeldOutput>,
+    },
     /// Append the unwritten state to the journal.
     Append {
         journal: Journal<D>,
         from: Option<u64>,
     },
     /// Write the full state to a new journal.
-    Renew { journal: Journal<D> },
+    Rotate { journal: Journal<D> },
 }
 
 /// The outcome of a write.
-pub(super) enum Ended {
+pub(super) enum WriteOutcome {
     /// All work up to `number` is durable.
-    Kept {
+    Durable {
         number: u64,
-        promises: Vec<Promise>,
+        released: Vec<HeldOutput>,
         /// Whether writes had been failing before this one.
-        is_relief: bool,
+        was_failing: bool,
     },
     /// The write failed. Retry immediately with the other method: a new journal instead of an
     /// append, or vice versa.
-    OtherWay,
+    Fallback,
     /// The write failed and is retried after a backoff.
-    Refused { error: DiskError, is_first: bool },
+    Failed { error: DiskError, is_first: bool },
 }
 
 impl<D: Disk> Writes<D> {
@@ -123,51 +126,51 @@ impl<D: Disk> Writes<D> {
     pub fn new(journal: Journal<D>) -> Self {
         Self {
             journal: Some(journal),
-            under_way: None,
-            lacking: Lacking {
+            in_flight: None,
+            unwritten: Unwritten {
                 any: true,
-                ..Lacking::default()
+                ..Unwritten::default()
             },
             noted: 0,
             written: 0,
-            riding: Vec::new(),
-            waiting: Vec::new(),
-            refusal: None,
+            held_for_current: Vec::new(),
+            held_for_next: Vec::new(),
+            backoff: None,
         }
     }
 
     /// Whether all recorded work is durable.
-    pub fn is_settled(&self) -> bool {
-        self.under_way.is_none() && !self.lacking.any && self.written == self.noted
+    pub fn is_all_durable(&self) -> bool {
+        self.in_flight.is_none() && !self.unwritten.any && self.written == self.noted
     }
 
-    pub fn is_under_way(&self) -> bool {
-        self.under_way.is_some()
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
     }
 
     /// Whether journal writes are currently failing.
-    pub fn is_refused(&self) -> bool {
-        self.refusal.is_some()
+    pub fn is_failing(&self) -> bool {
+        self.backoff.is_some()
     }
 
     /// Returns the time of the next retry while writes are failing.
     pub fn wakes_at(&self) -> Option<Duration> {
-        let refusal = self.refusal.filter(|_| self.under_way.is_none())?;
+        let refusal = self.backoff.filter(|_| self.in_flight.is_none())?;
         Some(refusal.until)
     }
 
     /// Records work `number`: the state that it requires to be written, and the output that it
     /// holds back.
-    pub fn note(&mut self, number: u64, lacking: Lacking, mut promises: Vec<Promise>) {
+    pub fn note(&mut self, number: u64, lacking: Unwritten, mut promises: Vec<HeldOutput>) {
         assert!(number > self.noted, "work {number} after {}", self.noted);
         self.noted = number;
-        self.lacking = self.lacking.and(lacking);
+        self.unwritten = self.unwritten.and(lacking);
         // Held output waits for all work up to its own, but not for later work.
-        let rides = self.under_way.is_some() && !self.lacking.any;
+        let rides = self.in_flight.is_some() && !self.unwritten.any;
         let queue = if rides {
-            &mut self.riding
+            &mut self.held_for_current
         } else {
-            &mut self.waiting
+            &mut self.held_for_next
         };
         queue.append(&mut promises);
     }
@@ -175,33 +178,33 @@ impl<D: Disk> Writes<D> {
     /// Returns the action to take at `now`. The caller hands the journal back with
     /// [`Writes::ended`].
     pub fn next(&mut self, now: Duration) -> Next<D> {
-        if self.under_way.is_some() {
+        if self.in_flight.is_some() {
             return Next::Wait;
         }
-        if !self.lacking.any {
-            if self.is_settled() {
+        if !self.unwritten.any {
+            if self.is_all_durable() {
                 return Next::Wait;
             }
             self.written = self.noted;
-            return Next::Kept {
+            return Next::Durable {
                 number: self.noted,
-                promises: std::mem::take(&mut self.waiting),
+                released: std::mem::take(&mut self.held_for_next),
             };
         }
-        if self.refusal.is_some_and(|refusal| now < refusal.until) {
+        if self.backoff.is_some_and(|refusal| now < refusal.until) {
             return Next::Wait;
         }
         let journal = self.journal.take().expect("no write is in flight");
-        let lacking = std::mem::take(&mut self.lacking);
-        let renews = lacking.whole || !journal.takes_steps() || journal.is_full();
-        self.riding = std::mem::take(&mut self.waiting);
-        self.under_way = Some(UnderWay {
+        let lacking = std::mem::take(&mut self.unwritten);
+        let renews = lacking.needs_new_journal || !journal.can_append() || journal.is_full();
+        self.held_for_current = std::mem::take(&mut self.held_for_next);
+        self.in_flight = Some(InFlight {
             number: self.noted,
-            lacking,
-            renews,
+            unwritten: lacking,
+            rotates: renews,
         });
         match renews {
-            true => Next::Renew { journal },
+            true => Next::Rotate { journal },
             false => Next::Append {
                 journal,
                 from: lacking.from,
@@ -215,40 +218,40 @@ impl<D: Disk> Writes<D> {
         journal: Journal<D>,
         outcome: Result<(), DiskError>,
         now: Duration,
-    ) -> Ended {
-        let UnderWay {
+    ) -> WriteOutcome {
+        let InFlight {
             number,
-            lacking,
-            renews,
-        } = self.under_way.take().expect("a write is in flight");
-        let takes_steps = journal.takes_steps();
+            unwritten: lacking,
+            rotates: renews,
+        } = self.in_flight.take().expect("a write is in flight");
+        let takes_steps = journal.can_append();
         self.journal = Some(journal);
-        let mut promises = std::mem::take(&mut self.riding);
+        let mut promises = std::mem::take(&mut self.held_for_current);
         let Err(error) = outcome else {
             self.written = number;
-            let is_relief = self.refusal.take().is_some();
-            return Ended::Kept {
+            let is_relief = self.backoff.take().is_some();
+            return WriteOutcome::Durable {
                 number,
-                promises,
-                is_relief,
+                released: promises,
+                was_failing: is_relief,
             };
         };
-        promises.append(&mut self.waiting);
-        self.waiting = promises;
-        self.lacking = lacking.and(self.lacking);
+        promises.append(&mut self.held_for_next);
+        self.held_for_next = promises;
+        self.unwritten = lacking.and(self.unwritten);
         let has_other_way = match renews {
-            true => takes_steps && !self.lacking.whole,
+            true => takes_steps && !self.unwritten.needs_new_journal,
             false => !takes_steps,
         };
         if has_other_way {
-            return Ended::OtherWay;
+            return WriteOutcome::Fallback;
         }
-        let is_first = self.refusal.is_none();
+        let is_first = self.backoff.is_none();
         let pause = self
-            .refusal
-            .map_or(PAUSE_MIN, |last| (last.pause * 2).min(PAUSE_MAX));
+            .backoff
+            .map_or(BACKOFF_MIN, |last| (last.pause * 2).min(BACKOFF_MAX));
         let until = now + pause;
-        self.refusal = Some(Refusal { pause, until });
-        Ended::Refused { error, is_first }
+        self.backoff = Some(Backoff { pause, until });
+        WriteOutcome::Failed { error, is_first }
     }
 }

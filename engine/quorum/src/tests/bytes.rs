@@ -5,10 +5,10 @@ use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use crate::entry::{Base, Body, Entry, HardState, Place};
-use crate::journal::frame::{self, Step, Whole};
+use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
+use crate::journal::frame::{self, Delta, FullState};
 use crate::members::{Change, Members};
-use crate::message::{Asks, CRC_BYTES, Content, Message, seal};
+use crate::message::{CRC_BYTES, Content, Message, VoteKind, seal};
 
 const ROUNDS: u64 = 50_000;
 
@@ -16,9 +16,9 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn base() -> Base {
-    Base {
-        place: Place { index: 4, term: 2 },
+fn base() -> Snapshot {
+    Snapshot {
+        log_id: LogId { index: 4, term: 2 },
         members: Members {
             voters: vec![BrokerId(1), BrokerId(2)],
             learners: vec![BrokerId(3)],
@@ -41,15 +41,15 @@ fn entries() -> Vec<Entry> {
 }
 
 pub fn messages() -> Vec<Message> {
-    let (after, commit) = (Place { index: 4, term: 2 }, Place { index: 3, term: 1 });
+    let (after, commit) = (LogId { index: 4, term: 2 }, LogId { index: 3, term: 1 });
     let vote = |asks| Content::Vote {
         last: after,
         commit,
-        asks,
+        kind: asks,
         incarnation: 0x0102_0304_0506_0708,
     };
-    let voted = |is_rehearsal, granted| Content::Voted {
-        is_rehearsal,
+    let voted = |is_rehearsal, granted| Content::VoteResponse {
+        is_pre_vote: is_rehearsal,
         granted,
         commit,
     };
@@ -59,18 +59,18 @@ pub fn messages() -> Vec<Message> {
             commit: 3,
             entries: entries(),
         },
-        Content::Appended {
+        Content::AppendAccepted {
             index: 7,
             commit: 4,
         },
-        Content::Refused {
+        Content::AppendRejected {
             index: 7,
             commit: 3,
             hint: after,
         },
-        vote(Asks::WouldYou),
-        vote(Asks::Do),
-        vote(Asks::DoAtOnce),
+        vote(VoteKind::PreVote),
+        vote(VoteKind::Vote),
+        vote(VoteKind::Transfer),
         voted(true, true),
         voted(false, false),
         Content::Snapshot(base()),
@@ -78,15 +78,15 @@ pub fn messages() -> Vec<Message> {
             commit: 3,
             sent_us: 9,
         },
-        Content::Alive { sent_us: 9 },
-        Content::TakeOver,
+        Content::HeartbeatResponse { sent_us: 9 },
+        Content::TimeoutNow,
     ];
     let message = |content| Message { term: 3, content };
     contents.into_iter().map(message).collect()
 }
 
-fn whole() -> Whole {
-    Whole {
+fn whole() -> FullState {
+    FullState {
         hard: HardState {
             term: 3,
             vote: Some(BrokerId(2)),
@@ -97,8 +97,8 @@ fn whole() -> Whole {
     }
 }
 
-fn step() -> Step {
-    Step {
+fn step() -> Delta {
+    Delta {
         hard: whole().hard,
         first: 5,
         entries: entries(),
@@ -169,7 +169,7 @@ fn a_message_with_a_flipped_bit_is_rejected() {
 
 #[test]
 fn a_journal_has_its_golden_bytes() {
-    let begun = frame::begin(7, &whole());
+    let begun = frame::encode_start(7, &whole());
     let entries = concat!(
         "00000003",
         "000000000000000200",
@@ -189,7 +189,7 @@ fn a_journal_has_its_golden_bytes() {
     let frame_crc = hex(&frame::frame_crc(&begun[24..]).to_be_bytes());
     let fixed = ["485771660000006f", &frame_crc, "0000000000000000"].concat();
     assert_eq!(hex(&begun[24..]), [&fixed, hard, base, entries].concat());
-    let step = frame::step(99, &step());
+    let step = frame::encode_delta(99, &step());
     let frame_crc = hex(&frame::frame_crc(&step).to_be_bytes());
     let fixed = ["485771660000004e", &frame_crc, "0000000000000063"].concat();
     let first = "0000000000000005";
@@ -236,16 +236,20 @@ fn mutated_messages_and_frames_never_panic_and_accepted_ones_are_canonical() {
             assert_eq!(message.encode(), bytes, "round {round}");
             taken += 1;
         }
-        let mut bytes = payload(frame::begin(1, &whole()), frame::HEADER_LEN);
+        let mut bytes = payload(frame::encode_start(1, &whole()), frame::HEADER_LEN);
         mutate(&mut bytes, &mut random);
-        if let Some(whole) = frame::whole(bytes.clone().into()) {
-            let again = payload(frame::begin(1, &whole), frame::HEADER_LEN);
+        if let Some(whole) = frame::read_full_state(bytes.clone().into()) {
+            let again = payload(frame::encode_start(1, &whole), frame::HEADER_LEN);
             assert_eq!(again, bytes, "round {round}");
         }
-        let mut bytes = payload(frame::step(0, &step()), 0);
+        let mut bytes = payload(frame::encode_delta(0, &step()), 0);
         mutate(&mut bytes, &mut random);
-        if let Some(step) = frame::read_step(bytes.clone().into()) {
-            assert_eq!(payload(frame::step(0, &step), 0), bytes, "round {round}");
+        if let Some(step) = frame::read_delta(bytes.clone().into()) {
+            assert_eq!(
+                payload(frame::encode_delta(0, &step), 0),
+                bytes,
+                "round {round}"
+            );
         }
     }
     assert!(taken > 1000, "{taken} accepted");

@@ -7,7 +7,7 @@ use highwater_sim_disk::Tear;
 use highwater_types::BrokerId;
 
 use super::world::Cluster;
-use crate::Begin;
+use crate::StartMode;
 
 /// Event counts, summed over all seeds.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ struct Tally {
 
 /// Restarts dead nodes, heals network partitions and clears all disk faults.
 fn heal(cluster: &mut Cluster) {
-    cluster.join_up();
+    cluster.heal_network();
     cluster.set_bad(false);
     for at in 0..cluster.nodes.len() {
         let node = &cluster.nodes[at];
@@ -29,7 +29,7 @@ fn heal(cluster: &mut Cluster) {
         node.machine.disk().set_free(1 << 30);
         let id = node.id;
         if node.ledger.is_none() {
-            cluster.start(id, Begin::Existing);
+            cluster.start(id, StartMode::Existing);
         }
     }
 }
@@ -45,11 +45,11 @@ fn disturb(cluster: &mut Cluster) {
     let (what, count) = (draw(12), draw(6) as u32);
     let is_dead = cluster.node(id).ledger.is_none();
     match what {
-        _ if is_dead => cluster.start(id, Begin::Existing),
+        _ if is_dead => cluster.start(id, StartMode::Existing),
         0 | 1 => cluster.kill(id, None),
         2 | 3 => cluster.kill(id, Some(tear)),
-        4 | 5 => cluster.cut(id),
-        6 => cluster.join_up(),
+        4 | 5 => cluster.isolate(id),
+        6 => cluster.heal_network(),
         7 => cluster.node(id).machine.disk().fail_syncs(count),
         8 => cluster
             .node(id)
@@ -160,7 +160,7 @@ fn a_vote_that_takes_long_to_write_still_counts() {
             cluster.world.advance(Duration::from_secs(5));
             assert_eq!(cluster.leaders(), [BrokerId(3)]);
         }
-        cluster.cut(BrokerId(3));
+        cluster.isolate(BrokerId(3));
         cluster.world.advance(Duration::from_secs(8));
         let leaders = cluster.leaders();
         assert!(
@@ -175,7 +175,7 @@ fn proposals_that_a_new_leader_replaced_are_dropped() {
     let cluster = Cluster::new(1, 3, 4 << 20);
     assert!(cluster.converges());
     let old = cluster.leaders()[0];
-    cluster.cut(old);
+    cluster.isolate(old);
     let before = cluster.lock_witness().proposed_count();
     (0..3).for_each(|_| cluster.propose());
     cluster.world.advance(Duration::from_secs(3));
@@ -183,7 +183,7 @@ fn proposals_that_a_new_leader_replaced_are_dropped() {
         cluster.lock_witness().dropped.is_empty(),
         "the old leader does not know yet"
     );
-    cluster.join_up();
+    cluster.heal_network();
     assert!(cluster.converges());
     let dropped: Vec<u64> = cluster.lock_witness().dropped.iter().copied().collect();
     assert_eq!(dropped, [before, before + 1, before + 2]);
@@ -195,10 +195,10 @@ fn a_transfer_moves_the_leadership_and_drops_no_proposal() {
         let cluster = Cluster::new(seed, 3, 4 << 20);
         assert!(cluster.converges());
         let old = cluster.leaders()[0];
-        let heir = BrokerId(old.0 % 3 + 1);
-        cluster.quorum(old).expect("it runs").transfer(heir);
+        let successor = BrokerId(old.0 % 3 + 1);
+        cluster.quorum(old).expect("it runs").transfer(successor);
         cluster.world.advance(Duration::from_millis(200));
-        assert_eq!(cluster.leaders(), [heir], "seed {seed}");
+        assert_eq!(cluster.leaders(), [successor], "seed {seed}");
         assert!(cluster.converges());
         cluster.check(seed);
     }

@@ -6,10 +6,10 @@ use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use crate::consensus::{Command, Consensus, Start};
-use crate::entry::{Base, Body, Entry, HardState, Place};
+use crate::consensus::{Command, Consensus, InitialState};
+use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
 use crate::members::{Change, Members};
-use crate::message::{Asks, Content, Message};
+use crate::message::{Content, Message, VoteKind};
 use crate::raft::Raft;
 
 const ME: BrokerId = BrokerId(1);
@@ -17,13 +17,13 @@ const ME: BrokerId = BrokerId(1);
 const ROUNDS: u64 = 4_000;
 
 /// Generates indexes and terms close to the node's own, where contradictions are most likely.
-struct Luck {
+struct Generator {
     random: ChaCha8Rng,
     last: u64,
     term: u64,
 }
 
-impl Luck {
+impl Generator {
     fn below(&mut self, end: u64) -> u64 {
         self.random.next_u64() % end
     }
@@ -36,9 +36,9 @@ impl Luck {
         (self.term + 2).saturating_sub(self.below(5))
     }
 
-    fn place(&mut self) -> Place {
+    fn place(&mut self) -> LogId {
         let (index, term) = (self.index(), self.term());
-        Place { index, term }
+        LogId { index, term }
     }
 
     fn change(&mut self) -> Change {
@@ -50,7 +50,7 @@ impl Luck {
         ][self.below(3) as usize]
     }
 
-    fn entries(&mut self, after: Place) -> Vec<Entry> {
+    fn entries(&mut self, after: LogId) -> Vec<Entry> {
         let mut term = after.term;
         (1..=self.below(4))
             .map(|nth| {
@@ -82,11 +82,11 @@ impl Luck {
                 commit: self.index(),
                 entries: self.entries(place),
             },
-            4 => Content::Appended {
+            4 => Content::AppendAccepted {
                 index: place.index,
                 commit: self.index(),
             },
-            5 => Content::Refused {
+            5 => Content::AppendRejected {
                 index: self.index(),
                 commit: self.index(),
                 hint: place,
@@ -94,16 +94,17 @@ impl Luck {
             6 => Content::Vote {
                 last: place,
                 commit: self.place(),
-                asks: [Asks::WouldYou, Asks::Do, Asks::DoAtOnce][self.below(3) as usize],
+                kind: [VoteKind::PreVote, VoteKind::Vote, VoteKind::Transfer]
+                    [self.below(3) as usize],
                 incarnation: 0,
             },
-            7 | 8 => Content::Voted {
-                is_rehearsal: self.below(2) == 0,
+            7 | 8 => Content::VoteResponse {
+                is_pre_vote: self.below(2) == 0,
                 granted: self.below(4) > 0,
                 commit: self.place(),
             },
-            9 => Content::Snapshot(Base {
-                place,
+            9 => Content::Snapshot(Snapshot {
+                log_id: place,
                 members: self.members(),
                 state: Bytes::new(),
             }),
@@ -111,8 +112,8 @@ impl Luck {
                 commit: self.index(),
                 sent_us: 0,
             },
-            11 => Content::Alive { sent_us: 0 },
-            _ => Content::TakeOver,
+            11 => Content::HeartbeatResponse { sent_us: 0 },
+            _ => Content::TimeoutNow,
         };
         let term = self.term();
         Message { term, content }
@@ -127,14 +128,14 @@ fn command(ticket: u64) -> Body {
 }
 
 /// Returns the initial state of a node with a short or empty log.
-fn start(luck: &mut Luck) -> Start {
-    let base = Place { index: 3, term: 1 };
+fn start(luck: &mut Generator) -> InitialState {
+    let base = LogId { index: 3, term: 1 };
     if luck.below(5) == 0 {
-        return Start {
+        return InitialState {
             hard: HardState::default(),
-            base: Place::default(),
+            base: LogId::default(),
             entries: Vec::new(),
-            applied: Place::default(),
+            applied: LogId::default(),
             members: Members::default(),
         };
     }
@@ -145,12 +146,12 @@ fn start(luck: &mut Luck) -> Start {
             body: command(index),
         })
         .collect();
-    let applied = entries[luck.below(3) as usize].place();
+    let applied = entries[luck.below(3) as usize].log_id();
     let mut members = Members::alone(ME);
     for id in 2..=1 + luck.below(3) as u32 {
         members.apply(Change::AddVoter(BrokerId(id)));
     }
-    Start {
+    InitialState {
         hard: HardState {
             term: 3,
             vote: None,
@@ -165,8 +166,8 @@ fn start(luck: &mut Luck) -> Start {
 
 /// Creates a node whose log is the bootstrap snapshot followed by `entries`.
 fn node(members: Members, entries: Vec<Entry>) -> Raft {
-    let applied = Place { index: 1, term: 1 };
-    let start = Start {
+    let applied = LogId { index: 1, term: 1 };
+    let start = InitialState {
         hard: HardState {
             term: 6,
             vote: None,
@@ -189,20 +190,20 @@ fn a_sole_voter_sends_nothing_to_learners_before_its_vote_is_durable() {
     let mut raft = node(members, Vec::new());
     raft.campaign();
     let begun = raft.work().expect("it leads");
-    assert!(begun.must_write && begun.letters.is_empty() && !begun.promises.is_empty());
+    assert!(begun.must_write && begun.messages.is_empty() && !begun.held_messages.is_empty());
     (0..4).for_each(|_| raft.tick());
     let next = raft.work().expect("a heartbeat");
-    assert!(next.letters.is_empty() && !next.promises.is_empty());
+    assert!(next.messages.is_empty() && !next.held_messages.is_empty());
     raft.written(next.number);
     (0..4).for_each(|_| raft.tick());
-    assert!(!raft.work().expect("a heartbeat").letters.is_empty());
+    assert!(!raft.work().expect("a heartbeat").messages.is_empty());
 }
 
 /// The removed node rejects the vote request in an old term. Only that response shows that its vote
 /// is no longer needed.
 #[test]
 fn a_vote_rejection_from_an_old_term_advances_the_commit_index() {
-    let (other, commit) = (BrokerId(2), Place { index: 2, term: 5 });
+    let (other, commit) = (BrokerId(2), LogId { index: 2, term: 5 });
     let mut members = Members::alone(ME);
     members.apply(Change::AddVoter(other));
     let removal = Entry {
@@ -211,8 +212,8 @@ fn a_vote_rejection_from_an_old_term_advances_the_commit_index() {
         body: Body::Change(Change::Remove(other)),
     };
     let mut raft = node(members, vec![removal]);
-    let content = Content::Voted {
-        is_rehearsal: true,
+    let content = Content::VoteResponse {
+        is_pre_vote: true,
         granted: false,
         commit,
     };
@@ -231,7 +232,7 @@ fn a_node_that_lost_entries_still_abstains_under_a_new_leader() {
     for (term, commit) in [(7, 3), (8, 0)] {
         let content = Content::Heartbeat { commit, sent_us: 9 };
         raft.receive(BrokerId(2), Message { term, content });
-        assert!(raft.standing().forgot, "term {term}");
+        assert!(raft.raft_status().lost_entries, "term {term}");
     }
 }
 
@@ -240,7 +241,7 @@ fn no_message_causes_a_panic() {
     let (mut taken, mut led) = (0_u64, 0_u64);
     for round in 0..ROUNDS {
         let random = ChaCha8Rng::seed_from_u64(round);
-        let mut luck = Luck {
+        let mut luck = Generator {
             random,
             last: 0,
             term: 0,
@@ -251,13 +252,13 @@ fn no_message_causes_a_panic() {
         let mut raft = Raft::new(ME, start(&mut luck), draw);
         let (mut noted, mut written) = (0, 0);
         for _ in 0..80 {
-            let standing = raft.standing();
+            let standing = raft.raft_status();
             (luck.last, luck.term) = (standing.last, standing.term);
-            led += u64::from(standing.leads);
+            led += u64::from(standing.is_leader);
             match luck.below(12) {
-                0 if standing.leads || noted == written => raft.tick(),
+                0 if standing.is_leader || noted == written => raft.tick(),
                 1 if noted == written => raft.campaign(),
-                2 | 3 if standing.accepts => raft.propose(vec![Command {
+                2 | 3 if standing.accepts_proposals => raft.propose(vec![Command {
                     ticket: 1,
                     payload: Bytes::new(),
                 }]),
@@ -266,7 +267,7 @@ fn no_message_causes_a_panic() {
                 6 | 7 => {
                     written = noted;
                     raft.written(written);
-                    raft.forget(luck.index(), 2);
+                    raft.compact(luck.index(), 2);
                 }
                 _ => {
                     let message = luck.message();
@@ -278,7 +279,7 @@ fn no_message_causes_a_panic() {
             }
             while let Some(work) = raft.work() {
                 noted = work.number;
-                for letter in work.letters.into_iter().chain(work.promises) {
+                for letter in work.messages.into_iter().chain(work.held_messages) {
                     let message = letter.message;
                     assert_eq!(Message::decode(message.encode()), Some(message));
                 }

@@ -8,11 +8,11 @@ use highwater_runtime::{Disk, File, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
-use super::ledger::{Ledger, Witness};
+use super::ledger::{TestMachine, Witness};
 use super::single_node::Node;
-use super::world::Silence;
+use super::world::NoTransport;
 use crate::journal::{frame, journal_path};
-use crate::{Begin, FOLDER, OpenError, Options, Quorum};
+use crate::{DIR_NAME, OpenError, Options, Quorum, StartMode};
 
 /// The duration of every disk operation, so that power losses at its multiples fall between all of
 /// them.
@@ -34,12 +34,16 @@ fn lose_power_after(steps: u32, tear: Tear) {
     }
     let world = world.power_loss(tear);
     let node = Node::open(&world, &witness, 250).unwrap_or_else(|error| panic!("{at}: {error}"));
-    let numbers = node.ledger.state().numbers.clone();
-    let acked = node.ledger.witness().acked.clone();
+    let numbers = node.machine.state().numbers.clone();
+    let acked = node.machine.witness().acked.clone();
     assert!(acked.iter().all(|number| numbers.contains(number)), "{at}");
     node.propose();
     world.advance(STEP * 4);
-    assert_eq!(node.ledger.state().numbers.len(), numbers.len() + 1, "{at}");
+    assert_eq!(
+        node.machine.state().numbers.len(),
+        numbers.len() + 1,
+        "{at}"
+    );
     assert_eq!(world.disk().take_violations(), Vec::<String>::new(), "{at}");
 }
 
@@ -60,17 +64,17 @@ fn bootstrap_is_atomic_under_power_loss() {
         let world = TestRuntime::with_sync_time(seed, STEP);
         let (witness, opening) = (Arc::default(), world.clone());
         let me = BrokerId(1);
-        let ledger = Ledger::new(me, &witness);
+        let ledger = TestMachine::new(me, &witness);
         world.spawn("opening", async move {
             let snapshot = Bytes::new();
-            let (begin, post) = (Begin::Found { snapshot }, Arc::new(Silence));
+            let (begin, post) = (StartMode::Bootstrap { snapshot }, Arc::new(NoTransport));
             let opened = Quorum::open(opening, me, begin, post, ledger, Options::default());
             drop(opened.await);
         });
         world.advance(Duration::from_micros(seed * 40));
         let world = world.power_loss(Tear::default());
         let node = Node::start(&world, &witness);
-        assert!(node.ledger.state().leads().is_some(), "seed {seed}");
+        assert!(node.machine.state().leads().is_some(), "seed {seed}");
     }
 }
 
@@ -90,7 +94,7 @@ fn journal() -> (Vec<u8>, Arc<Mutex<Witness>>) {
 fn open(content: &[u8], witness: &Arc<Mutex<Witness>>) -> Result<Node, OpenError> {
     let world = TestRuntime::new(2);
     let path = journal_path(1);
-    world.disk().create_dir(FOLDER).expect("an empty disk");
+    world.disk().create_dir(DIR_NAME).expect("an empty disk");
     let file = world.disk().create(&path).expect("an empty disk");
     file.append(&[content]).expect("an empty disk");
     Node::open(&world, witness, 1 << 20)
@@ -115,17 +119,17 @@ fn truncation_at_any_byte_keeps_earlier_commits_and_is_reported() {
         if cut < frames[1] {
             // A journal is renamed into place only once its first frame is complete.
             let error = opened.err();
-            assert!(matches!(error, Some(OpenError::Damaged { .. })), "{cut}");
+            assert!(matches!(error, Some(OpenError::Corrupt { .. })), "{cut}");
             continue;
         }
         let node = opened.unwrap_or_else(|error| panic!("truncated at byte {cut}: {error}"));
         let commits = frames.iter().filter(|end| **end <= cut).count() - 2;
         assert_eq!(
-            node.ledger.state().numbers.len(),
+            node.machine.state().numbers.len(),
             commits,
             "truncated at {cut}"
         );
-        let reported = node.recovery.cut.map(|cut| cut.at);
+        let reported = node.recovery.truncation.map(|cut| cut.at);
         let torn = (!frames.contains(&cut)).then(|| frames[commits + 1] as u64);
         assert_eq!(reported, torn, "truncated at byte {cut}");
     }
@@ -139,12 +143,12 @@ fn any_bit_flip_is_corruption_or_a_reported_truncation_of_the_last_commit() {
         let mut flipped = whole.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
         match open(&flipped, &witness) {
-            Err(OpenError::Damaged { path, .. }) => assert_eq!(path, journal_path(1)),
+            Err(OpenError::Corrupt { path, .. }) => assert_eq!(path, journal_path(1)),
             Err(error) => panic!("bit {bit}: {error}"),
             Ok(node) => {
                 assert!(bit / 8 >= last, "bit {bit} is not in the last frame");
-                assert_eq!(node.ledger.state().numbers, [0, 1], "bit {bit}");
-                assert_eq!(node.recovery.cut.expect("reported").at, last as u64);
+                assert_eq!(node.machine.state().numbers, [0, 1], "bit {bit}");
+                assert_eq!(node.recovery.truncation.expect("reported").at, last as u64);
             }
         }
     }

@@ -63,7 +63,7 @@ impl Witness {
 }
 
 /// One node's state machine.
-pub struct Ledger {
+pub struct TestMachine {
     me: BrokerId,
     state: Mutex<State>,
     witness: Arc<Mutex<Witness>>,
@@ -86,13 +86,13 @@ impl State {
     /// The term in which this node may propose.
     pub fn leads(&self) -> Option<u64> {
         match self.roles.last() {
-            Some(Role::Leads { term }) => Some(*term),
+            Some(Role::Leader { term }) => Some(*term),
             _ => None,
         }
     }
 }
 
-impl Ledger {
+impl TestMachine {
     pub fn new(me: BrokerId, witness: &Arc<Mutex<Witness>>) -> Arc<Self> {
         Arc::new(Self {
             me,
@@ -127,12 +127,12 @@ impl Ledger {
     }
 }
 
-impl Machine for Ledger {
+impl Machine for TestMachine {
     fn incarnation(&self, _node: BrokerId) -> u64 {
         0
     }
 
-    fn has_forgotten(&self, _incarnation: u64) -> bool {
+    fn predates_incarnation(&self, _incarnation: u64) -> bool {
         false
     }
 
@@ -182,7 +182,7 @@ impl Machine for Ledger {
     fn role(&self, role: Role) {
         let mut state = self.state();
         assert_ne!(state.roles.last(), Some(&role), "reported twice");
-        if let Role::Leads { term } = role {
+        if let Role::Leader { term } = role {
             let leader = *self.witness().leaders.entry(term).or_insert(self.me);
             assert_eq!(leader, self.me, "two leaders in term {term}");
             state.ticket = 0;

@@ -7,7 +7,7 @@ use highwater_sim_disk::Tear;
 use highwater_types::BrokerId;
 
 use super::world::Cluster;
-use crate::{Begin, Change, ChangeError};
+use crate::{Change, ChangeError, StartMode};
 
 const ONE: BrokerId = BrokerId(1);
 const TWO: BrokerId = BrokerId(2);
@@ -19,8 +19,8 @@ fn a_quorum_grows_from_one_to_three_and_back() {
         let mut cluster = Cluster::new(seed, 1, 400);
         assert!(cluster.converges());
         for id in [TWO, THREE] {
-            assert_eq!(cluster.add(Begin::Join), id);
-            cluster.take_in(id);
+            assert_eq!(cluster.add(StartMode::Join), id);
+            cluster.add_member(id);
             assert!(cluster.converges(), "seed {seed}, with {id}");
         }
         let members = cluster.quorum(ONE).expect("it runs").status().members;
@@ -34,7 +34,7 @@ fn a_quorum_grows_from_one_to_three_and_back() {
         cluster.world.advance(Duration::from_secs(2));
         // After a restart the node leads alone, although the others never return.
         cluster.kill(ONE, None);
-        cluster.start(ONE, Begin::Existing);
+        cluster.start(ONE, StartMode::Existing);
         assert_eq!(cluster.leaders(), [ONE], "seed {seed}");
         assert!(cluster.converges_without(&[TWO, THREE]), "seed {seed}");
         cluster.check(seed);
@@ -45,13 +45,13 @@ fn a_quorum_grows_from_one_to_three_and_back() {
 fn a_lost_snapshot_is_sent_again() {
     let mut cluster = Cluster::new(1, 1, 4 << 20);
     assert!(cluster.converges());
-    assert_eq!(cluster.add(Begin::Join), TWO);
+    assert_eq!(cluster.add(StartMode::Join), TWO);
     // After a power loss, the new node is still waiting to be added.
     cluster.kill(TWO, Some(Tear::default()));
-    cluster.start(TWO, Begin::Existing);
+    cluster.start(TWO, StartMode::Existing);
     cluster.lose_snapshots(3);
     let before = cluster.world.mono();
-    cluster.take_in(TWO);
+    cluster.add_member(TWO);
     let took = cluster.world.mono() - before;
     assert!(took > Duration::from_secs(1) && took < Duration::from_secs(4));
 }
@@ -62,7 +62,7 @@ fn a_node_that_was_removed_comes_back_with_its_old_log() {
         let cluster = Cluster::new(seed, 3, if seed % 2 == 0 { 400 } else { 4 << 20 });
         cluster.change(Change::Remove(THREE));
         assert!(cluster.converges_without(&[THREE]), "seed {seed}");
-        cluster.take_in(THREE);
+        cluster.add_member(THREE);
         assert!(cluster.converges(), "seed {seed}");
         cluster.check(seed);
     }
@@ -80,7 +80,7 @@ fn a_removed_node_is_never_needed_again() {
             keep_percent: 0,
         };
         cluster.kill(ONE, Some(tear));
-        cluster.start(ONE, Begin::Existing);
+        cluster.start(ONE, StartMode::Existing);
         assert_eq!(cluster.leaders(), [ONE], "seed {seed}");
     }
 }
@@ -105,7 +105,7 @@ fn a_leader_that_commits_its_own_removal_steps_down() {
         cluster.world.advance(Duration::from_secs(6));
         let leaders = cluster.leaders();
         assert!(leaders.len() == 1 && leaders[0] != TWO, "seed {seed}");
-        cluster.start(ONE, Begin::Existing);
+        cluster.start(ONE, StartMode::Existing);
         assert!(cluster.converges_without(&[TWO]), "seed {seed}");
         cluster.check(seed);
     }
@@ -148,14 +148,14 @@ fn a_voter_that_lost_its_disk_receives_nothing_until_it_is_removed_and_added_aga
             cluster.world.advance(Duration::from_secs(5));
             let status = cluster.quorum(TWO).expect("it runs").status();
             assert_eq!(status.leader, None, "seed {seed}: it voted again");
-            cluster.start(ONE, Begin::Existing);
+            cluster.start(ONE, StartMode::Existing);
         }
         cluster.propose();
         cluster.world.advance(Duration::from_secs(5));
         let status = cluster.quorum(THREE).expect("it runs").status();
         assert_eq!((status.last, status.members), (0, vec![]), "seed {seed}");
         cluster.change(Change::Remove(THREE));
-        cluster.take_in(THREE);
+        cluster.add_member(THREE);
         assert!(cluster.converges(), "seed {seed}");
         cluster.kill(ONE, None);
         cluster.world.advance(Duration::from_secs(3));
@@ -172,10 +172,10 @@ fn a_stale_single_node_copy_does_not_disrupt_the_grown_quorum() {
         assert!(cluster.converges());
         cluster.kill(ONE, None);
         let copy = cluster.node(ONE).machine.disk().image();
-        cluster.start(ONE, Begin::Existing);
+        cluster.start(ONE, StartMode::Existing);
         for id in [TWO, THREE] {
-            assert_eq!(cluster.add(Begin::Join), id);
-            cluster.take_in(id);
+            assert_eq!(cluster.add(StartMode::Join), id);
+            cluster.add_member(id);
         }
         assert!(cluster.converges(), "seed {seed}");
         cluster.kill(ONE, None);
@@ -185,7 +185,7 @@ fn a_stale_single_node_copy_does_not_disrupt_the_grown_quorum() {
         cluster.node(ONE).machine.disk().kill();
         cluster.node(ONE).machine.disk().restore(copy);
         cluster.kill(ONE, None);
-        cluster.start(ONE, Begin::Existing);
+        cluster.start(ONE, StartMode::Existing);
         cluster.world.advance(Duration::from_secs(10));
         let status = |cluster: &Cluster| cluster.quorum(TWO).expect("it runs").status();
         let before = status(&cluster);
@@ -226,16 +226,16 @@ fn logs_agree_under_membership_changes_and_crashes() {
                 true if seed % 3 == 0 => cluster.kill(id, None),
                 true if seed % 3 == 1 => cluster.kill(id, Some(Tear::default())),
                 true => {}
-                false => cluster.start(id, Begin::Existing),
+                false => cluster.start(id, StartMode::Existing),
             }
         }
         cluster.set_bad(false);
         for id in (1..=4).map(BrokerId) {
             if cluster.node(id).ledger.is_none() {
-                cluster.start(id, Begin::Existing);
+                cluster.start(id, StartMode::Existing);
             }
         }
-        (1..=4).for_each(|id| cluster.take_in(BrokerId(id)));
+        (1..=4).for_each(|id| cluster.add_member(BrokerId(id)));
         assert!(cluster.converges(), "seed {seed}");
         cluster.check(seed);
     }
@@ -253,8 +253,8 @@ fn unsafe_membership_changes_are_rejected() {
     ));
     assert_eq!(change(Change::Remove(TWO)), Ok(()), "not a member");
     assert_eq!(change(Change::AddVoter(ONE)), Ok(()), "already a voter");
-    assert_eq!(cluster.add(Begin::Join), TWO);
-    cluster.take_in(TWO);
+    assert_eq!(cluster.add(StartMode::Join), TWO);
+    cluster.add_member(TWO);
     let leader = Some(cluster.leaders()[0]);
     let two = cluster.quorum(TWO).expect("it runs");
     let refused = cluster.world.block_on(one.change(Change::Remove(ONE)));

@@ -8,9 +8,9 @@ use highwater_runtime::{Disk, DiskErrorKind, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
-use super::ledger::{Ledger, Witness};
-use super::world::Silence;
-use crate::{Begin, ChangeError, FOLDER, OpenError, Options, Quorum, Recovery};
+use super::ledger::{TestMachine, Witness};
+use super::world::NoTransport;
+use crate::{ChangeError, DIR_NAME, OpenError, Options, Quorum, Recovery, StartMode};
 
 const ME: BrokerId = BrokerId(1);
 
@@ -24,8 +24,8 @@ const NOTHING_KEPT: Tear = Tear {
 /// A started node.
 pub struct Node {
     pub world: TestRuntime,
-    pub ledger: Arc<Ledger>,
-    pub quorum: Quorum<TestRuntime, Ledger>,
+    pub machine: Arc<TestMachine>,
+    pub quorum: Quorum<TestRuntime, TestMachine>,
     pub recovery: Recovery,
 }
 
@@ -36,26 +36,26 @@ impl Node {
         witness: &Arc<Mutex<Witness>>,
         journal_bytes_max: u64,
     ) -> Result<Self, OpenError> {
-        let begin = match Quorum::<_, Ledger>::exists(world)? {
-            true => Begin::Existing,
-            false => Begin::Found {
+        let begin = match Quorum::<_, TestMachine>::exists(world)? {
+            true => StartMode::Existing,
+            false => StartMode::Bootstrap {
                 snapshot: Bytes::new(),
             },
         };
-        let ledger = Ledger::new(ME, witness);
+        let ledger = TestMachine::new(ME, witness);
         let options = Options { journal_bytes_max };
         let opened = Quorum::open(
             world.clone(),
             ME,
             begin,
-            Arc::new(Silence),
+            Arc::new(NoTransport),
             Arc::clone(&ledger),
             options,
         );
         let (quorum, recovery) = world.block_on(opened)?;
         Ok(Self {
             world: world.clone(),
-            ledger,
+            machine: ledger,
             quorum,
             recovery,
         })
@@ -66,14 +66,14 @@ impl Node {
     }
 
     pub fn propose(&self) -> u64 {
-        self.ledger.propose(&self.quorum).expect("it leads")
+        self.machine.propose(&self.quorum).expect("it leads")
     }
 
     /// Proposes a number and waits until it is applied.
     fn commit(&self) {
         let number = self.propose();
         self.world.advance(SYNC * 3);
-        assert!(self.ledger.state().numbers.contains(&number));
+        assert!(self.machine.state().numbers.contains(&number));
     }
 }
 
@@ -95,7 +95,7 @@ fn a_new_quorum_leads_at_once_and_costs_three_syncs() {
     let syncs = count_syncs(&world);
     let node = Node::start(&world, &Arc::default());
     assert!(node.recovery.fresh);
-    assert!(node.ledger.state().leads().is_some());
+    assert!(node.machine.state().leads().is_some());
     assert_eq!(world.mono(), SYNC * 3);
     assert_eq!(*syncs.lock().expect("no panic"), 3);
     let status = node.quorum.status();
@@ -109,14 +109,14 @@ fn a_commit_costs_one_fsync_and_concurrent_proposals_share_the_next() {
     let syncs = count_syncs(&world);
     node.propose();
     world.advance(SYNC / 2);
-    assert_eq!(node.ledger.state().numbers.len(), 0, "not durable yet");
+    assert_eq!(node.machine.state().numbers.len(), 0, "not durable yet");
     for _ in 0..50 {
         node.propose();
     }
     world.advance(SYNC);
-    assert_eq!(node.ledger.state().numbers.len(), 1);
+    assert_eq!(node.machine.state().numbers.len(), 1);
     world.advance(SYNC);
-    assert_eq!(node.ledger.state().numbers.len(), 51);
+    assert_eq!(node.machine.state().numbers.len(), 51);
     assert_eq!(*syncs.lock().expect("no panic"), 2);
 }
 
@@ -141,9 +141,12 @@ fn commits_survive_a_power_loss_that_drops_all_unsynced_data() {
     let node = Node::start(&world, &witness);
     (0..5).for_each(|_| node.commit());
     let node = Node::start(&world.power_loss(NOTHING_KEPT), &witness);
-    assert_eq!(node.ledger.state().numbers, [0, 1, 2, 3, 4]);
-    assert_eq!((node.recovery.fresh, &node.recovery.cut), (false, &None));
-    assert!(node.ledger.state().leads().is_some());
+    assert_eq!(node.machine.state().numbers, [0, 1, 2, 3, 4]);
+    assert_eq!(
+        (node.recovery.fresh, &node.recovery.truncation),
+        (false, &None)
+    );
+    assert!(node.machine.state().leads().is_some());
     node.commit();
 }
 
@@ -155,9 +158,9 @@ fn a_failed_fsync_transparently_rotates_the_journal() {
     node.commit();
     world.disk().fail_syncs(1);
     node.commit();
-    assert_eq!(node.ledger.state().disk, None);
+    assert_eq!(node.machine.state().disk, None);
     let node = Node::start(&world.power_loss(NOTHING_KEPT), &witness);
-    assert_eq!(node.ledger.state().numbers, [0, 1]);
+    assert_eq!(node.machine.state().numbers, [0, 1]);
 }
 
 #[test]
@@ -169,12 +172,12 @@ fn repeated_disk_failures_are_reported_and_the_proposal_commits_later() {
         world.disk().fail_syncs(failures as u32);
         node.propose();
         world.advance(SYNC);
-        assert!(node.ledger.state().disk.is_some(), "{failures} failures");
+        assert!(node.machine.state().disk.is_some(), "{failures} failures");
         world.advance(Duration::from_secs(20));
-        assert!(node.ledger.state().disk.is_none(), "{failures} failures");
-        assert_eq!(node.ledger.state().numbers, [0]);
+        assert!(node.machine.state().disk.is_none(), "{failures} failures");
+        assert_eq!(node.machine.state().numbers, [0]);
         let node = Node::start(&world.power_loss(NOTHING_KEPT), &witness);
-        assert_eq!(node.ledger.state().numbers, [0], "{failures} failures");
+        assert_eq!(node.machine.state().numbers, [0], "{failures} failures");
     }
 }
 
@@ -186,13 +189,13 @@ fn a_full_disk_is_reported_and_the_proposal_commits_once_there_is_space() {
     world.disk().set_free(3);
     node.propose();
     world.advance(SYNC);
-    let failure = node.ledger.state().disk.clone().expect("reported");
+    let failure = node.machine.state().disk.clone().expect("reported");
     assert_eq!(failure.kind, DiskErrorKind::Full);
     // This is less space than a new journal needs.
     world.disk().set_free(200);
     world.advance(Duration::from_secs(1));
-    assert_eq!(node.ledger.state().disk, None);
-    assert_eq!(node.ledger.state().numbers.len(), 101);
+    assert_eq!(node.machine.state().disk, None);
+    assert_eq!(node.machine.state().numbers.len(), 101);
 }
 
 #[test]
@@ -205,16 +208,16 @@ fn startup_on_a_full_disk_applies_everything_and_leads_once_there_is_space() {
         world.disk().set_free(free);
         let world = world.kill();
         let node = Node::start(&world, &witness);
-        assert_eq!(node.ledger.state().numbers.len(), 20, "{free} free");
-        assert_eq!(node.ledger.state().leads(), None, "{free} free");
-        assert!(node.ledger.state().disk.is_some(), "{free} free");
+        assert_eq!(node.machine.state().numbers.len(), 20, "{free} free");
+        assert_eq!(node.machine.state().leads(), None, "{free} free");
+        assert!(node.machine.state().disk.is_some(), "{free} free");
         // A second startup recovers the same state, so the first one lost nothing.
         let world = world.power_loss(NOTHING_KEPT);
         let node = Node::start(&world, &witness);
-        assert_eq!(node.ledger.state().numbers.len(), 20, "{free} free");
+        assert_eq!(node.machine.state().numbers.len(), 20, "{free} free");
         world.disk().set_free(200);
         world.advance(Duration::from_secs(10));
-        assert_eq!(node.ledger.state().disk, None);
+        assert_eq!(node.machine.state().disk, None);
         node.commit();
         assert_eq!(world.disk().take_violations(), Vec::<String>::new());
     }
@@ -234,10 +237,14 @@ fn state_recovered_on_a_full_disk_survives_a_power_loss() {
         world.disk().fail_syncs(0);
         world.disk().set_free(0);
         let world = world.kill();
-        let shown = Node::start(&world, &witness).ledger.state().numbers.clone();
+        let shown = Node::start(&world, &witness)
+            .machine
+            .state()
+            .numbers
+            .clone();
         let world = world.power_loss(NOTHING_KEPT);
         let node = Node::start(&world, &witness);
-        assert_eq!(node.ledger.state().numbers, shown, "seed {seed}");
+        assert_eq!(node.machine.state().numbers, shown, "seed {seed}");
     }
 }
 
@@ -247,11 +254,11 @@ fn long_journals_are_rotated_and_old_ones_removed() {
     let witness = Arc::default();
     let node = Node::open(&world, &witness, 300).expect("an empty disk");
     (0..60).for_each(|_| node.commit());
-    let names = world.disk().list(FOLDER).expect("it is there");
+    let names = world.disk().list(DIR_NAME).expect("it is there");
     assert_eq!(names.len(), 1, "{names:?}");
     assert_ne!(names[0].name, "00000000000000000001.journal");
     let node = Node::open(&world.kill(), &witness, 300).expect("recovered");
-    assert_eq!(node.ledger.state().numbers.len(), 60);
+    assert_eq!(node.machine.state().numbers.len(), 60);
 }
 
 #[test]
@@ -267,18 +274,21 @@ fn bootstrap_fails_on_a_full_disk_and_succeeds_later() {
 #[test]
 fn start_modes_that_do_not_match_the_data_directory_are_rejected() {
     let open = |world: &TestRuntime, begin| {
-        let ledger = Ledger::new(ME, &Arc::default());
-        let (post, options) = (Arc::new(Silence), Options::default());
+        let ledger = TestMachine::new(ME, &Arc::default());
+        let (post, options) = (Arc::new(NoTransport), Options::default());
         let opened = Quorum::open(world.clone(), ME, begin, post, ledger, options);
         world.block_on(opened).err()
     };
     let world = TestRuntime::new(1);
-    assert_eq!(open(&world, Begin::Existing), Some(OpenError::Missing));
+    assert_eq!(open(&world, StartMode::Existing), Some(OpenError::Missing));
     let half = Bytes::from_static(b"half");
-    let refused = open(&world, Begin::Found { snapshot: half });
+    let refused = open(&world, StartMode::Bootstrap { snapshot: half });
     assert!(matches!(refused, Some(OpenError::State { .. })));
-    assert_eq!(open(&world, Begin::Join), None);
-    assert_eq!(open(&world.kill(), Begin::Join), Some(OpenError::Exists));
+    assert_eq!(open(&world, StartMode::Join), None);
+    assert_eq!(
+        open(&world.kill(), StartMode::Join),
+        Some(OpenError::Exists)
+    );
 }
 
 #[test]
@@ -292,7 +302,7 @@ fn stop_completes_only_the_write_in_flight() {
     let before = world.mono();
     world.block_on(node.quorum.stop());
     assert_eq!(world.mono() - before, SYNC / 2);
-    assert_eq!(node.ledger.state().numbers, [0]);
+    assert_eq!(node.machine.state().numbers, [0]);
     node.propose();
     world.block_on(async {
         let change = crate::Change::AddLearner(BrokerId(2));
@@ -300,14 +310,14 @@ fn stop_completes_only_the_write_in_flight() {
         node.quorum.stop().await;
     });
     let node = Node::start(&world.kill(), &witness);
-    assert_eq!(node.ledger.state().numbers, [0]);
+    assert_eq!(node.machine.state().numbers, [0]);
 }
 
 #[test]
 fn proposals_of_an_old_term_are_dropped() {
     let world = TestRuntime::new(1);
     let witness = Arc::default();
-    let term = Node::start(&world, &witness).ledger.state().leads();
+    let term = Node::start(&world, &witness).machine.state().leads();
     let term = term.expect("it leads");
     let world = world.kill();
     let node = Node::start(&world, &witness);
@@ -315,5 +325,5 @@ fn proposals_of_an_old_term_are_dropped() {
         node.quorum.propose(term, ticket, Bytes::new());
     }
     world.advance(SYNC);
-    assert_eq!(node.ledger.state().drops, [(term, 7)]);
+    assert_eq!(node.machine.state().drops, [(term, 7)]);
 }

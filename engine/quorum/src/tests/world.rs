@@ -11,13 +11,13 @@ use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::ledger::{Ledger, Witness};
-use crate::{Begin, Change, Options, Post, Quorum};
+use super::ledger::{TestMachine, Witness};
+use crate::{Change, Options, Quorum, StartMode, Transport};
 
 /// The transport of a single-node quorum; panics if anything is sent.
-pub struct Silence;
+pub struct NoTransport;
 
-impl Post for Silence {
+impl Transport for NoTransport {
     fn send(&self, to: BrokerId, _message: Bytes) {
         panic!("a message to {to}");
     }
@@ -27,29 +27,29 @@ impl Post for Silence {
 const SNAPSHOT: u8 = 6;
 
 /// The network between the nodes.
-struct Wires {
+struct Network {
     rng: ChaCha8Rng,
     is_bad: bool,
     /// The number of snapshots still to be dropped.
     lost_snapshots: u32,
     /// Nodes that are isolated from all others.
-    cut: BTreeSet<BrokerId>,
-    ends: BTreeMap<BrokerId, Quorum<TestRuntime, Ledger>>,
+    isolated: BTreeSet<BrokerId>,
+    ends: BTreeMap<BrokerId, Quorum<TestRuntime, TestMachine>>,
     sent: u64,
 }
 
 /// One node's end of the network.
-struct End {
+struct Endpoint {
     world: TestRuntime,
     from: BrokerId,
-    wires: Arc<Mutex<Wires>>,
+    wires: Arc<Mutex<Network>>,
 }
 
-fn lock(wires: &Mutex<Wires>) -> MutexGuard<'_, Wires> {
+fn lock(wires: &Mutex<Network>) -> MutexGuard<'_, Network> {
     wires.lock().expect("no test goes on after a panic")
 }
 
-impl Post for End {
+impl Transport for Endpoint {
     fn send(&self, to: BrokerId, message: Bytes) {
         let mut wires = lock(&self.wires);
         wires.sent += 1;
@@ -72,7 +72,7 @@ impl Post for End {
             self.world.spawn("wire", async move {
                 pause.await;
                 let wires = lock(&wires);
-                let is_cut = wires.cut.contains(&from) || wires.cut.contains(&to);
+                let is_cut = wires.isolated.contains(&from) || wires.isolated.contains(&to);
                 if let Some(end) = wires.ends.get(&to).filter(|_| !is_cut).cloned() {
                     drop(wires);
                     end.receive(from, message);
@@ -87,7 +87,7 @@ pub struct Node {
     pub id: BrokerId,
     pub machine: TestRuntime,
     /// `None` while it is dead.
-    pub ledger: Option<Arc<Ledger>>,
+    pub ledger: Option<Arc<TestMachine>>,
 }
 
 /// A quorum that grows from its first node.
@@ -95,7 +95,7 @@ pub struct Cluster {
     pub world: TestRuntime,
     pub nodes: Vec<Node>,
     pub witness: Arc<Mutex<Witness>>,
-    wires: Arc<Mutex<Wires>>,
+    network: Arc<Mutex<Network>>,
     journal_bytes_max: u64,
     /// The fsync latency of the next machine; random if `None`.
     sync: Option<Duration>,
@@ -115,11 +115,11 @@ impl Cluster {
         slow: Option<(u32, Duration)>,
     ) -> Self {
         let sync = |node| slow.filter(|(one, _)| *one == node).map(|(_, sync)| sync);
-        let wires = Wires {
+        let wires = Network {
             rng: stream(seed, "wires"),
             is_bad: false,
             lost_snapshots: 0,
-            cut: BTreeSet::new(),
+            isolated: BTreeSet::new(),
             ends: BTreeMap::new(),
             sent: 0,
         };
@@ -127,23 +127,23 @@ impl Cluster {
             world: TestRuntime::new(seed),
             nodes: Vec::new(),
             witness: Arc::default(),
-            wires: Arc::new(Mutex::new(wires)),
+            network: Arc::new(Mutex::new(wires)),
             journal_bytes_max,
             sync: sync(1),
         };
         let snapshot = Bytes::new();
-        cluster.add(Begin::Found { snapshot });
+        cluster.add(StartMode::Bootstrap { snapshot });
         for node in 2..=count {
             cluster.sync = sync(node);
-            let id = cluster.add(Begin::Join);
-            cluster.take_in(id);
+            let id = cluster.add(StartMode::Join);
+            cluster.add_member(id);
         }
         cluster.sync = None;
         cluster
     }
 
     /// Adds a new machine and starts it.
-    pub fn add(&mut self, begin: Begin) -> BrokerId {
+    pub fn add(&mut self, begin: StartMode) -> BrokerId {
         let id = BrokerId(self.nodes.len() as u32 + 1);
         let machine = self.new_machine(id);
         self.nodes.push(Node {
@@ -158,19 +158,19 @@ impl Cluster {
     fn new_machine(&self, id: BrokerId) -> TestRuntime {
         let seed = self.world.draw("machine") ^ u64::from(id.0);
         let sync = Duration::from_micros(self.world.draw("machine") % 6_000);
-        self.world.beside(seed, self.sync.unwrap_or(sync))
+        self.world.isolated_machine(seed, self.sync.unwrap_or(sync))
     }
 
     pub fn node(&mut self, id: BrokerId) -> &mut Node {
         &mut self.nodes[id.0 as usize - 1]
     }
 
-    pub fn start(&mut self, id: BrokerId, begin: Begin) {
-        let ledger = Ledger::new(id, &self.witness);
-        let post = Arc::new(End {
+    pub fn start(&mut self, id: BrokerId, begin: StartMode) {
+        let ledger = TestMachine::new(id, &self.witness);
+        let post = Arc::new(Endpoint {
             world: self.world.clone(),
             from: id,
-            wires: Arc::clone(&self.wires),
+            wires: Arc::clone(&self.network),
         });
         let options = Options {
             journal_bytes_max: self.journal_bytes_max,
@@ -178,14 +178,14 @@ impl Cluster {
         let machine = self.node(id).machine.clone();
         let opened = Quorum::open(machine, id, begin, post, Arc::clone(&ledger), options);
         let (quorum, _) = self.world.block_on(opened).expect("the log is intact");
-        lock(&self.wires).ends.insert(id, quorum);
+        lock(&self.network).ends.insert(id, quorum);
         self.node(id).ledger = Some(ledger);
     }
 
     /// Kills the node's process. With `tear`, this is a power loss, which also drops the page
     /// cache.
     pub fn kill(&mut self, id: BrokerId, tear: Option<Tear>) {
-        lock(&self.wires).ends.remove(&id);
+        lock(&self.network).ends.remove(&id);
         let node = self.node(id);
         node.ledger = None;
         node.machine = match tear {
@@ -200,31 +200,31 @@ impl Cluster {
             self.kill(id, None);
         }
         self.node(id).machine = self.new_machine(id);
-        self.start(id, Begin::Join);
+        self.start(id, StartMode::Join);
     }
 
-    pub fn quorum(&self, id: BrokerId) -> Option<Quorum<TestRuntime, Ledger>> {
-        lock(&self.wires).ends.get(&id).cloned()
+    pub fn quorum(&self, id: BrokerId) -> Option<Quorum<TestRuntime, TestMachine>> {
+        lock(&self.network).ends.get(&id).cloned()
     }
 
     pub fn set_bad(&self, is_bad: bool) {
-        lock(&self.wires).is_bad = is_bad;
+        lock(&self.network).is_bad = is_bad;
     }
 
     pub fn lose_snapshots(&self, count: u32) {
-        lock(&self.wires).lost_snapshots = count;
+        lock(&self.network).lost_snapshots = count;
     }
 
-    pub fn cut(&self, id: BrokerId) {
-        lock(&self.wires).cut.insert(id);
+    pub fn isolate(&self, id: BrokerId) {
+        lock(&self.network).isolated.insert(id);
     }
 
-    pub fn join_up(&self) {
-        lock(&self.wires).cut.clear();
+    pub fn heal_network(&self) {
+        lock(&self.network).isolated.clear();
     }
 
     pub fn sent(&self) -> u64 {
-        lock(&self.wires).sent
+        lock(&self.network).sent
     }
 
     /// Returns the nodes that consider themselves leader.
@@ -260,7 +260,7 @@ impl Cluster {
                 let quorum = self.quorum(id).expect("it runs");
                 let limit = Duration::from_secs(2);
                 let changed = quorum.change(change);
-                let changed = highwater_runtime::task::within(&self.world, limit, changed);
+                let changed = highwater_runtime::task::timeout(&self.world, limit, changed);
                 match self.world.block_on(changed) {
                     Some(Ok(())) => return,
                     other => last = Some(other),
@@ -272,7 +272,7 @@ impl Cluster {
     }
 
     /// Adds `id` as a learner and then promotes it to voter.
-    pub fn take_in(&self, id: BrokerId) {
+    pub fn add_member(&self, id: BrokerId) {
         self.change(Change::AddLearner(id));
         self.change(Change::AddVoter(id));
     }

@@ -11,29 +11,29 @@ fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn reached(end: u64, synced: u64) -> Reached {
-    Reached {
+fn offsets(end: u64, synced: u64) -> ReplicaOffsets {
+    ReplicaOffsets {
         start: Offset(0),
         end: Offset(end),
         synced: Offset(synced),
     }
 }
 
-fn shape(epoch: u32, in_sync: &[BrokerId]) -> Shape {
-    Shape {
+fn isr_state(epoch: u32, in_sync: &[BrokerId]) -> IsrState {
+    IsrState {
         epoch,
         replicas: vec![ONE, TWO, THREE],
-        replica_count_before_move: 3,
+        original_replica_count: 3,
         in_sync: in_sync.to_vec(),
         eligible: Vec::new(),
     }
 }
 
-fn leading(in_sync: &[BrokerId], log_end: u64) -> Leadership {
-    Leadership::new((ONE, 11), shape(0, in_sync), Offset(log_end), at(1))
+fn leading(in_sync: &[BrokerId], log_end: u64) -> LeaderState {
+    LeaderState::new((ONE, 11), isr_state(0, in_sync), Offset(log_end), at(1))
 }
 
-fn committed(leadership: &Leadership, own: Reached, min: usize, now: u64) -> Option<u64> {
+fn committed(leadership: &LeaderState, own: ReplicaOffsets, min: usize, now: u64) -> Option<u64> {
     leadership
         .committed(own, true, min, (LAG, at(now)))
         .map(|offset| offset.0)
@@ -42,15 +42,15 @@ fn committed(leadership: &Leadership, own: Reached, min: usize, now: u64) -> Opt
 #[test]
 fn only_what_every_in_sync_replica_has_synced_is_committed() {
     let mut leadership = leading(&[ONE, TWO, THREE], 0);
-    let own = reached(9, 9);
+    let own = offsets(9, 9);
     assert_eq!(
         committed(&leadership, own, 1, 2),
         None,
         "no follower has fetched"
     );
-    leadership.told(TWO, 22, reached(9, 7), Offset(9), at(2));
+    leadership.update_follower(TWO, 22, offsets(9, 7), Offset(9), at(2));
     assert_eq!(committed(&leadership, own, 1, 2), None, "3 has not fetched");
-    leadership.told(THREE, 33, reached(5, 4), Offset(9), at(2));
+    leadership.update_follower(THREE, 33, offsets(5, 4), Offset(9), at(2));
     assert_eq!(committed(&leadership, own, 1, 2), Some(4));
     let in_memory = leadership.committed(own, false, 1, (LAG, at(2)));
     assert_eq!(in_memory, Some(Offset(5)));
@@ -59,18 +59,18 @@ fn only_what_every_in_sync_replica_has_synced_is_committed() {
 #[test]
 fn nothing_is_committed_under_min_isr() {
     let leadership = leading(&[ONE], 0);
-    assert_eq!(committed(&leadership, reached(5, 5), 2, 100), None);
-    assert_eq!(committed(&leadership, reached(5, 5), 1, 100), Some(5));
+    assert_eq!(committed(&leadership, offsets(5, 5), 2, 100), None);
+    assert_eq!(committed(&leadership, offsets(5, 5), 1, 100), Some(5));
 }
 
 #[test]
 fn a_sole_replica_keeps_committing_during_a_reassignment() {
-    let own = reached(5, 5);
+    let own = offsets(5, 5);
     let mut leadership = leading(&[ONE], 0);
     assert_eq!(committed(&leadership, own, 2, 2), None);
-    leadership.reshaped(Shape {
-        replica_count_before_move: 1,
-        ..shape(1, &[ONE])
+    leadership.update_isr_state(IsrState {
+        original_replica_count: 1,
+        ..isr_state(1, &[ONE])
     });
     assert_eq!(committed(&leadership, own, 2, 2), Some(5));
 }
@@ -78,149 +78,149 @@ fn a_sole_replica_keeps_committing_during_a_reassignment() {
 #[test]
 fn nothing_is_committed_while_the_elr_is_not_empty() {
     let mut leadership = leading(&[ONE, TWO, THREE], 0);
-    let own = reached(5, 5);
+    let own = offsets(5, 5);
     // The controller sees a larger `min_in_sync` than this broker and relies on the ELR.
-    let counted_on = Shape {
+    let counted_on = IsrState {
         eligible: vec![TWO, THREE],
-        ..shape(1, &[ONE])
+        ..isr_state(1, &[ONE])
     };
-    leadership.reshaped(counted_on);
+    leadership.update_isr_state(counted_on);
     assert_eq!(committed(&leadership, own, 1, 2), None);
-    leadership.reshaped(shape(2, &[ONE]));
+    leadership.update_isr_state(isr_state(2, &[ONE]));
     assert_eq!(committed(&leadership, own, 1, 2), Some(5));
 }
 
 #[test]
 fn a_lagging_follower_counts_until_the_isr_shrink_is_committed() {
     let mut leadership = leading(&[ONE, TWO, THREE], 0);
-    let own = reached(9, 9);
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
-    leadership.told(THREE, 33, reached(3, 3), Offset(9), at(2));
+    let own = offsets(9, 9);
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
+    leadership.update_follower(THREE, 33, offsets(3, 3), Offset(9), at(2));
     assert_eq!(
-        leadership.wanted(own, Offset(3), true, (LAG, at(10)), |_| true),
+        leadership.propose_isr(own, Offset(3), true, (LAG, at(10)), |_| true),
         None
     );
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(12));
-    let wanted = leadership.wanted(own, Offset(3), true, (LAG, at(12)), |_| true);
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(12));
+    let wanted = leadership.propose_isr(own, Offset(3), true, (LAG, at(12)), |_| true);
     assert_eq!(wanted, Some(vec![(ONE, 11), (TWO, 22)]));
     assert_eq!(committed(&leadership, own, 1, 12), Some(3), "still counts");
-    leadership.reshaped(shape(1, &[ONE, TWO]));
+    leadership.update_isr_state(isr_state(1, &[ONE, TWO]));
     assert_eq!(committed(&leadership, own, 1, 12), Some(9));
 }
 
 #[test]
 fn a_caught_up_follower_counts_as_soon_as_the_isr_expansion_is_proposed() {
     let mut leadership = leading(&[ONE], 5);
-    let own = reached(9, 9);
-    leadership.told(TWO, 22, reached(4, 4), Offset(9), at(2));
+    let own = offsets(9, 9);
+    leadership.update_follower(TWO, 22, offsets(4, 4), Offset(9), at(2));
     // The follower is at the high watermark, but not at the epoch start offset (KAFKA-7128).
     assert_eq!(
-        leadership.wanted(own, Offset(4), true, (LAG, at(2)), |_| true),
+        leadership.propose_isr(own, Offset(4), true, (LAG, at(2)), |_| true),
         None
     );
     // The follower has reached the leader's log end as of its previous fetch.
-    let own = reached(10, 10);
-    leadership.told(TWO, 22, reached(9, 9), Offset(10), at(3));
-    let wanted = leadership.wanted(own, Offset(9), true, (LAG, at(3)), |_| true);
+    let own = offsets(10, 10);
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(10), at(3));
+    let wanted = leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| true);
     assert_eq!(wanted, Some(vec![(ONE, 11), (TWO, 22)]));
     assert_eq!(committed(&leadership, own, 1, 3), Some(9));
-    leadership.refused(at(3));
-    let own = reached(12, 12);
-    leadership.told(TWO, 22, reached(9, 9), Offset(12), at(30));
+    leadership.on_rejected(at(3));
+    let own = offsets(12, 12);
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(12), at(30));
     assert_eq!(committed(&leadership, own, 1, 50), Some(12));
 }
 
 #[test]
 fn an_added_replica_joins_the_isr_once_older_committed_records_are_fsynced() {
-    let mut moving = shape(0, &[ONE]);
-    moving.replica_count_before_move = 1;
-    let mut leadership = Leadership::new((ONE, 11), moving, Offset(5), at(1));
+    let mut moving = isr_state(0, &[ONE]);
+    moving.original_replica_count = 1;
+    let mut leadership = LeaderState::new((ONE, 11), moving, Offset(5), at(1));
     let mut wants = |end, told| {
-        leadership.told(TWO, 22, told, Offset(end), at(2));
-        let own = reached(end, end);
-        let wanted = leadership.wanted(own, Offset(end), false, (LAG, at(2)), |_| true);
+        leadership.update_follower(TWO, 22, told, Offset(end), at(2));
+        let own = offsets(end, end);
+        let wanted = leadership.propose_isr(own, Offset(end), false, (LAG, at(2)), |_| true);
         wanted.is_some()
     };
     assert!(
-        !wants(9, reached(9, 4)),
+        !wants(9, offsets(9, 4)),
         "a power loss would lose old records"
     );
-    assert!(!wants(20, reached(20, 8)));
-    assert!(wants(30, reached(30, 9)), "later records need no fsync");
+    assert!(!wants(20, offsets(20, 8)));
+    assert!(wants(30, offsets(30, 9)), "later records need no fsync");
     let mut leadership = leading(&[ONE], 5);
-    leadership.told(TWO, 22, reached(9, 4), Offset(9), at(2));
-    let own = reached(9, 9);
-    let wanted = leadership.wanted(own, Offset(9), false, (LAG, at(2)), |_| true);
+    leadership.update_follower(TWO, 22, offsets(9, 4), Offset(9), at(2));
+    let own = offsets(9, 9);
+    let wanted = leadership.propose_isr(own, Offset(9), false, (LAG, at(2)), |_| true);
     assert!(wanted.is_some(), "no replica is being removed");
 }
 
 #[test]
 fn a_follower_that_is_shutting_down_is_not_proposed() {
     let mut leadership = leading(&[ONE], 0);
-    let own = reached(9, 9);
-    leadership.told(TWO, 22, own, Offset(9), at(2));
-    leadership.told(THREE, 33, own, Offset(9), at(2));
-    let wanted = leadership.wanted(own, Offset(9), true, (LAG, at(2)), |id| id != TWO);
+    let own = offsets(9, 9);
+    leadership.update_follower(TWO, 22, own, Offset(9), at(2));
+    leadership.update_follower(THREE, 33, own, Offset(9), at(2));
+    let wanted = leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |id| id != TWO);
     assert_eq!(wanted, Some(vec![(ONE, 11), (THREE, 33)]));
 }
 
 #[test]
 fn a_follower_joins_only_after_reaching_the_leaders_log_start() {
     let mut leadership = leading(&[ONE], 0);
-    let own = Reached {
+    let own = ReplicaOffsets {
         start: Offset(5),
-        ..reached(9, 9)
+        ..offsets(9, 9)
     };
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
     assert_eq!(
-        leadership.wanted(own, Offset(9), true, (LAG, at(2)), |_| true),
+        leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true),
         None
     );
-    leadership.told(TWO, 22, own, Offset(9), at(3));
-    let wanted = leadership.wanted(own, Offset(9), true, (LAG, at(3)), |_| true);
+    leadership.update_follower(TWO, 22, own, Offset(9), at(3));
+    let wanted = leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| true);
     assert_eq!(wanted, Some(vec![(ONE, 11), (TWO, 22)]));
 }
 
 #[test]
 fn an_isr_change_without_a_response_is_retried_and_counts_meanwhile() {
     let mut leadership = leading(&[ONE, TWO], 0);
-    let own = reached(9, 9);
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
-    leadership.told(THREE, 33, reached(9, 9), Offset(9), at(2));
-    let first = leadership.wanted(own, Offset(9), true, (LAG, at(2)), |_| true);
+    let own = offsets(9, 9);
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
+    leadership.update_follower(THREE, 33, offsets(9, 9), Offset(9), at(2));
+    let first = leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true);
     assert_eq!(first, Some(vec![(ONE, 11), (TWO, 22), (THREE, 33)]));
-    leadership.unanswered(at(2));
+    leadership.on_no_response(at(2));
     assert_eq!(
-        leadership.wanted(own, Offset(9), true, (LAG, at(2)), |_| true),
+        leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true),
         None
     );
     // Even if a member is now shutting down: the controller may have added it.
     assert_eq!(
-        leadership.wanted(own, Offset(9), true, (LAG, at(3)), |_| false),
+        leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| false),
         first
     );
-    leadership.told(TWO, 22, reached(10, 10), Offset(10), at(3));
-    assert_eq!(committed(&leadership, reached(10, 10), 1, 3), Some(9));
+    leadership.update_follower(TWO, 22, offsets(10, 10), Offset(10), at(3));
+    assert_eq!(committed(&leadership, offsets(10, 10), 1, 3), Some(9));
 }
 
 #[test]
 fn a_retried_isr_change_keeps_the_old_incarnation_of_a_restarted_member() {
     let mut leadership = leading(&[ONE, TWO], 0);
-    let own = reached(9, 9);
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
-    leadership.told(THREE, 33, reached(9, 9), Offset(9), at(2));
-    let first = leadership.wanted(own, Offset(9), true, (LAG, at(2)), |_| true);
+    let own = offsets(9, 9);
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
+    leadership.update_follower(THREE, 33, offsets(9, 9), Offset(9), at(2));
+    let first = leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true);
     assert_eq!(first, Some(vec![(ONE, 11), (TWO, 22), (THREE, 33)]));
-    leadership.unanswered(at(2));
-    leadership.forget(THREE);
-    leadership.told(THREE, 34, reached(1, 1), Offset(9), at(3));
+    leadership.on_no_response(at(2));
+    leadership.remove_follower(THREE);
+    leadership.update_follower(THREE, 34, offsets(1, 1), Offset(9), at(3));
     assert_eq!(
-        leadership.wanted(own, Offset(9), true, (LAG, at(3)), |_| true),
+        leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| true),
         first
     );
-    leadership.refused(at(3));
+    leadership.on_rejected(at(3));
     assert_eq!(
-        leadership.wanted(own, Offset(9), true, (LAG, at(4)), |_| true),
+        leadership.propose_isr(own, Offset(9), true, (LAG, at(4)), |_| true),
         None
     );
 }
@@ -228,19 +228,19 @@ fn a_retried_isr_change_keeps_the_old_incarnation_of_a_restarted_member() {
 #[test]
 fn a_restarted_follower_must_report_its_offsets_again() {
     let mut leadership = leading(&[ONE, TWO], 0);
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(2));
-    leadership.forget(TWO);
-    assert_eq!(committed(&leadership, reached(9, 9), 1, 2), None);
-    leadership.told(TWO, 23, reached(2, 2), Offset(9), at(3));
-    assert_eq!(committed(&leadership, reached(9, 9), 1, 3), Some(2));
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
+    leadership.remove_follower(TWO);
+    assert_eq!(committed(&leadership, offsets(9, 9), 1, 2), None);
+    leadership.update_follower(TWO, 23, offsets(2, 2), Offset(9), at(3));
+    assert_eq!(committed(&leadership, offsets(9, 9), 1, 3), Some(2));
 }
 
 #[test]
 fn an_older_state_changes_nothing() {
     let mut leadership = leading(&[ONE, TWO], 0);
-    leadership.reshaped(shape(3, &[ONE]));
-    leadership.reshaped(shape(2, &[ONE, TWO, THREE]));
-    assert_eq!(leadership.shape().in_sync, [ONE]);
+    leadership.update_isr_state(isr_state(3, &[ONE]));
+    leadership.update_isr_state(isr_state(2, &[ONE, TWO, THREE]));
+    assert_eq!(leadership.isr_state().in_sync, [ONE]);
 }
 
 /// Broker 2 always lacks the last `lag` records of a log that grows by ten each tick. Both
@@ -254,14 +254,14 @@ fn under_load(lag: u64) -> Option<Vec<(BrokerId, u64)>> {
         );
         for (broker, incarnation) in [(TWO, 22), (THREE, 33)] {
             let has = end.0 - if broker == TWO { lag } else { 0 };
-            leadership.told(broker, incarnation, reached(has, has), end, now);
+            leadership.update_follower(broker, incarnation, offsets(has, has), end, now);
         }
-        let own = Reached {
+        let own = ReplicaOffsets {
             start: Offset(0),
             end: end.plus(5),
             synced: end,
         };
-        leadership.wanted(own, Offset(0), true, (LAG, now), |_| true)
+        leadership.propose_isr(own, Offset(0), true, (LAG, now), |_| true)
     })
 }
 
@@ -274,18 +274,18 @@ fn a_slightly_lagging_follower_stays_in_the_isr_under_constant_load() {
 #[test]
 fn a_stalled_follower_is_removed_from_the_isr_and_does_not_flap() {
     let mut leadership = leading(&[ONE, TWO], 0);
-    leadership.told(TWO, 22, reached(5, 5), Offset(5), at(2));
-    let own = reached(9, 9);
-    let wanted = |leadership: &mut Leadership, now| {
+    leadership.update_follower(TWO, 22, offsets(5, 5), Offset(5), at(2));
+    let own = offsets(9, 9);
+    let wanted = |leadership: &mut LeaderState, now| {
         // Nothing is committed under min ISR, so the follower is still at the high watermark.
-        leadership.wanted(own, Offset(5), true, (LAG, at(now)), |_| true)
+        leadership.propose_isr(own, Offset(5), true, (LAG, at(now)), |_| true)
     };
     assert_eq!(wanted(&mut leadership, 20), Some(vec![(ONE, 11)]));
-    leadership.reshaped(shape(1, &[ONE]));
+    leadership.update_isr_state(isr_state(1, &[ONE]));
     assert_eq!(wanted(&mut leadership, 21), None);
-    leadership.told(TWO, 22, reached(7, 7), Offset(9), at(22));
+    leadership.update_follower(TWO, 22, offsets(7, 7), Offset(9), at(22));
     assert_eq!(wanted(&mut leadership, 22), None, "it still lags");
-    leadership.told(TWO, 22, reached(9, 9), Offset(9), at(23));
+    leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(23));
     let both = Some(vec![(ONE, 11), (TWO, 22)]);
     assert_eq!(wanted(&mut leadership, 23), both);
 }
@@ -293,23 +293,23 @@ fn a_stalled_follower_is_removed_from_the_isr_and_does_not_flap() {
 #[test]
 fn the_first_record_after_an_idle_period_does_not_shrink_the_isr() {
     let mut leadership = leading(&[ONE, TWO], 0);
-    leadership.told(TWO, 22, reached(5, 5), Offset(5), at(2));
-    let asked = |leadership: &mut Leadership, own, now| {
-        leadership.wanted(own, Offset(5), true, (LAG, at(now)), |_| true)
+    leadership.update_follower(TWO, 22, offsets(5, 5), Offset(5), at(2));
+    let asked = |leadership: &mut LeaderState, own, now| {
+        leadership.propose_isr(own, Offset(5), true, (LAG, at(now)), |_| true)
     };
     for now in 3..40 {
-        assert_eq!(asked(&mut leadership, reached(5, 5), now), None);
+        assert_eq!(asked(&mut leadership, offsets(5, 5), now), None);
     }
     // The follower has fetched the record, but not synced it yet.
-    leadership.told(TWO, 22, reached(6, 5), Offset(6), at(40));
-    assert_eq!(asked(&mut leadership, reached(6, 6), 40), None);
+    leadership.update_follower(TWO, 22, offsets(6, 5), Offset(6), at(40));
+    assert_eq!(asked(&mut leadership, offsets(6, 6), 40), None);
 }
 
 #[test]
 fn acknowledgements_do_not_wait_for_a_replica_that_is_seconds_behind() {
     let mut leadership = leading(&[ONE, THREE], 0);
-    leadership.told(THREE, 33, reached(90, 90), Offset(90), at(8));
-    leadership.told(TWO, 22, reached(10, 10), Offset(50), at(2));
-    leadership.told(TWO, 22, reached(50, 50), Offset(90), at(8));
-    assert_eq!(committed(&leadership, reached(90, 90), 2, 8), Some(90));
+    leadership.update_follower(THREE, 33, offsets(90, 90), Offset(90), at(8));
+    leadership.update_follower(TWO, 22, offsets(10, 10), Offset(50), at(2));
+    leadership.update_follower(TWO, 22, offsets(50, 50), Offset(90), at(8));
+    assert_eq!(committed(&leadership, offsets(90, 90), 2, 8), Some(90));
 }

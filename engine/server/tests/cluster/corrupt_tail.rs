@@ -131,7 +131,7 @@ fn no_replica_yields_to_one_outside_the_isr_and_elr() {
         let metadata = controller.broker.metadata();
         let behind = [(metadata.state().topic("u").expect("it is known").id, 0)].into();
         let gives_way = async |broker, ahead| {
-            let fell = metadata.fell_behind(BrokerId(broker), BrokerId(ahead), &behind);
+            let fell = metadata.record_shorter_logs(BrokerId(broker), BrokerId(ahead), &behind);
             fell.await.expect("it is committed");
             partition(controller, "u").in_sync
         };

@@ -13,7 +13,7 @@ use highwater_protocol_kafka::message::messages::{
     OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_types::LeaderEpoch;
 
 use super::*;
@@ -108,8 +108,8 @@ async fn pass_control(world: &TestRuntime, nodes: &[Node], node: BrokerId, gets_
         if (controller.broker() == node) == gets_it {
             return true;
         }
-        let heir = if gets_it { node } else { other(node) };
-        controller.quorum().transfer(heir);
+        let successor = if gets_it { node } else { other(node) };
+        controller.quorum().transfer(successor);
         false
     })
     .await;
@@ -123,8 +123,8 @@ fn other(node: BrokerId) -> BrokerId {
 fn isolate(world: &TestRuntime, node: BrokerId) {
     let node = u8::try_from(node.0).expect("a small id");
     for other in (1..=3).filter(|other| *other != node) {
-        world.net().cut(node, other);
-        world.net().cut(other, node);
+        world.net().block(node, other);
+        world.net().block(other, node);
     }
 }
 
@@ -243,7 +243,7 @@ fn an_offset_commit_that_cannot_be_replicated_fails_in_time() {
         let mut client = client_of(&world, old).await;
         isolate(&world, old);
         let limit = Duration::from_secs(6);
-        let answer = within(&world, limit, commit(&mut client, 6)).await;
+        let answer = timeout(&world, limit, commit(&mut client, 6)).await;
         assert_eq!(answer, Some(COORDINATOR_NOT_AVAILABLE));
     });
 }
@@ -285,8 +285,8 @@ fn no_batch_is_forwarded_ahead_of_one_that_the_deposed_leader_appended() {
         assert_eq!(client.produce("t", &batch(0)).await.error_code, NOT_LEADER);
         for other in (1..=3).filter(|other| *other != leader.0) {
             let (old, other) = (leader.0 as u8, other as u8);
-            world.net().mend(old, other);
-            world.net().mend(other, old);
+            world.net().unblock(old, other);
+            world.net().unblock(other, old);
         }
         let old = &nodes[leader.0 as usize - 1];
         until(&world, "the old leader learns of its successor", || {

@@ -17,8 +17,8 @@ fn the_last_broker_promptly_reports_that_there_is_no_controller() {
         let (first, second) = (controller, BrokerId(controller.0 % 3 + 1));
         let last = 6 - first.0 - second.0;
         // The client is on a machine that is not killed.
-        let desk = world.machine(9);
-        let mut client = Client::connect(&desk, &format!("10.0.0.{last}:9092")).await;
+        let service = world.machine(9);
+        let mut client = Client::connect(&service, &format!("10.0.0.{last}:9092")).await;
         nodes.retain(|node| {
             let stays = node.broker.metadata().broker().0 == last;
             if !stays {

@@ -85,8 +85,8 @@ fn members_stay_in_the_group_while_their_coordinator_has_no_quorum() {
         let mut nodes = three_with_topic(&world).await;
         let number = coordinator(&world).await;
         // The client is on a machine that is not killed.
-        let desk = world.machine(9);
-        let mut client = Client::connect(&desk, &format!("10.0.0.{number}:9092")).await;
+        let service = world.machine(9);
+        let mut client = Client::connect(&service, &format!("10.0.0.{number}:9092")).await;
         let member = join(&world, &mut client).await;
         assert_eq!(heartbeat(&mut client, &member).await, 0);
         let stays = nodes.remove(usize::try_from(number - 1).expect("a node"));

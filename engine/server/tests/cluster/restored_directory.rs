@@ -50,7 +50,7 @@ async fn records_after_start(world: &TestRuntime, machines: &[TestRuntime]) -> V
     starting.extend(machines.get(2).map(|third| begin(third, 3, 3)));
     let mut nodes = Vec::new();
     for (runtime, started) in machines.iter().cloned().zip(starting) {
-        let started = highwater_runtime::task::within(world, LIMIT, started).await;
+        let started = highwater_runtime::task::timeout(world, LIMIT, started).await;
         let broker = started.expect("in time").expect("it starts");
         nodes.push(Node { runtime, broker });
     }

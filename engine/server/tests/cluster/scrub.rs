@@ -136,9 +136,9 @@ fn deleted_segments_leave_the_metadata_and_a_new_leader_records_further_ones() {
             .partitions[0]
             .clone();
         let trimmed = led
-            .here()
+            .online()
             .expect("a replica")
-            .trim(Some(before[1].start), LIMIT)
+            .delete_records(Some(before[1].start), LIMIT)
             .await;
         trimmed.expect("it is committed");
         until(
@@ -310,7 +310,7 @@ fn lost_records_are_refetched_and_later_records_are_kept() {
         until(&world, "the record is back", || {
             let catalog = nodes[follower].broker.catalog();
             let entry = catalog.named("t").expect("it is served");
-            let partition = entry.partitions[0].here().expect("a replica");
+            let partition = entry.partitions[0].online().expect("a replica");
             partition.with_log(|log| {
                 let read = log.read(Offset(2), log.end(), 100, true);
                 read.is_ok() && log.end() == Offset(4)
@@ -356,7 +356,7 @@ fn a_segment_without_its_header_is_rebuilt_with_its_records() {
         let broken = nodes.remove(follower);
         drop(broken.broker);
         let runtime = broken.runtime.kill();
-        assert!(runtime.disk().spoil(FILE, 0, 512));
+        assert!(runtime.disk().make_unreadable(FILE, 0, 512));
         nodes.iter().for_each(|node| rot(node, &[50]));
         let broker = begin(&runtime, follower as u32 + 1, 3).await;
         let broker = broker.expect("it starts");
@@ -364,7 +364,7 @@ fn a_segment_without_its_header_is_rebuilt_with_its_records() {
         until(&world, "all records can be read", || {
             let catalog = nodes[follower].broker.catalog();
             let entry = catalog.named("t").expect("it is served");
-            let partition = entry.partitions[0].here().expect("a replica");
+            let partition = entry.partitions[0].online().expect("a replica");
             let reads = |at: i64| {
                 partition.with_log(|log| log.read(Offset(at as u64), log.end(), 100, true).is_ok())
             };

@@ -101,8 +101,8 @@ fn a_node_becomes_a_voter_again_after_a_duplicate_node_id_replaced_it() {
         world.block_on(async {
             let (nodes, _) = three_voters(&world).await;
             for other in [1, 2] {
-                world.net().cut(3, other);
-                world.net().cut(other, 3);
+                world.net().block(3, other);
+                world.net().block(other, 3);
             }
             let (namesake, mut config) = (world.machine(4), config(3, 3));
             let cluster = config.cluster.as_mut().expect("a cluster config");

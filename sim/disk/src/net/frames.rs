@@ -14,7 +14,7 @@ const LEN_BYTES: usize = 4;
 
 /// A message in flight.
 #[derive(Clone, Copy, Debug)]
-pub struct Passing<'a> {
+pub struct InFlightMessage<'a> {
     /// The sending machine.
     pub from: u8,
     /// The receiving machine.
@@ -27,23 +27,23 @@ pub struct Passing<'a> {
 
 /// How a message is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The message is delivered normally.
-    Arrives,
+    Normal,
     /// The message is dropped.
     Lost,
     /// The message is delivered twice.
-    Twice,
+    Duplicated,
     /// The connection is reset instead.
-    Breaks,
+    Reset,
     /// The message is delayed by this much, and later messages wait for it.
-    Late(Duration),
+    Delayed(Duration),
     /// The message is delayed by this much, and later messages overtake it.
-    Overtaken(Duration),
+    Reordered(Duration),
 }
 
 /// A callback that decides how each message is delivered.
-pub type Judge = Arc<dyn Fn(&Passing<'_>) -> Fate + Send + Sync>;
+pub type Interceptor = Arc<dyn Fn(&InFlightMessage<'_>) -> Delivery + Send + Sync>;
 
 /// The framing of intercepted streams: a fixed-length handshake, then `len u32 | message` frames.
 #[derive(Clone)]
@@ -55,12 +55,12 @@ pub struct Framing {
     /// Bytes that the listener sends before its first frame.
     pub listener_greeting: usize,
     /// Decides how each message is delivered.
-    pub judge: Judge,
+    pub interceptor: Interceptor,
 }
 
 impl super::SimNet {
     /// Intercepts the messages of all future connections to the port of `framing`.
-    pub fn judge(&self, framing: Framing) {
+    pub fn intercept(&self, framing: Framing) {
         let port = framing.port;
         self.fabric.lock().framings.insert(port, framing);
     }
@@ -68,7 +68,7 @@ impl super::SimNet {
 
 /// Splits one direction of a connection into frames.
 pub(crate) struct Tap {
-    judge: Judge,
+    interceptor: Interceptor,
     connection: u16,
     greeting: usize,
     pending: BytesMut,
@@ -78,7 +78,7 @@ impl Tap {
     pub(super) fn new(framing: &Framing, connection: u16, is_caller: bool) -> Self {
         Self {
             connection,
-            judge: Arc::clone(&framing.judge),
+            interceptor: Arc::clone(&framing.interceptor),
             greeting: match is_caller {
                 true => framing.caller_greeting,
                 false => framing.listener_greeting,
@@ -88,7 +88,7 @@ impl Tap {
     }
 
     /// Consumes stream bytes; returns the complete frames, each with its delivery outcome.
-    pub fn take(&mut self, (from, to): (u8, u8), parts: &mut Vec<Bytes>) -> Vec<(Bytes, Fate)> {
+    pub fn take(&mut self, (from, to): (u8, u8), parts: &mut Vec<Bytes>) -> Vec<(Bytes, Delivery)> {
         for part in parts.drain(..) {
             self.pending.extend_from_slice(&part);
         }
@@ -96,7 +96,7 @@ impl Tap {
         if self.greeting > 0 && !self.pending.is_empty() {
             let len = self.greeting.min(self.pending.len());
             self.greeting -= len;
-            whole.push((self.pending.split_to(len).freeze(), Fate::Arrives));
+            whole.push((self.pending.split_to(len).freeze(), Delivery::Normal));
         }
         while let Some(len) = self.pending.first_chunk::<LEN_BYTES>() {
             let len = LEN_BYTES + u32::from_be_bytes(*len) as usize;
@@ -105,7 +105,7 @@ impl Tap {
             }
             let frame = self.pending.split_to(len).freeze();
             let message = &frame[LEN_BYTES..];
-            let fate = (self.judge)(&Passing {
+            let fate = (self.interceptor)(&InFlightMessage {
                 from,
                 to,
                 connection: self.connection,

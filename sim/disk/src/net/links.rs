@@ -11,7 +11,7 @@ use super::SimNet;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Link {
     /// The number of active faults that keep the link down.
-    cuts: u32,
+    blocks: u32,
     /// The delay multiplier; 0 means no slowdown.
     slowness: u64,
     /// Whether new connections hang. Established connections are not affected.
@@ -40,11 +40,11 @@ impl Links {
 
     /// Whether both directions work.
     pub fn is_up(&self, one: u8, other: u8) -> bool {
-        !self.is_cut(one, other) && !self.is_cut(other, one)
+        !self.is_blocked(one, other) && !self.is_blocked(other, one)
     }
 
-    fn is_cut(&self, from: u8, to: u8) -> bool {
-        self.get(from, to).cuts > 0
+    fn is_blocked(&self, from: u8, to: u8) -> bool {
+        self.get(from, to).blocks > 0
     }
 
     /// Whether a connection attempt gets a response.
@@ -60,35 +60,35 @@ impl Links {
 
 impl SimNet {
     /// Blocks the link from one machine to another, in this direction only. Calls nest: each must
-    /// be undone by [`SimNet::mend`].
-    pub fn cut(&self, from: u8, to: u8) {
+    /// be undone by [`SimNet::unblock`].
+    pub fn block(&self, from: u8, to: u8) {
         let mut state = self.fabric.lock();
-        state.links.change(from, to, |link| link.cuts += 1);
+        state.links.change(from, to, |link| link.blocks += 1);
         state.hold(from, to, true);
     }
 
-    /// Undoes one [`SimNet::cut`]. After the last one, the held segments are delivered.
-    pub fn mend(&self, from: u8, to: u8) {
+    /// Undoes one [`SimNet::block`]. After the last one, the held segments are delivered.
+    pub fn unblock(&self, from: u8, to: u8) {
         let mut state = self.fabric.lock();
-        let is_last = state.links.get(from, to).cuts == 1;
-        let less = |link: &mut Link| link.cuts = link.cuts.saturating_sub(1);
+        let is_last = state.links.get(from, to).blocks == 1;
+        let less = |link: &mut Link| link.blocks = link.blocks.saturating_sub(1);
         state.links.change(from, to, less);
         if is_last {
             state.hold(from, to, false);
             drop(state);
-            self.tell_of_the_gone();
+            self.reset_dead_connections();
         }
     }
 
     /// Whether the link from one machine to another is blocked.
-    pub fn is_cut(&self, from: u8, to: u8) -> bool {
-        self.fabric.lock().links.is_cut(from, to)
+    pub fn is_blocked(&self, from: u8, to: u8) -> bool {
+        self.fabric.lock().links.is_blocked(from, to)
     }
 
     /// Whether any link is blocked.
-    pub fn has_cuts(&self) -> bool {
+    pub fn has_blocked_links(&self) -> bool {
         let state = self.fabric.lock();
-        state.links.0.values().any(|link| link.cuts > 0)
+        state.links.0.values().any(|link| link.blocks > 0)
     }
 
     /// Multiplies the delay from one machine to another by `times`; 1 restores the normal delay.
@@ -114,15 +114,15 @@ impl SimNet {
             state.hold(from, to, false);
         }
         drop(state);
-        self.tell_of_the_gone();
+        self.reset_dead_connections();
     }
 
     /// Resets the connections whose other end vanished while it was unreachable.
-    pub(super) fn tell_of_the_gone(&self) {
+    pub(super) fn reset_dead_connections(&self) {
         let mut reached = Vec::new();
         let state = self.fabric.lock();
         for one in &state.connections {
-            if state.reaches(one.near, one.far) {
+            if state.reaches(one.client, one.server) {
                 reached.push(one.clone());
             }
         }
@@ -136,12 +136,12 @@ impl super::FabricState {
     /// Holds or releases all traffic from one machine to another.
     fn hold(&self, from: u8, to: u8, held: bool) {
         for one in &self.connections {
-            if (one.near, one.far) == (from, to) {
-                one.there.hold(held);
-                one.back.hold_answers(held);
-            } else if (one.far, one.near) == (from, to) {
-                one.back.hold(held);
-                one.there.hold_answers(held);
+            if (one.client, one.server) == (from, to) {
+                one.to_server.hold(held);
+                one.to_client.hold_acks(held);
+            } else if (one.server, one.client) == (from, to) {
+                one.to_client.hold(held);
+                one.to_server.hold_acks(held);
             }
         }
     }

@@ -3,7 +3,7 @@
 use highwater_runtime::{Disk, DiskErrorKind, File};
 
 use super::now;
-use crate::{SimDisk, Tear, Trap};
+use crate::{CrashPoint, SimDisk, Tear};
 
 #[test]
 fn a_failed_sync_leaves_new_bytes_cached_but_the_next_sync_does_not_persist_them() {
@@ -204,7 +204,7 @@ fn a_sector_is_unreadable_until_it_is_written_again() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[&[7; 1_000]]).expect("append");
-    assert!(disk.spoil("a", 512, 100) && !disk.spoil("b", 0, 1));
+    assert!(disk.make_unreadable("a", 512, 100) && !disk.make_unreadable("b", 0, 1));
     assert!(file.view(0, 512).is_ok() && file.view(612, 10).is_ok());
     assert!(file.view(500, 20).is_err() && file.read_at(611, &mut [0; 5]).is_err());
     assert!(!disk.is_readable("a"));
@@ -217,7 +217,7 @@ fn a_stale_read_returns_the_previous_content_once() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"abcdef"]).expect("append");
-    assert!(disk.read_old("a", 2, 2));
+    assert!(disk.inject_stale_read("a", 2, 2));
     assert_eq!(file.view(1, 4).expect("view")[..], *b"b\0\0e");
     assert_eq!(file.view(1, 4).expect("view")[..], *b"bcde");
 }
@@ -240,7 +240,7 @@ fn syncs_can_fail_with_disk_full_and_directory_syncs_can_fail() {
     let disk = SimDisk::new(1);
     let file = disk.create("a").expect("create");
     file.append(&[b"abc"]).expect("append");
-    disk.fill_syncs(1);
+    disk.fail_syncs_disk_full(1);
     let refused = now(file.sync()).expect_err("the disk is full");
     assert_eq!((refused.op, refused.kind), ("sync", DiskErrorKind::Full));
     disk.fail_dir_syncs(2);
@@ -252,18 +252,20 @@ fn syncs_can_fail_with_disk_full_and_directory_syncs_can_fail() {
 #[test]
 fn nothing_changes_after_a_crash_point() {
     let disk = SimDisk::new(1);
-    disk.set_trap(Some(Trap {
+    disk.set_crash_point(Some(CrashPoint {
         op: "create".to_owned(),
         file: ".msg".to_owned(),
     }));
     disk.create("a").expect("not meant");
     let file = disk.create("1.msg").expect("the last step");
-    assert!(disk.is_sprung() && file.append(&[b"x"]).is_err() && disk.create("b").is_err());
+    assert!(
+        disk.is_crash_point_reached() && file.append(&[b"x"]).is_err() && disk.create("b").is_err()
+    );
     disk.power_loss_with(Tear {
         unit: 1,
         keep_percent: 100,
     });
     let disk = disk.reboot();
-    assert!(!disk.is_sprung());
+    assert!(!disk.is_crash_point_reached());
     assert_eq!(disk.read("1.msg").expect("kept"), "");
 }

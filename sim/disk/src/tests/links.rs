@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_runtime::{Listener, Net, NetError, Reader, Runtime, Writer};
 
-use crate::{Fate, Framing, Passing, SimNet, SimReader, SimWriter, TestRuntime};
+use crate::{Delivery, Framing, InFlightMessage, SimNet, SimReader, SimWriter, TestRuntime};
 
 const LIMIT: Duration = Duration::from_secs(1);
 
@@ -23,7 +23,7 @@ async fn pair(net: &SimNet) -> (Ends, Ends) {
 
 async fn read(runtime: &TestRuntime, reader: &mut SimReader) -> Option<Result<Bytes, NetError>> {
     let mut into = BytesMut::with_capacity(100);
-    let count = within(runtime, LIMIT, reader.read(&mut into)).await?;
+    let count = timeout(runtime, LIMIT, reader.read(&mut into)).await?;
     Some(count.map(|_| into.freeze()))
 }
 
@@ -38,12 +38,12 @@ fn a_blocked_link_holds_one_direction_and_loses_nothing() {
     runtime.block_on(async {
         let net = runtime.net();
         let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = pair(net).await;
-        net.cut(2, 1);
+        net.block(2, 1);
         write(&mut near_out, b"held").await;
         write(&mut far_out, b"free").await;
         assert_eq!(read(&runtime, &mut far_in).await, None);
         assert_eq!(read(&runtime, &mut near_in).await, Some(Ok("free".into())));
-        net.mend(2, 1);
+        net.unblock(2, 1);
         assert_eq!(read(&runtime, &mut far_in).await, Some(Ok("held".into())));
     });
 }
@@ -55,18 +55,18 @@ fn a_writer_without_acks_is_stopped_by_its_window() {
         let net = runtime.net();
         let ((_near_in, mut near_out), (mut far_in, _far_out)) = pair(net).await;
         // What the writer sends arrives, but the acknowledgements do not come back.
-        net.cut(1, 2);
+        net.block(1, 2);
         let reader = async {
             let mut all = 0;
             let mut into = BytesMut::with_capacity(1 << 20);
-            while let Some(Ok(count)) = within(&runtime, LIMIT, far_in.read(&mut into)).await {
+            while let Some(Ok(count)) = timeout(&runtime, LIMIT, far_in.read(&mut into)).await {
                 all += count;
             }
             all
         };
         let mut parts = vec![Bytes::from(vec![0; 300_000])];
         let sent = near_out.write_all(&mut parts);
-        let all = highwater_runtime::task::first(sent, reader).await;
+        let all = highwater_runtime::task::select_biased(sent, reader).await;
         assert_eq!(all, highwater_runtime::task::Either::Second(64 * 1024));
     });
 }
@@ -77,7 +77,7 @@ fn a_death_is_not_detected_until_the_link_is_restored() {
     runtime.block_on(async {
         let net = runtime.net();
         let ((mut near_in, mut near_out), far) = pair(net).await;
-        net.cut(1, 2);
+        net.block(1, 2);
         net.kill();
         drop(far);
         assert_eq!(read(&runtime, &mut near_in).await, None);
@@ -95,15 +95,15 @@ fn messages_can_be_lost_duplicated_or_reordered() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
         let net = runtime.net();
-        net.judge(Framing {
+        net.intercept(Framing {
             port: 9093,
             caller_greeting: 2,
             listener_greeting: 0,
-            judge: Arc::new(|passing: &Passing<'_>| match passing.message {
-                b"a" => Fate::Overtaken(Duration::from_millis(5)),
-                b"b" => Fate::Lost,
-                b"c" => Fate::Twice,
-                _ => Fate::Arrives,
+            interceptor: Arc::new(|passing: &InFlightMessage<'_>| match passing.message {
+                b"a" => Delivery::Reordered(Duration::from_millis(5)),
+                b"b" => Delivery::Lost,
+                b"c" => Delivery::Duplicated,
+                _ => Delivery::Normal,
             }),
         });
         let ((_near_in, mut near_out), (mut far_in, _far_out)) = pair(net).await;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_runtime::task::within;
+use highwater_runtime::task::timeout;
 use highwater_runtime::{Disk, Listener, Net, NetError, Reader, Runtime, Writer};
 
 use crate::TestRuntime;
@@ -59,7 +59,7 @@ fn a_killed_process_loses_its_tasks_and_keeps_its_files() {
 #[test]
 fn machines_share_the_clock_and_die_independently() {
     let one = TestRuntime::new(1);
-    let two = one.beside(2, Duration::from_millis(1));
+    let two = one.isolated_machine(2, Duration::from_millis(1));
     let seen = Rc::new(RefCell::new((0, 0)));
     for (runtime, is_one) in [(one.clone(), true), (two.clone(), false)] {
         let (ticker, seen) = (runtime.clone(), seen.clone());
@@ -110,7 +110,7 @@ fn a_writer_blocks_until_the_reader_reads_and_the_reader_sees_every_byte_then_eo
         let ((_, mut writer), (mut reader, _far)) = pair(&runtime).await;
         let sent: Vec<u8> = (0..300_000_u32).map(|at| (at / 7) as u8).collect();
         let mut parts = vec![sent.clone().into()];
-        let blocked = within(
+        let blocked = timeout(
             &runtime,
             Duration::from_secs(5),
             writer.write_all(&mut parts),
@@ -195,7 +195,7 @@ fn a_powered_off_machine_is_silent_until_powered_on() {
         runtime.net().power_off();
         drop((accepted, listener));
         let mut into = BytesMut::with_capacity(8);
-        let silence = within(&runtime, Duration::from_secs(60), reader.read(&mut into)).await;
+        let silence = timeout(&runtime, Duration::from_secs(60), reader.read(&mut into)).await;
         assert!(
             silence.is_none(),
             "{silence:?} came through from a powered-off machine"

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{Call, Notice, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
-use super::super::{Ended, PeerError};
-use super::world::{LONG, Pair, TWO, TWO_AT, answer, ask};
+use super::super::{CloseReason, PeerError};
+use super::world::{LONG, Pair, TWO, TWO_AT, ask, response};
 
 fn quorum(text: String) -> Notice {
     Notice::Quorum(Bytes::from(text))
@@ -20,11 +20,11 @@ fn a_slow_response_does_not_block_others() {
     pair.one.block_on(async {
         let slow = pair.peers.call(TWO, ask("after 500", b"slow"), LONG);
         let fast = pair.peers.call(TWO, ask("echo", b"fast"), LONG);
-        assert_eq!(fast.await, Ok(answer(b"fast")));
+        assert_eq!(fast.await, Ok(response(b"fast")));
         assert!(pair.one.mono() < Duration::from_millis(500));
-        assert_eq!(slow.await, Ok(answer(b"slow")));
+        assert_eq!(slow.await, Ok(response(b"slow")));
     });
-    assert_eq!(pair.desk.seen(), ["after 500 4", "echo 4"]);
+    assert_eq!(pair.service.seen(), ["after 500 4", "echo 4"]);
 }
 
 #[test]
@@ -51,10 +51,10 @@ fn ten_thousand_notices_and_calls_start_in_the_order_in_which_they_were_sent() {
                 }
             }
             for call in calls {
-                assert_eq!(call.await, Ok(answer(b"")));
+                assert_eq!(call.await, Ok(response(b"")));
             }
         });
-        assert_eq!(pair.desk.seen(), sent, "seed {seed}");
+        assert_eq!(pair.service.seen(), sent, "seed {seed}");
     }
 }
 
@@ -64,7 +64,7 @@ fn the_first_notice_opens_the_connection() {
     pair.peers.notify(TWO, quorum("vote".to_owned()));
     pair.peers.notify(BrokerId(3), quorum("lost".to_owned()));
     pair.one.advance(Duration::from_millis(1));
-    assert_eq!(pair.desk.seen(), ["vote"]);
+    assert_eq!(pair.service.seen(), ["vote"]);
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let got = pair.peers.call(TWO, ask("bytes 9000000", b""), LONG).await;
-        assert_eq!(got, Ok(Reply::Answer(vec![0; 9_000_000].into())));
+        assert_eq!(got, Ok(Reply::Forwarded(vec![0; 9_000_000].into())));
 
         let got = pair.peers.call(TWO, ask("bytes 70000000", b""), LONG).await;
-        let is_refused = matches!(got, Ok(Reply::Refused(PeerRefusal::Impossible(_))));
+        let is_refused = matches!(got, Ok(Reply::Rejected(PeerRejection::Impossible(_))));
         assert!(is_refused, "{got:?}");
 
         let call = Call::Forward {
@@ -91,12 +91,12 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
 fn a_node_with_an_unknown_id_is_called_by_address() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
-        let asked = pair.peers.call_at(TWO_AT, Call::Look, LONG);
-        let refused = Reply::Refused(PeerRefusal::NotController(None));
+        let asked = pair.peers.call_at(TWO_AT, Call::Discover, LONG);
+        let refused = Reply::Rejected(PeerRejection::NotController(None));
         assert_eq!(asked.await, Ok(refused));
         pair.one.sleep(Duration::from_millis(1)).await;
     });
-    assert_eq!(pair.desk.seen(), ["1 asks Look", "1 is gone"]);
+    assert_eq!(pair.service.seen(), ["1 asks Look", "1 is gone"]);
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn a_timed_out_call_does_not_affect_others() {
         let limit = Duration::from_millis(100);
         let late = pair.peers.call(TWO, ask("after 200", b"late"), limit).await;
         let late = late.expect_err("it was too slow");
-        assert!(late.may_have_acted(), "{late}");
+        assert!(late.may_have_executed(), "{late}");
         let other = pair.peers.call(TWO, ask("after 300", b"other"), LONG);
-        assert_eq!(other.await, Ok(answer(b"other")));
+        assert_eq!(other.await, Ok(response(b"other")));
     });
 }
 
@@ -138,12 +138,12 @@ fn peers_and_links_are_send_and_sync() {
 fn an_idle_connection_closes_and_the_next_call_reconnects() {
     let pair = Pair::new(1);
     let echo = || pair.peers.call(TWO, ask("echo", b"x"), LONG);
-    assert_eq!(pair.one.block_on(echo()), Ok(answer(b"x")));
+    assert_eq!(pair.one.block_on(echo()), Ok(response(b"x")));
     pair.one.advance(Duration::from_secs(50));
-    assert_eq!(pair.desk.seen(), ["echo 1"]);
+    assert_eq!(pair.service.seen(), ["echo 1"]);
     pair.one.advance(Duration::from_secs(30));
-    assert_eq!(pair.desk.seen(), ["1 is gone"]);
-    assert_eq!(pair.one.block_on(echo()), Ok(answer(b"x")));
+    assert_eq!(pair.service.seen(), ["1 is gone"]);
+    assert_eq!(pair.one.block_on(echo()), Ok(response(b"x")));
 }
 
 #[test]
@@ -157,13 +157,13 @@ fn a_dedicated_connection_stays_open_until_it_is_dropped() {
         drop(link);
         let broken = PeerError::Broken {
             address: TWO_AT.to_owned(),
-            reason: Ended::Dropped,
+            reason: CloseReason::Dropped,
         };
         assert_eq!(open.await, Err(broken));
         pair.one.sleep(Duration::from_millis(1)).await;
     });
     assert_eq!(
-        pair.desk.seen().last().map(String::as_str),
+        pair.service.seen().last().map(String::as_str),
         Some("1 is gone")
     );
 }
@@ -181,13 +181,11 @@ fn a_large_response_does_not_time_out_while_it_keeps_arriving() {
         let link = pair.peers.dial(TWO, LONG).await.expect("a link");
         let late = link.call(ask("echo", &MUCH), limit).await;
         late.expect_err("it takes longer");
-        let got = link.call_for_much(ask("echo", &MUCH), limit, LONG).await;
-        assert_eq!(got, Ok(answer(&MUCH)));
+        let got = link.call_bulk(ask("echo", &MUCH), limit, LONG).await;
+        assert_eq!(got, Ok(response(&MUCH)));
         // A call times out after `limit` as usual if no part of the response arrives.
         let began = pair.one.mono();
-        let none = link
-            .call_for_much(ask("after 5000", b""), limit, LONG)
-            .await;
+        let none = link.call_bulk(ask("after 5000", b""), limit, LONG).await;
         none.expect_err("nothing came");
         assert!(pair.one.mono() < began + 3 * limit);
     });

@@ -8,10 +8,10 @@ use highwater_runtime::{Listener, Net, NetError, Runtime, Writer};
 
 use super::super::handshake;
 use super::super::input::Input;
-use super::super::{Ended, PeerError, Peers, Probe};
-use super::world::{Desk, LONG, Pair, TWO, TWO_AT, answer, ask, identity};
+use super::super::{CloseReason, PeerError, Peers, Probe};
+use super::world::{LONG, Pair, TWO, TWO_AT, TestService, ask, identity, response};
 
-fn broken(reason: Ended) -> PeerError {
+fn broken(reason: CloseReason) -> PeerError {
     PeerError::Broken {
         address: TWO_AT.to_owned(),
         reason,
@@ -27,16 +27,19 @@ fn a_broken_connection_fails_every_open_call_at_once() {
         pair.two.net().reset_connections();
         for call in calls {
             let error = call.await.expect_err("the connection broke");
-            assert_eq!(error, broken(Ended::Closed));
-            assert!(error.may_have_acted());
+            assert_eq!(error, broken(CloseReason::Closed));
+            assert!(error.may_have_executed());
         }
         assert!(pair.one.mono() < Duration::from_millis(20));
         // The next call opens a new connection.
         let next = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
-        assert_eq!(next, Ok(answer(b"x")));
+        assert_eq!(next, Ok(response(b"x")));
     });
     let gone = |line: &String| line == "1 is gone";
-    assert_eq!(pair.desk.seen().iter().filter(|line| gone(line)).count(), 1);
+    assert_eq!(
+        pair.service.seen().iter().filter(|line| gone(line)).count(),
+        1
+    );
 }
 
 #[test]
@@ -47,14 +50,14 @@ fn a_powered_off_machine_is_detected_within_ten_seconds() {
         pair.one.sleep(Duration::from_secs(20)).await;
         pair.two.net().power_off();
         let dark = pair.one.mono();
-        assert_eq!(open.await, Err(broken(Ended::Silent)));
+        assert_eq!(open.await, Err(broken(CloseReason::ReadTimeout)));
         assert!(pair.one.mono() - dark <= Duration::from_secs(10));
 
         let limit = Duration::from_secs(1);
-        assert_eq!(pair.peers.probe(TWO, limit).await, Probe::Silent);
+        assert_eq!(pair.peers.probe(TWO, limit).await, Probe::Unknown);
         let late = pair.peers.call(TWO, ask("echo", b""), limit).await;
         let late = late.expect_err("the machine is off");
-        assert!(!late.may_have_acted(), "{late}");
+        assert!(!late.may_have_executed(), "{late}");
     });
 }
 
@@ -69,30 +72,32 @@ fn a_restarted_node_has_a_new_incarnation() {
     };
     let alive = |incarnation| Probe::Alive { incarnation };
     assert_eq!(probe(), alive(pair.two.incarnation()));
-    assert_eq!(echo(), Ok(answer(b"x")));
+    assert_eq!(echo(), Ok(response(b"x")));
 
     let two = pair.two.kill();
-    assert_eq!(probe(), Probe::Refused);
+    assert_eq!(probe(), Probe::PortClosed);
     let refused = PeerError::Unreachable {
         address: TWO_AT.to_owned(),
         reason: NetError::Refused,
     };
     assert_eq!(echo(), Err(refused));
 
-    let _desk = pair.one.block_on(Desk::open(&two, identity(&two, 2)));
+    let _service = pair
+        .one
+        .block_on(TestService::open(&two, identity(&two, 2)));
     assert_ne!(two.incarnation(), pair.two.incarnation());
     assert_eq!(probe(), alive(two.incarnation()));
-    assert_eq!(echo(), Ok(answer(b"x")));
+    assert_eq!(echo(), Ok(response(b"x")));
 }
 
 #[test]
 fn a_closed_port_at_the_old_address_does_not_mark_a_node_down() {
     let pair = Pair::new(1);
     let limit = Duration::from_secs(1);
-    pair.peers.know(TWO, "10.0.0.2:1");
+    pair.peers.set_address(TWO, "10.0.0.2:1");
     let probe = || pair.one.block_on(pair.peers.probe(TWO, limit));
-    assert_eq!(probe(), Probe::Refused);
-    pair.peers.may_be_at(TWO, TWO_AT);
+    assert_eq!(probe(), Probe::PortClosed);
+    pair.peers.add_address(TWO, TWO_AT);
     let incarnation = pair.two.incarnation();
     assert_eq!(probe(), Probe::Alive { incarnation });
 }
@@ -119,14 +124,14 @@ fn a_node_that_moves_is_called_at_its_new_address() {
     pair.one.block_on(async {
         let open = pair.peers.call(TWO, ask("never", b""), LONG);
         pair.one.sleep(Duration::from_millis(1)).await;
-        let desk = Desk::open(&three, identity(&three, 2)).await;
-        pair.peers.know(TWO, TWO_AT);
-        pair.peers.know(TWO, "10.0.0.3:9093");
-        assert_eq!(open.await, Err(broken(Ended::Moved)));
+        let service = TestService::open(&three, identity(&three, 2)).await;
+        pair.peers.set_address(TWO, TWO_AT);
+        pair.peers.set_address(TWO, "10.0.0.3:9093");
+        assert_eq!(open.await, Err(broken(CloseReason::Moved)));
         assert_eq!(pair.peers.address(TWO).as_deref(), Some("10.0.0.3:9093"));
         let moved = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
-        assert_eq!(moved, Ok(answer(b"x")));
-        assert_eq!(desk.seen(), ["echo 1"]);
+        assert_eq!(moved, Ok(response(b"x")));
+        assert_eq!(service.seen(), ["echo 1"]);
     });
 }
 
@@ -136,25 +141,25 @@ fn a_node_that_moved_is_found_though_the_list_is_old() {
     let _two = pair.two.kill();
     let three = pair.one.machine(3);
     pair.one.block_on(async {
-        let desk = Desk::open(&three, identity(&three, 2)).await;
-        pair.peers.may_be_at(TWO, TWO_AT);
-        pair.peers.may_be_at(TWO, "10.0.0.3:9093");
+        let service = TestService::open(&three, identity(&three, 2)).await;
+        pair.peers.add_address(TWO, TWO_AT);
+        pair.peers.add_address(TWO, "10.0.0.3:9093");
         assert_eq!(pair.peers.address(TWO).as_deref(), Some(TWO_AT));
         let first = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
         assert!(matches!(first, Err(PeerError::Unreachable { .. })));
         let second = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
-        assert_eq!(second, Ok(answer(b"x")));
-        assert_eq!(desk.seen(), ["echo 1"]);
+        assert_eq!(second, Ok(response(b"x")));
+        assert_eq!(service.seen(), ["echo 1"]);
         // `dial` finds the node at its second address, too.
-        pair.peers.know(TWO, TWO_AT);
-        pair.peers.may_be_at(TWO, "10.0.0.3:9093");
+        pair.peers.set_address(TWO, TWO_AT);
+        pair.peers.add_address(TWO, "10.0.0.3:9093");
         assert!(pair.peers.dial(TWO, LONG).await.is_err());
         assert!(pair.peers.dial(TWO, LONG).await.is_ok());
     });
 }
 
 /// Runs a node 3 that accepts a connection, sends pings and never reads.
-async fn deaf(runtime: highwater_sim_disk::TestRuntime) {
+async fn non_reading_node(runtime: highwater_sim_disk::TestRuntime) {
     let me = identity(&runtime, 3);
     let listener = runtime.net().listen("0.0.0.0:9093").await;
     let mut listener = listener.expect("the port is free");
@@ -172,9 +177,9 @@ async fn deaf(runtime: highwater_sim_disk::TestRuntime) {
 fn a_node_that_reads_nothing_loses_notices_and_then_the_link() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
-    three.spawn("deaf", deaf(three.clone()));
+    three.spawn("deaf", non_reading_node(three.clone()));
     let node = highwater_types::BrokerId(3);
-    pair.peers.know(node, "10.0.0.3:9093");
+    pair.peers.set_address(node, "10.0.0.3:9093");
     pair.one.block_on(async {
         pair.one.sleep(Duration::from_millis(1)).await;
         let link = pair.peers.dial(node, LONG).await.expect("a link");
@@ -187,7 +192,7 @@ fn a_node_that_reads_nothing_loses_notices_and_then_the_link() {
             Some(PeerError::Broken { reason, .. }) => reason,
             other => panic!("the link broke by {other:?}"),
         };
-        assert_eq!(reason, Ended::Stuck);
+        assert_eq!(reason, CloseReason::WriteTimeout);
         assert!(!notify(), "a broken link accepts nothing");
         assert!(pair.one.mono() <= Duration::from_secs(11));
     });
@@ -213,7 +218,7 @@ fn a_caller_that_stalls_inside_a_frame_is_disconnected() {
         let passed = three.mono();
         assert!(passed > Duration::from_secs(5) && passed <= Duration::from_secs(10));
     });
-    assert_eq!(pair.desk.seen(), ["3 is gone"]);
+    assert_eq!(pair.service.seen(), ["3 is gone"]);
 }
 
 #[test]
@@ -221,7 +226,7 @@ fn a_malformed_frame_closes_only_its_own_connection() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     let peers = Peers::new(three.clone(), identity(&three, 3));
-    peers.know(TWO, TWO_AT);
+    peers.set_address(TWO, TWO_AT);
     pair.one.block_on(async {
         let other = peers.call(TWO, ask("after 100", b"x"), LONG);
         three.sleep(Duration::from_millis(1)).await;
@@ -236,22 +241,28 @@ fn a_malformed_frame_closes_only_its_own_connection() {
                 .write_all(&mut bytes)
                 .await
                 .expect("the write succeeds");
-            assert_eq!(input.frame(|| ()).await, Err(Ended::Closed));
+            assert_eq!(input.frame(|| ()).await, Err(CloseReason::Closed));
         }
-        assert_eq!(other.await, Ok(answer(b"x")));
+        assert_eq!(other.await, Ok(response(b"x")));
     });
-    assert_eq!(pair.desk.seen(), ["after 100 1", "1 is gone", "1 is gone"]);
+    assert_eq!(
+        pair.service.seen(),
+        ["after 100 1", "1 is gone", "1 is gone"]
+    );
 }
 
 #[test]
 fn dropping_peers_closes_the_shared_connections() {
     let Pair {
-        one, peers, desk, ..
+        one,
+        peers,
+        service: service,
+        ..
     } = Pair::new(1);
     let open = peers.call(TWO, ask("never", b""), LONG);
     one.advance(Duration::from_millis(1));
     drop(peers);
-    assert_eq!(one.block_on(open), Err(broken(Ended::Dropped)));
+    assert_eq!(one.block_on(open), Err(broken(CloseReason::Dropped)));
     one.advance(Duration::from_millis(1));
-    assert_eq!(desk.seen(), ["never 0", "1 is gone"]);
+    assert_eq!(service.seen(), ["never 0", "1 is gone"]);
 }

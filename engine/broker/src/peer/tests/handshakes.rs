@@ -11,14 +11,14 @@ use hmac::Mac;
 
 use super::super::handshake::{self, Side, proof};
 use super::super::input::Input;
-use super::super::{Identity, PeerError, Peers, Refusal, Secret};
-use super::world::{Desk, LONG, Pair, TWO, TWO_AT, answer, ask, identity};
+use super::super::{HandshakeError, Identity, PeerError, Peers, Secret};
+use super::world::{LONG, Pair, TWO, TWO_AT, TestService, ask, identity, response};
 
 /// Returns the handshake error that `me`, on the machine of `runtime`, gets from `address`.
-async fn refusal(runtime: &TestRuntime, me: Identity, address: &str) -> Refusal {
+async fn handshake_error(runtime: &TestRuntime, me: Identity, address: &str) -> HandshakeError {
     let peers = Peers::new(runtime.clone(), me);
-    match peers.call_at(address, Call::Look, LONG).await {
-        Err(PeerError::Refused { reason, .. }) => reason,
+    match peers.call_at(address, Call::Discover, LONG).await {
+        Err(PeerError::Rejected { reason, .. }) => reason,
         other => panic!("expected a rejection: {other:?}"),
     }
 }
@@ -32,13 +32,13 @@ fn nodes_with_different_secrets_are_rejected() {
         ..identity(&three, 3)
     };
     pair.one.block_on(async {
-        let other = refusal(&three, with(b"another"), TWO_AT).await;
-        assert_eq!(other, Refusal::OtherSecret(TWO));
-        let none = refusal(&three, with(b""), "127.0.0.1:9093");
-        let _three = Desk::open(&three, identity(&three, 2)).await;
-        assert_eq!(none.await, Refusal::NoSecretHere(TWO));
+        let other = handshake_error(&three, with(b"another"), TWO_AT).await;
+        assert_eq!(other, HandshakeError::OtherSecret(TWO));
+        let none = handshake_error(&three, with(b""), "127.0.0.1:9093");
+        let _three = TestService::open(&three, identity(&three, 2)).await;
+        assert_eq!(none.await, HandshakeError::NoSecretHere(TWO));
     });
-    assert!(pair.desk.seen().is_empty());
+    assert!(pair.service.seen().is_empty());
     assert_eq!(format!("{:?}", Secret::new(b"abc")), "Some(Secret(..))");
 }
 
@@ -51,14 +51,14 @@ fn without_a_secret_nodes_connect_over_loopback_only() {
         ..identity(runtime, node)
     };
     one.block_on(async {
-        let desk = Desk::open(&two, open(&two, 2)).await;
+        let service = TestService::open(&two, open(&two, 2)).await;
         assert_eq!(
-            refusal(&one, open(&one, 1), TWO_AT).await,
-            Refusal::NeedsSecret
+            handshake_error(&one, open(&one, 1), TWO_AT).await,
+            HandshakeError::NeedsSecret
         );
         assert_eq!(
-            refusal(&one, identity(&one, 1), TWO_AT).await,
-            Refusal::NoSecretThere(TWO)
+            handshake_error(&one, identity(&one, 1), TWO_AT).await,
+            HandshakeError::NoSecretThere(TWO)
         );
         // A node that connects anyway is rejected.
         let (reader, mut output) = one.net().connect(TWO_AT, LONG).await.expect("open");
@@ -66,12 +66,12 @@ fn without_a_secret_nodes_connect_over_loopback_only() {
         let me = open(&one, 1);
         let got = handshake::connect(&one, &me, None, &mut input, &mut output).await;
         assert_eq!(got, Err(NetError::Closed.into()));
-        assert!(desk.seen().is_empty());
+        assert!(service.seen().is_empty());
 
         let neighbour = Peers::new(two.clone(), open(&two, 3));
-        neighbour.know(TWO, "localhost:9093");
+        neighbour.set_address(TWO, "localhost:9093");
         let echo = neighbour.call(TWO, ask("echo", b"x"), LONG).await;
-        assert_eq!(echo, Ok(answer(b"x")));
+        assert_eq!(echo, Ok(response(b"x")));
     });
 }
 
@@ -80,26 +80,26 @@ fn a_duplicate_or_unexpected_node_id_is_rejected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     pair.one.block_on(async {
-        let itself = refusal(&pair.two, identity(&pair.two, 2), TWO_AT).await;
-        assert_eq!(itself, Refusal::Oneself);
+        let itself = handshake_error(&pair.two, identity(&pair.two, 2), TWO_AT).await;
+        assert_eq!(itself, HandshakeError::SelfConnection);
         let same = Identity {
             incarnation: 77,
             ..identity(&three, 2)
         };
-        let same = refusal(&three, same, TWO_AT).await;
-        assert_eq!(same, Refusal::SameNumber(TWO));
+        let same = handshake_error(&three, same, TWO_AT).await;
+        assert_eq!(same, HandshakeError::DuplicateId(TWO));
         assert!(same.to_string().contains("node 2"), "{same}");
 
-        pair.peers.know(BrokerId(7), TWO_AT);
+        pair.peers.set_address(BrokerId(7), TWO_AT);
         let wrong = pair.peers.call(BrokerId(7), ask("echo", b""), LONG).await;
-        let reason = Refusal::OtherNode {
+        let reason = HandshakeError::OtherNode {
             expected: BrokerId(7),
             found: TWO,
         };
         let address = TWO_AT.to_owned();
-        assert_eq!(wrong, Err(PeerError::Refused { address, reason }));
+        assert_eq!(wrong, Err(PeerError::Rejected { address, reason }));
     });
-    assert!(pair.desk.seen().iter().all(|line| line == "1 is gone"));
+    assert!(pair.service.seen().iter().all(|line| line == "1 is gone"));
 }
 
 #[test]
@@ -108,17 +108,17 @@ fn nodes_of_different_clusters_are_rejected() {
     let (three, four) = (pair.one.machine(3), pair.one.machine(4));
     let of = |runtime: &TestRuntime, node, cluster| {
         let identity = identity(runtime, node);
-        identity.belong_to(cluster);
+        identity.set_cluster_id(cluster);
         identity
     };
     pair.one.block_on(async {
-        let _three = Desk::open(&three, of(&three, 3, "a")).await;
-        let other = refusal(&four, of(&four, 4, "b"), "10.0.0.3:9093").await;
-        assert_eq!(other, Refusal::OtherCluster(BrokerId(3)));
+        let _three = TestService::open(&three, of(&three, 3, "a")).await;
+        let other = handshake_error(&four, of(&four, 4, "b"), "10.0.0.3:9093").await;
+        assert_eq!(other, HandshakeError::OtherCluster(BrokerId(3)));
         for friend in [of(&four, 4, "a"), identity(&four, 4)] {
             let peers = Peers::new(four.clone(), friend);
             let echo = peers.call_at("10.0.0.3:9093", ask("echo", b"x"), LONG);
-            assert_eq!(echo.await, Ok(answer(b"x")));
+            assert_eq!(echo.await, Ok(response(b"x")));
         }
     });
 }
@@ -129,19 +129,19 @@ fn a_node_that_joins_a_cluster_disconnects_nodes_of_other_clusters() {
     let (three, four) = (pair.one.machine(3), pair.one.machine(4));
     pair.one.block_on(async {
         let newborn = identity(&three, 3);
-        let _three = Desk::open(&three, newborn.clone()).await;
+        let _three = TestService::open(&three, newborn.clone()).await;
         let stranger = identity(&four, 4);
-        stranger.belong_to("b");
+        stranger.set_cluster_id("b");
         let peers = Peers::new(four.clone(), stranger);
-        peers.know(BrokerId(3), "10.0.0.3:9093");
+        peers.set_address(BrokerId(3), "10.0.0.3:9093");
         let echo = || peers.call(BrokerId(3), ask("echo", b"x"), LONG);
-        assert_eq!(echo().await, Ok(answer(b"x")));
-        newborn.belong_to("a");
+        assert_eq!(echo().await, Ok(response(b"x")));
+        newborn.set_cluster_id("a");
         assert!(matches!(echo().await, Err(PeerError::Broken { .. })));
         let refused = echo().await;
-        let reason = Refusal::OtherCluster(BrokerId(3));
+        let reason = HandshakeError::OtherCluster(BrokerId(3));
         let address = "10.0.0.3:9093".to_owned();
-        assert_eq!(refused, Err(PeerError::Refused { address, reason }));
+        assert_eq!(refused, Err(PeerError::Rejected { address, reason }));
     });
 }
 
@@ -189,7 +189,7 @@ fn a_version_mismatch_names_the_node_and_both_ranges() {
     three.spawn("newer", mirror(three.clone(), newer));
     pair.one.block_on(async {
         pair.one.sleep(Duration::from_millis(1)).await;
-        let got = refusal(&pair.one, identity(&pair.one, 1), "10.0.0.3:9093").await;
+        let got = handshake_error(&pair.one, identity(&pair.one, 1), "10.0.0.3:9093").await;
         let text = format!(
             "node 3 supports peer protocol versions {} to {} and this node \
              {PEER_VERSION_OLDEST} to {PEER_VERSION}; upgrade the older node",
@@ -208,8 +208,8 @@ fn a_reflected_proof_is_rejected() {
     three.spawn("mirror", mirror(three.clone(), other_number));
     pair.one.block_on(async {
         pair.one.sleep(Duration::from_millis(1)).await;
-        let got = refusal(&pair.one, identity(&pair.one, 1), "10.0.0.3:9093").await;
-        assert_eq!(got, Refusal::OtherSecret(BrokerId(3)));
+        let got = handshake_error(&pair.one, identity(&pair.one, 1), "10.0.0.3:9093").await;
+        assert_eq!(got, HandshakeError::OtherSecret(BrokerId(3)));
     });
 }
 
@@ -279,9 +279,9 @@ fn unauthenticated_connections_close_at_the_first_wrong_byte_or_after_five_secon
         };
         assert_eq!(ends_after(&hello.encode()).await, limit);
         let echo = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
-        assert_eq!(echo, Ok(answer(b"x")));
+        assert_eq!(echo, Ok(response(b"x")));
     });
-    assert_eq!(pair.desk.seen(), ["echo 1"]);
+    assert_eq!(pair.service.seen(), ["echo 1"]);
 }
 
 #[test]
@@ -294,6 +294,6 @@ fn idle_unauthenticated_connections_do_not_lock_out_peers() {
             strangers.push(one.net().connect(TWO_AT, LONG).await.expect("open"));
         }
         let echo = pair.peers.call(TWO, ask("echo", b"x"), LONG).await;
-        assert_eq!(echo, Ok(answer(b"x")));
+        assert_eq!(echo, Ok(response(b"x")));
     });
 }

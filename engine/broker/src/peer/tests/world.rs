@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{Call, Notice, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
 use highwater_runtime::{Net, Runtime};
 use highwater_sim_disk::TestRuntime;
 use highwater_types::BrokerId;
@@ -26,21 +26,21 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
         incarnation: runtime.incarnation(),
         secret: Secret::new(b"everybody's"),
         cluster: Arc::default(),
-        is_missed: Arc::default(),
+        is_expected_member: Arc::default(),
     }
 }
 
 /// A service that handles [`Call::Forward`] as scripted in its `client` field, and records its
 /// events.
-pub(super) struct Desk {
+pub(super) struct TestService {
     runtime: TestRuntime,
     seen: Mutex<Vec<String>>,
 }
 
-impl Desk {
+impl TestService {
     /// Serves `me` at port 9093 of the machine of `runtime`.
     pub(super) async fn open(runtime: &TestRuntime, me: Identity) -> Arc<Self> {
-        let desk = Arc::new(Self {
+        let service = Arc::new(Self {
             runtime: runtime.clone(),
             seen: Mutex::default(),
         });
@@ -48,9 +48,9 @@ impl Desk {
         let listener = listener.expect("the port is free");
         runtime.spawn(
             "serve",
-            serve(runtime.clone(), me, listener, Arc::clone(&desk)),
+            serve(runtime.clone(), me, listener, Arc::clone(&service)),
         );
-        desk
+        service
     }
 
     fn see(&self, what: impl Into<String>) {
@@ -63,27 +63,27 @@ impl Desk {
     }
 }
 
-impl Service for Desk {
+impl Service for TestService {
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
-        let (desk, node) = (Arc::clone(self), from.node);
+        let (service, node) = (Arc::clone(self), from.node);
         async move {
             let Call::Forward { client, frame } = call else {
-                desk.see(format!("{node} asks {call:?}"));
-                return Reply::Refused(PeerRefusal::NotController(None));
+                service.see(format!("{node} asks {call:?}"));
+                return Reply::Rejected(PeerRejection::NotController(None));
             };
-            desk.see(format!("{client} {}", frame.len()));
+            service.see(format!("{client} {}", frame.len()));
             match client.split_once(' ') {
                 Some(("after", ms)) => {
                     let ms = ms.parse().expect("a test gives a number");
-                    desk.runtime.sleep(Duration::from_millis(ms)).await;
+                    service.runtime.sleep(Duration::from_millis(ms)).await;
                 }
                 Some(("bytes", len)) => {
-                    return Reply::Answer(vec![0; len.parse().expect("a number")].into());
+                    return Reply::Forwarded(vec![0; len.parse().expect("a number")].into());
                 }
                 _ if client == "never" => pending().await,
                 _ => {}
             }
-            Reply::Answer(frame)
+            Reply::Forwarded(frame)
         }
     }
 
@@ -94,12 +94,12 @@ impl Service for Desk {
         self.see(String::from_utf8_lossy(&text));
     }
 
-    fn gone(self: &Arc<Self>, from: &Caller) {
+    fn disconnected(self: &Arc<Self>, from: &Caller) {
         self.see(format!("{} is gone", from.node));
     }
 }
 
-/// A scripted call for a [`Desk`].
+/// A scripted call for a [`TestService`].
 pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
     Call::Forward {
         client: what.to_owned(),
@@ -107,9 +107,9 @@ pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
     }
 }
 
-/// The response of a [`Desk`].
-pub(super) fn answer(frame: &'static [u8]) -> Reply {
-    Reply::Answer(Bytes::from_static(frame))
+/// The response of a [`TestService`].
+pub(super) fn response(frame: &'static [u8]) -> Reply {
+    Reply::Forwarded(Bytes::from_static(frame))
 }
 
 /// Node 1, and node 2 that listens at an address that node 1 knows.
@@ -117,21 +117,21 @@ pub(super) struct Pair {
     pub one: TestRuntime,
     pub two: TestRuntime,
     pub peers: Arc<Peers<TestRuntime>>,
-    pub desk: Arc<Desk>,
+    pub service: Arc<TestService>,
 }
 
 impl Pair {
     pub(super) fn new(seed: u64) -> Self {
         let one = TestRuntime::new(seed);
         let two = one.machine(2);
-        let desk = one.block_on(Desk::open(&two, identity(&two, 2)));
+        let service = one.block_on(TestService::open(&two, identity(&two, 2)));
         let peers = Peers::new(one.clone(), identity(&one, 1));
-        peers.know(TWO, TWO_AT);
+        peers.set_address(TWO, TWO_AT);
         Self {
             one,
             two,
             peers,
-            desk,
+            service,
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{ResponseError, WireCode};
 impl<E: WireCode> WireCode for CommitError<E> {
     fn wire(&self) -> ResponseError {
         match self {
-            Self::Refused(error) => error.wire(),
+            Self::Rejected(error) => error.wire(),
             Self::NotController(_) => ResponseError::NotController,
             Self::Undecided => ResponseError::RequestTimedOut,
             Self::Full(_) | Self::Offline(_) => ResponseError::KafkaStorageError,

@@ -23,7 +23,7 @@ impl WireCode for GroupError {
             Self::SubscribedToTopic => ResponseError::GroupSubscribedToTopic,
             // Retriable: the client retries on this or another broker.
             Self::NotWritten => ResponseError::CoordinatorNotAvailable,
-            Self::Moved => ResponseError::NotCoordinator,
+            Self::NotCoordinator => ResponseError::NotCoordinator,
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::state::{Asked, Key, Session};
+use super::state::{FetchParams, Key, Session};
 
 /// A session that has been idle this long may be evicted for a new one (kafka rule 69).
 const STALE_AFTER: Duration = Duration::from_secs(120);
@@ -27,7 +27,7 @@ pub(crate) enum SessionError {
 
 /// How a Fetch request relates to a fetch session. Kafka: FetchContext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum FetchContext {
     /// There is no session: the client did not request one, or none could be created or kept.
     Sessionless,
     /// A full fetch that created a new session.
@@ -36,7 +36,7 @@ pub(crate) enum Begin {
         id: i32,
     },
     /// An incremental fetch, which lists only the partitions that changed.
-    Continued {
+    Incremental {
         /// The session's id.
         id: i32,
         /// The request's session epoch; the session now expects the next one.
@@ -44,40 +44,40 @@ pub(crate) enum Begin {
     },
 }
 
-impl Begin {
+impl FetchContext {
     /// Returns the session id for the response; 0 for none.
     pub(crate) fn id(self) -> i32 {
         match self {
             Self::Sessionless => 0,
-            Self::Created { id } | Self::Continued { id, .. } => id,
+            Self::Created { id } | Self::Incremental { id, .. } => id,
         }
     }
 }
 
 #[derive(Debug)]
-struct Slot {
+struct CachedSession {
     session: Session,
     /// The epoch that the next request must have.
     epoch: i32,
-    used: Duration,
+    last_used: Duration,
 }
 
 /// The fetch sessions, by session id.
 #[derive(Debug)]
 pub(crate) struct SessionCache {
-    slots: BTreeMap<i32, Slot>,
-    slots_max: usize,
+    sessions: BTreeMap<i32, CachedSession>,
+    sessions_max: usize,
     /// Total number of partitions in all sessions.
     partitions: usize,
     by_use: BTreeMap<(Duration, i32), ()>,
 }
 
 impl SessionCache {
-    /// Creates a cache for at most `slots_max` sessions.
+    /// Creates a cache for at most `sessions_max` sessions.
     pub(crate) fn new(slots_max: usize) -> Self {
         Self {
-            slots: BTreeMap::new(),
-            slots_max,
+            sessions: BTreeMap::new(),
+            sessions_max: slots_max,
             partitions: 0,
             by_use: BTreeMap::new(),
         }
@@ -92,14 +92,14 @@ impl SessionCache {
     pub(crate) fn begin(
         &mut self,
         (id, epoch): (i32, i32),
-        asked: &[(Key, Asked)],
+        asked: &[(Key, FetchParams)],
         forgotten: &[Key],
         now: Duration,
         draw: u64,
-    ) -> Result<Begin, SessionError> {
+    ) -> Result<FetchContext, SessionError> {
         match (id, epoch) {
             (0, 0) => Ok(self.create(asked, now, draw)),
-            (0, -1) => Ok(Begin::Sessionless),
+            (0, -1) => Ok(FetchContext::Sessionless),
             (0, _) => Err(SessionError::NotFound),
             (id, 0 | -1) => {
                 self.close(id);
@@ -107,7 +107,7 @@ impl SessionCache {
                 Ok(if wants_one {
                     self.create(asked, now, draw)
                 } else {
-                    Begin::Sessionless
+                    FetchContext::Sessionless
                 })
             }
             (id, epoch) => self.resume(id, epoch, asked, forgotten, now),
@@ -118,11 +118,11 @@ impl SessionCache {
         &mut self,
         id: i32,
         epoch: i32,
-        asked: &[(Key, Asked)],
+        asked: &[(Key, FetchParams)],
         forgotten: &[Key],
         now: Duration,
-    ) -> Result<Begin, SessionError> {
-        let slot = self.slots.get_mut(&id).ok_or(SessionError::NotFound)?;
+    ) -> Result<FetchContext, SessionError> {
+        let slot = self.sessions.get_mut(&id).ok_or(SessionError::NotFound)?;
         if slot.epoch != epoch {
             return Err(SessionError::WrongEpoch);
         }
@@ -134,58 +134,60 @@ impl SessionCache {
             return Err(SessionError::MixedIds);
         }
         slot.epoch = next_epoch(epoch);
-        self.by_use.remove(&(slot.used, id));
-        slot.used = now;
+        self.by_use.remove(&(slot.last_used, id));
+        slot.last_used = now;
         self.by_use.insert((now, id), ());
         self.partitions -= slot.session.len();
         for key in forgotten {
             slot.session.forget(key);
         }
         for (key, asked) in asked {
-            slot.session.ask(key.clone(), *asked);
+            slot.session.upsert(key.clone(), *asked);
         }
         self.partitions += slot.session.len();
         if slot.session.is_empty() {
             self.close(id);
-            return Ok(Begin::Sessionless);
+            return Ok(FetchContext::Sessionless);
         }
         while self.partitions > PARTITIONS_MAX && self.evict(now) {}
         if self.partitions > PARTITIONS_MAX {
             self.close(id);
             return Err(SessionError::NotFound);
         }
-        Ok(Begin::Continued { id, epoch })
+        Ok(FetchContext::Incremental { id, epoch })
     }
 
-    fn create(&mut self, asked: &[(Key, Asked)], now: Duration, draw: u64) -> Begin {
+    fn create(&mut self, asked: &[(Key, FetchParams)], now: Duration, draw: u64) -> FetchContext {
         if asked.is_empty() || !self.make_room(asked.len(), now) {
-            return Begin::Sessionless;
+            return FetchContext::Sessionless;
         }
         let mut id = (draw % (i32::MAX as u64 - 1)) as i32 + 1;
-        while self.slots.contains_key(&id) {
+        while self.sessions.contains_key(&id) {
             id = if id == i32::MAX { 1 } else { id + 1 };
         }
         let mut session = Session::default();
         for (key, asked) in asked {
-            session.ask(key.clone(), *asked);
+            session.upsert(key.clone(), *asked);
         }
         self.partitions += session.len();
-        self.slots.insert(
+        self.sessions.insert(
             id,
-            Slot {
+            CachedSession {
                 session,
                 epoch: 1,
-                used: now,
+                last_used: now,
             },
         );
         self.by_use.insert((now, id), ());
-        Begin::Created { id }
+        FetchContext::Created { id }
     }
 
     /// Evicts stale sessions to make room for a new one with `partitions` partitions. Returns
     /// `false` if not enough can be evicted.
     fn make_room(&mut self, partitions: usize, now: Duration) -> bool {
-        while self.slots.len() >= self.slots_max || self.partitions + partitions > PARTITIONS_MAX {
+        while self.sessions.len() >= self.sessions_max
+            || self.partitions + partitions > PARTITIONS_MAX
+        {
             if !self.evict(now) {
                 return false;
             }
@@ -206,8 +208,8 @@ impl SessionCache {
     }
 
     fn close(&mut self, id: i32) {
-        if let Some(slot) = self.slots.remove(&id) {
-            self.by_use.remove(&(slot.used, id));
+        if let Some(slot) = self.sessions.remove(&id) {
+            self.by_use.remove(&(slot.last_used, id));
             self.partitions -= slot.session.len();
         }
     }
@@ -217,13 +219,16 @@ impl SessionCache {
     /// # Errors
     /// [`SessionError::WrongEpoch`] if another request has used the session since, for example
     /// while this fetch was delayed (kafka rule 67); [`SessionError::NotFound`] if it was evicted.
-    pub(crate) fn session(&mut self, begin: Begin) -> Result<Option<&mut Session>, SessionError> {
+    pub(crate) fn session(
+        &mut self,
+        begin: FetchContext,
+    ) -> Result<Option<&mut Session>, SessionError> {
         let (id, expected) = match begin {
-            Begin::Sessionless => return Ok(None),
-            Begin::Created { id } => (id, 1),
-            Begin::Continued { id, epoch } => (id, next_epoch(epoch)),
+            FetchContext::Sessionless => return Ok(None),
+            FetchContext::Created { id } => (id, 1),
+            FetchContext::Incremental { id, epoch } => (id, next_epoch(epoch)),
         };
-        let slot = self.slots.get_mut(&id).ok_or(SessionError::NotFound)?;
+        let slot = self.sessions.get_mut(&id).ok_or(SessionError::NotFound)?;
         if slot.epoch != expected {
             return Err(SessionError::WrongEpoch);
         }
@@ -250,8 +255,8 @@ mod tests {
         }
     }
 
-    fn asks(partitions: std::ops::Range<i32>) -> Vec<(Key, Asked)> {
-        let asked = Asked {
+    fn requested(partitions: std::ops::Range<i32>) -> Vec<(Key, FetchParams)> {
+        let asked = FetchParams {
             fetch_offset: 0,
             max_bytes: 1,
             current_epoch: -1,
@@ -265,16 +270,16 @@ mod tests {
     fn begin(
         cache: &mut SessionCache,
         at: (i32, i32),
-        asked: &[(Key, Asked)],
+        asked: &[(Key, FetchParams)],
         now: u64,
-    ) -> Result<Begin, SessionError> {
+    ) -> Result<FetchContext, SessionError> {
         cache.begin(at, asked, &[], Duration::from_secs(now), now)
     }
 
     #[test]
     fn a_wrong_epoch_leaves_the_session_usable_at_the_expected_one() {
         let mut cache = SessionCache::new(2);
-        let made = begin(&mut cache, (0, 0), &asks(0..2), 0).unwrap();
+        let made = begin(&mut cache, (0, 0), &requested(0..2), 0).unwrap();
         let id = made.id();
         assert_eq!(
             begin(&mut cache, (id, 5), &[], 1),
@@ -282,7 +287,7 @@ mod tests {
         );
         assert_eq!(
             begin(&mut cache, (id, 1), &[], 1),
-            Ok(Begin::Continued { id, epoch: 1 })
+            Ok(FetchContext::Incremental { id, epoch: 1 })
         );
         assert_eq!(
             begin(&mut cache, (id, 1), &[], 1),
@@ -293,13 +298,13 @@ mod tests {
     #[test]
     fn a_full_cache_creates_no_session_until_one_is_stale() {
         let mut cache = SessionCache::new(1);
-        let first = begin(&mut cache, (0, 0), &asks(0..1), 0).unwrap();
+        let first = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap();
         assert_eq!(
-            begin(&mut cache, (0, 0), &asks(0..1), 60),
-            Ok(Begin::Sessionless)
+            begin(&mut cache, (0, 0), &requested(0..1), 60),
+            Ok(FetchContext::Sessionless)
         );
-        let second = begin(&mut cache, (0, 0), &asks(0..1), 121).unwrap();
-        assert_ne!(second, Begin::Sessionless);
+        let second = begin(&mut cache, (0, 0), &requested(0..1), 121).unwrap();
+        assert_ne!(second, FetchContext::Sessionless);
         assert_eq!(
             begin(&mut cache, (first.id(), 1), &[], 122),
             Err(SessionError::NotFound)
@@ -309,9 +314,9 @@ mod tests {
     #[test]
     fn forgetting_the_last_partition_closes_the_session() {
         let mut cache = SessionCache::new(1);
-        let id = begin(&mut cache, (0, 0), &asks(0..1), 0).unwrap().id();
+        let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
         let gone = cache.begin((id, 1), &[], &[key(0)], Duration::ZERO, 0);
-        assert_eq!(gone, Ok(Begin::Sessionless));
+        assert_eq!(gone, Ok(FetchContext::Sessionless));
         assert_eq!(
             begin(&mut cache, (id, 2), &[], 0),
             Err(SessionError::NotFound)
@@ -322,18 +327,24 @@ mod tests {
     fn sessions_share_a_bound_on_their_partitions() {
         let mut cache = SessionCache::new(10);
         let half = PARTITIONS_MAX as i32 / 2;
-        let one = begin(&mut cache, (0, 0), &asks(0..half), 0).unwrap().id();
-        let two = begin(&mut cache, (0, 0), &asks(0..half), 0).unwrap().id();
-        let more = begin(&mut cache, (0, 0), &asks(0..1), 0);
-        assert_eq!(more, Ok(Begin::Sessionless));
+        let one = begin(&mut cache, (0, 0), &requested(0..half), 0)
+            .unwrap()
+            .id();
+        let two = begin(&mut cache, (0, 0), &requested(0..half), 0)
+            .unwrap()
+            .id();
+        let more = begin(&mut cache, (0, 0), &requested(0..1), 0);
+        assert_eq!(more, Ok(FetchContext::Sessionless));
         assert!(begin(&mut cache, (one, 1), &[], 100).is_ok());
         // A session that grows over the bound is closed.
-        let grown = begin(&mut cache, (one, 2), &asks(half..half + 1), 110);
+        let grown = begin(&mut cache, (one, 2), &requested(half..half + 1), 110);
         assert_eq!(grown, Err(SessionError::NotFound));
-        let one = begin(&mut cache, (0, 0), &asks(0..half), 110).unwrap().id();
+        let one = begin(&mut cache, (0, 0), &requested(0..half), 110)
+            .unwrap()
+            .id();
         assert!(one > 0);
         // Evicting a dead client's session makes room.
-        let grown = begin(&mut cache, (one, 1), &asks(half..half + 1), 130);
+        let grown = begin(&mut cache, (one, 1), &requested(half..half + 1), 130);
         assert!(grown.is_ok());
         assert_eq!(
             begin(&mut cache, (two, 1), &[], 130),
@@ -344,9 +355,9 @@ mod tests {
     #[test]
     fn partitions_that_returned_data_move_to_the_end() {
         let mut cache = SessionCache::new(1);
-        let made = begin(&mut cache, (0, 0), &asks(0..3), 0).unwrap();
+        let made = begin(&mut cache, (0, 0), &requested(0..3), 0).unwrap();
         let session = cache.session(made).unwrap().expect("session created");
-        session.told(&key(0), None, true);
+        session.record_sent(&key(0), None, true);
         let order: Vec<i32> = session.partitions().map(|(key, _)| key.partition).collect();
         assert_eq!(order, [1, 2, 0]);
     }

@@ -5,5 +5,5 @@
 mod cache;
 mod state;
 
-pub(crate) use cache::{Begin, SessionCache, SessionError};
-pub(crate) use state::{Asked, Key, Sent};
+pub(crate) use cache::{FetchContext, SessionCache, SessionError};
+pub(crate) use state::{FetchParams, Key, SentOffsets};

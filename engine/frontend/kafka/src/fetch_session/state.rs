@@ -18,7 +18,7 @@ pub(crate) struct Key {
 
 /// A client's fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct FetchParams {
     pub(crate) fetch_offset: i64,
     pub(crate) max_bytes: i32,
     pub(crate) current_epoch: i32,
@@ -28,7 +28,7 @@ pub(crate) struct Asked {
 /// The offsets last sent to the client for a partition. A session stores `None` if they must be
 /// sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sent {
+pub(crate) struct SentOffsets {
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
 }
@@ -36,66 +36,69 @@ pub(crate) struct Sent {
 /// A fetch session: the partitions that one client fetches. Kafka: FetchSession.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    turns: BTreeMap<u64, (Key, Asked, Option<Sent>)>,
-    places: BTreeMap<Key, u64>,
-    next_turn: u64,
+    queue: BTreeMap<u64, (Key, FetchParams, Option<SentOffsets>)>,
+    positions: BTreeMap<Key, u64>,
+    next_position: u64,
 }
 
 impl Session {
     /// Adds a partition at the end of the queue, or updates its fetch parameters.
-    pub(crate) fn ask(&mut self, key: Key, asked: Asked) {
-        if let Some(turn) = self.places.get(&key) {
+    pub(crate) fn upsert(&mut self, key: Key, asked: FetchParams) {
+        if let Some(turn) = self.positions.get(&key) {
             let entry = self
-                .turns
+                .queue
                 .get_mut(turn)
                 .expect("an indexed partition is queued");
             entry.1 = asked;
             return;
         }
-        let turn = self.take_turn();
-        self.places.insert(key.clone(), turn);
-        self.turns.insert(turn, (key, asked, None));
+        let turn = self.allocate_position();
+        self.positions.insert(key.clone(), turn);
+        self.queue.insert(turn, (key, asked, None));
         self.check();
     }
 
     /// Removes a partition, if it is there.
     pub(crate) fn forget(&mut self, key: &Key) {
-        if let Some(turn) = self.places.remove(key) {
-            self.turns.remove(&turn);
+        if let Some(turn) = self.positions.remove(key) {
+            self.queue.remove(&turn);
         }
         self.check();
     }
 
     /// The partitions in the order in which they are to be served.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Key, &Asked)> {
-        self.turns.values().map(|(key, asked, _)| (key, asked))
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Key, &FetchParams)> {
+        self.queue.values().map(|(key, asked, _)| (key, asked))
     }
 
     /// Whether the offsets `now` differ from those last sent. If so, the response includes the
     /// partition even without records (kafka rule 68).
-    pub(crate) fn is_news(&self, key: &Key, now: Sent) -> bool {
-        let turn = self.places.get(key).and_then(|turn| self.turns.get(turn));
+    pub(crate) fn has_changed(&self, key: &Key, now: SentOffsets) -> bool {
+        let turn = self
+            .positions
+            .get(key)
+            .and_then(|turn| self.queue.get(turn));
         turn.is_none_or(|(_, _, sent)| *sent != Some(now))
     }
 
     /// Records the offsets sent for a partition. `sent` is `None` after an error, so that the next
     /// response reports that the error has cleared. A partition that returned data moves to the end
     /// of the queue, for fairness.
-    pub(crate) fn told(&mut self, key: &Key, sent: Option<Sent>, had_data: bool) {
-        let Some(turn) = self.places.get(key).copied() else {
+    pub(crate) fn record_sent(&mut self, key: &Key, sent: Option<SentOffsets>, had_data: bool) {
+        let Some(turn) = self.positions.get(key).copied() else {
             return;
         };
         if had_data {
             let mut entry = self
-                .turns
+                .queue
                 .remove(&turn)
                 .expect("an indexed partition is queued");
             entry.2 = sent;
-            let turn = self.take_turn();
-            self.places.insert(key.clone(), turn);
-            self.turns.insert(turn, entry);
+            let turn = self.allocate_position();
+            self.positions.insert(key.clone(), turn);
+            self.queue.insert(turn, entry);
         } else {
-            self.turns
+            self.queue
                 .get_mut(&turn)
                 .expect("an indexed partition is queued")
                 .2 = sent;
@@ -105,31 +108,31 @@ impl Session {
 
     /// Returns the number of partitions in the session.
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.positions.len()
     }
 
     /// Whether no partition is left.
     pub(crate) fn is_empty(&self) -> bool {
-        self.turns.is_empty()
+        self.queue.is_empty()
     }
 
     /// Whether the client identifies topics by id; `None` if the session is empty.
     pub(crate) fn by_id(&self) -> Option<bool> {
-        self.turns
+        self.queue
             .values()
             .next()
             .map(|(key, _, _)| key.name.is_empty())
     }
 
-    fn take_turn(&mut self) -> u64 {
-        self.next_turn += 1;
-        self.next_turn
+    fn allocate_position(&mut self) -> u64 {
+        self.next_position += 1;
+        self.next_position
     }
 
     fn check(&self) {
         assert_eq!(
-            self.turns.len(),
-            self.places.len(),
+            self.queue.len(),
+            self.positions.len(),
             "every partition is queued exactly once"
         );
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_broker::{AskError, Broker};
+use highwater_broker::{Broker, ControllerCallError};
 use highwater_metadata::NewTopic;
 use highwater_protocol_kafka::message::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig,
@@ -14,7 +14,7 @@ use highwater_protocol_kafka::message::messages::{
     CreateTopicsRequest, ProduceRequest, RequestHeader as WireHeader, TopicName,
 };
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
-use highwater_protocol_peer::{Call, PeerRefusal, Reply as PeerReply};
+use highwater_protocol_peer::{Call, PeerRejection, Reply as PeerReply};
 use highwater_runtime::Runtime;
 use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
 
@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// Timeout for read-only requests. An operator may send them to find out why the controller is not
 /// responding.
-const LOOK_LIMIT: Duration = Duration::from_secs(1);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The version of this broker's own CreateTopics requests.
 const CREATE_VERSION: i16 = 7;
@@ -84,14 +84,14 @@ impl<R: Runtime> KafkaFrontend<R> {
             key,
             ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments
         );
-        let limit = if looks { LOOK_LIMIT } else { LIMIT };
-        let reply = match self.broker.ask_controller(call, limit).await {
-            Ok(PeerReply::Answer(answer)) if !answer.is_empty() => Reply::Now(vec![answer]),
+        let limit = if looks { DESCRIBE_TIMEOUT } else { LIMIT };
+        let reply = match self.broker.call_controller(call, limit).await {
+            Ok(PeerReply::Forwarded(answer)) if !answer.is_empty() => Reply::Now(vec![answer]),
             Ok(_) => Reply::Close,
             // Retry: by now there is a new controller, or none, in which case this node responds
             // from its local state. Boxed, because `dispatch` may call this function.
             Err(_) if looks => Box::pin(dispatch(self, client, frame)).await,
-            Err(AskError::NoController) => return None,
+            Err(ControllerCallError::NoController) => return None,
             Err(error) => {
                 self.broker.runtime().log(format_args!(
                     "cannot forward a request from {client} to the controller: {error}"
@@ -103,18 +103,18 @@ impl<R: Runtime> KafkaFrontend<R> {
     }
 
     /// Handles a request that another node forwarded.
-    pub(crate) async fn answer_forwarded(
+    pub(crate) async fn handle_forwarded_request(
         self: &Arc<Self>,
         client: &str,
         frame: Bytes,
     ) -> PeerReply {
         let Ok(client) = client.parse() else {
             let why = format!("{client:?} is not a valid address");
-            return PeerReply::Refused(PeerRefusal::Impossible(why));
+            return PeerReply::Rejected(PeerRejection::Impossible(why));
         };
         let mut reply = match decode_request(&frame) {
             Ok((_, request)) if self.forwards(&request) => {
-                return PeerReply::Refused(PeerRefusal::NotController(
+                return PeerReply::Rejected(PeerRejection::NotController(
                     self.broker.metadata().controller(),
                 ));
             }
@@ -127,7 +127,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                 match self.append_forwarded(&context, body).await {
                     Reply::Close => {
                         let why = "a batch was rejected".to_owned();
-                        return PeerReply::Refused(PeerRefusal::Impossible(why));
+                        return PeerReply::Rejected(PeerRejection::Impossible(why));
                     }
                     reply => reply,
                 }
@@ -137,9 +137,9 @@ impl<R: Runtime> KafkaFrontend<R> {
         };
         loop {
             match reply {
-                Reply::Now(parts) => return PeerReply::Answer(joined(&parts)),
+                Reply::Now(parts) => return PeerReply::Forwarded(joined(&parts)),
                 Reply::Later(later) => reply = later.await,
-                Reply::Silent | Reply::Close => return PeerReply::Answer(Bytes::new()),
+                Reply::NoResponse | Reply::Close => return PeerReply::Forwarded(Bytes::new()),
             }
         }
     }
@@ -173,7 +173,7 @@ impl<R: Runtime> KafkaFrontend<R> {
 
 /// Creates topics through the controller and waits until they are served. Errors are only
 /// logged: the caller checks the metadata for the result.
-pub(crate) async fn make_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
+pub(crate) async fn auto_create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
     if broker.metadata().is_controller() || broker.is_alone() {
         if let Err(error) = broker.metadata().create_topics(topics, false).await {
             broker.runtime().log(format_args!(
@@ -181,19 +181,19 @@ pub(crate) async fn make_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[N
                 topics.len()
             ));
         }
-        return broker.act_everywhere().await;
+        return broker.await_propagation().await;
     }
     let call = Call::Forward {
         client: "127.0.0.1:0".to_owned(),
         frame: create_frame(topics),
     };
-    if let Err(error) = broker.ask_controller(call, LIMIT).await {
+    if let Err(error) = broker.call_controller(call, LIMIT).await {
         broker.runtime().log(format_args!(
             "cannot create {} topics: {error}",
             topics.len()
         ));
     }
-    broker.act_on_changes().await;
+    broker.publish_metadata().await;
 }
 
 pub(super) fn joined(parts: &[Bytes]) -> Bytes {

@@ -12,8 +12,8 @@ mod queue;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
-pub(crate) use controller::make_topics;
-use order::Lines;
+pub(crate) use controller::auto_create_topics;
+use order::ForwardOrder;
 use queue::Queue;
 
 /// The state of forwarded Produce requests, in both directions.
@@ -22,7 +22,7 @@ pub(crate) struct Forwarding {
     /// Bytes of in-flight forwarded Produce requests.
     forwarded: Arc<AtomicUsize>,
     /// Keeps forwarded batches in order.
-    lines: Arc<Mutex<Lines>>,
+    lines: Arc<Mutex<ForwardOrder>>,
     /// Produce requests forwarded by other nodes that are being appended here.
     queue: Queue,
 }

@@ -27,7 +27,7 @@ use highwater_types::{BrokerId, TopicId};
 use kafka_protocol::protocol::Decodable;
 
 use super::controller::frame_of;
-use super::order::{LineKey, Lines};
+use super::order::{ForwardOrder, StreamKey};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
@@ -48,12 +48,12 @@ const FORWARDED_BYTES_MIN: usize = 8 << 10;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 
 /// Connection id for batches that are appended locally instead of forwarded.
-const HERE: u64 = 0;
+const LOCAL_CONNECTION: u64 = 0;
 
 /// One forwarded request's share of [`FORWARDED_BYTES_MAX`], released on drop.
-struct Held(Arc<AtomicUsize>, usize);
+struct Reservation(Arc<AtomicUsize>, usize);
 
-impl Held {
+impl Reservation {
     /// Reserves `bytes`. Returns `None` if that would exceed the limit.
     fn take(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
         let bytes = bytes.max(FORWARDED_BYTES_MIN);
@@ -63,7 +63,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
@@ -71,17 +71,17 @@ impl Drop for Held {
 
 /// In-flight batches. The producer may disconnect before the response arrives, so their outcome is
 /// recorded on drop.
-struct Sent {
-    lines: Arc<Mutex<Lines>>,
+struct InFlight {
+    order: Arc<Mutex<ForwardOrder>>,
     /// Each batch, and whether it was written.
-    places: Vec<((LineKey, Producer), bool)>,
+    batches: Vec<((StreamKey, Producer), bool)>,
     /// The memory reservation, if the batches are forwarded.
-    _held: Option<Held>,
+    _reservation: Option<Reservation>,
 }
 
-impl Sent {
-    fn answered(&mut self, answer: &ProduceResponse) {
-        for ((key, _), is_written) in &mut self.places {
+impl InFlight {
+    fn record_response(&mut self, answer: &ProduceResponse) {
+        for ((key, _), is_written) in &mut self.batches {
             let (name, id, partition, _) = key;
             let topics = answer.responses.iter();
             let mut topics =
@@ -95,11 +95,11 @@ impl Sent {
     }
 }
 
-impl Drop for Sent {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        let mut lines = self.lines.lock().expect("no panic holds this lock");
-        for (place, is_written) in &self.places {
-            lines.answered(place, *is_written);
+        let mut lines = self.order.lock().expect("the lock is not poisoned");
+        for (place, is_written) in &self.batches {
+            lines.complete(place, *is_written);
         }
     }
 }
@@ -109,7 +109,7 @@ type Part = Pin<Box<dyn Future<Output = Option<ProduceResponse>>>>;
 impl<R: Runtime> KafkaFrontend<R> {
     /// Whether [`KafkaFrontend::write`] must handle `request`: `forward_writes` is on, and another broker
     /// leads one of its partitions, or may do so when the producer's next batch comes.
-    pub(crate) fn may_write_elsewhere(&self, request: &ProduceRequest) -> bool {
+    pub(crate) fn may_forward_produce(&self, request: &ProduceRequest) -> bool {
         let elsewhere = |topic: &TopicProduceData| {
             let mut partitions = topic.partition_data.iter();
             partitions.any(|data| {
@@ -143,7 +143,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         request: ProduceRequest,
     ) -> Reply {
         if request.acks == 0 {
-            return self.write_unanswered(context, request).await;
+            return self.write_acks_zero(context, request).await;
         }
         let version = context.version();
         let order = request.topic_data.iter().map(|topic| {
@@ -157,7 +157,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                 // Queued before this function returns, so batches are appended in the order of the
                 // requests.
                 Some(leader) if leader != self.broker.metadata().broker() => {
-                    self.pass_part_on(leader, version, &part)
+                    self.forward_part(leader, version, &part)
                 }
                 _ => self.write_part(context, part).await,
             });
@@ -193,7 +193,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                     .with_partition_responses(partitions)
             });
             let mut response = ProduceResponse::default().with_responses(topics.collect());
-            crate::leader_hints::hint_producer(&broker, version, &mut response);
+            crate::leader_hints::add_produce_leader_hints(&broker, version, &mut response);
             encoded(&broker, &header, &response)
         }))
     }
@@ -201,25 +201,25 @@ impl<R: Runtime> KafkaFrontend<R> {
     /// Appends part of a request locally. These batches are ordered together with forwarded ones:
     /// if the leadership moves, later batches must not reach the new leader before them.
     async fn write_part(self: &Arc<Self>, context: &Context<'_>, part: ProduceRequest) -> Part {
-        let (places, lines) = (places_of(&part), Arc::clone(&self.forwarding.lines));
+        let (places, lines) = (sequences_of(&part), Arc::clone(&self.forwarding.lines));
         {
-            let mut order = lines.lock().expect("no panic holds this lock");
-            if !order.go(&places, (self.broker.metadata().broker(), HERE)) {
+            let mut order = lines.lock().expect("the lock is not poisoned");
+            if !order.try_send(&places, (self.broker.metadata().broker(), LOCAL_CONNECTION)) {
                 self.broker.runtime().mark("produce.not-forwarded");
-                order.refuse(&places);
+                order.reject(&places);
                 return Box::pin(async { None });
             }
         }
-        let mut sent = Sent {
-            lines,
-            places: places.into_iter().map(|place| (place, false)).collect(),
-            _held: None,
+        let mut sent = InFlight {
+            order: lines,
+            batches: places.into_iter().map(|place| (place, false)).collect(),
+            _reservation: None,
         };
         let version = context.version();
         let reply = produce::handle(self, context, part).appended().await;
         Box::pin(async move {
-            let answer = decoded(version, settled(reply).await?)?;
-            sent.answered(&answer);
+            let answer = decoded(version, await_reply(reply).await?)?;
+            sent.record_response(&answer);
             Some(answer)
         })
     }
@@ -229,7 +229,7 @@ impl<R: Runtime> KafkaFrontend<R> {
     /// Returns once every batch is appended or rejected, and only then does the connection read its
     /// next request. Otherwise such a producer would get no backpressure, and the batches that it
     /// sent just before disconnecting would be lost.
-    async fn write_unanswered(
+    async fn write_acks_zero(
         self: &Arc<Self>,
         context: &Context<'_>,
         mut request: ProduceRequest,
@@ -239,12 +239,12 @@ impl<R: Runtime> KafkaFrontend<R> {
         for (leader, part) in self.split(request) {
             match leader.filter(|leader| *leader != self.broker.metadata().broker()) {
                 Some(leader) => {
-                    self.room_to_forward().await;
-                    parts.push(self.pass_part_on(leader, context.version(), &part));
+                    self.await_forward_capacity().await;
+                    parts.push(self.forward_part(leader, context.version(), &part));
                 }
                 None => {
                     let reply = produce::handle(self, context, part).appended().await;
-                    is_good &= matches!(reply, Reply::Silent);
+                    is_good &= matches!(reply, Reply::NoResponse);
                 }
             }
         }
@@ -252,14 +252,14 @@ impl<R: Runtime> KafkaFrontend<R> {
             is_good &= part.await.is_some();
         }
         match is_good {
-            true => Reply::Silent,
+            true => Reply::NoResponse,
             // With acks=0 a closed connection is the only sign of an error (kafka rule 48).
             false => Reply::Close,
         }
     }
 
     /// Waits until at least half of [`FORWARDED_BYTES_MAX`] is free, for at most [`GRACE`].
-    async fn room_to_forward(&self) {
+    async fn await_forward_capacity(&self) {
         let until = self.broker.runtime().mono() + GRACE;
         let is_free =
             || self.forwarding.forwarded.load(Ordering::Relaxed) <= FORWARDED_BYTES_MAX / 2;
@@ -268,20 +268,20 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
     }
 
-    fn pass_part_on(&self, leader: BrokerId, version: i16, part: &ProduceRequest) -> Part {
+    fn forward_part(&self, leader: BrokerId, version: i16, part: &ProduceRequest) -> Part {
         let peers = self.broker.peers().cloned().expect("a cluster has peers");
         let limit = Duration::from_millis(u64::try_from(part.timeout_ms).unwrap_or(0)) + GRACE;
         let frame = frame_of(ApiKey::Produce, version, part);
-        let (places, lines) = (places_of(part), Arc::clone(&self.forwarding.lines));
+        let (places, lines) = (sequences_of(part), Arc::clone(&self.forwarding.lines));
         let is_answered = part.acks != 0;
         self.broker.runtime().mark("produce.forwarded");
-        let way = (leader, peers.link_to(leader));
-        let mut order = lines.lock().expect("no panic holds this lock");
-        let held = Held::take(&self.forwarding.forwarded, frame.len());
-        let Some(held) = held.filter(|_| order.go(&places, way)) else {
+        let way = (leader, peers.connection_id(leader));
+        let mut order = lines.lock().expect("the lock is not poisoned");
+        let held = Reservation::take(&self.forwarding.forwarded, frame.len());
+        let Some(held) = held.filter(|_| order.try_send(&places, way)) else {
             // The producer gets an error and has to send the batch to the leader itself.
             self.broker.runtime().mark("produce.not-forwarded");
-            order.refuse(&places);
+            order.reject(&places);
             return Box::pin(async { None });
         };
         let call = Call::Forward {
@@ -290,19 +290,19 @@ impl<R: Runtime> KafkaFrontend<R> {
         };
         let answer = peers.call(leader, call, limit);
         drop(order);
-        let mut sent = Sent {
-            lines,
-            places: places.into_iter().map(|place| (place, false)).collect(),
-            _held: Some(held),
+        let mut sent = InFlight {
+            order: lines,
+            batches: places.into_iter().map(|place| (place, false)).collect(),
+            _reservation: Some(held),
         };
         Box::pin(async move {
             let answer = match answer.await {
-                Ok(PeerReply::Answer(frame)) if is_answered => decoded(version, frame),
-                Ok(PeerReply::Answer(_)) => Some(ProduceResponse::default()),
+                Ok(PeerReply::Forwarded(frame)) if is_answered => decoded(version, frame),
+                Ok(PeerReply::Forwarded(_)) => Some(ProduceResponse::default()),
                 _ => None,
             };
             if let Some(answer) = &answer {
-                sent.answered(answer);
+                sent.record_response(answer);
             }
             answer
         })
@@ -335,11 +335,11 @@ impl<R: Runtime> KafkaFrontend<R> {
 }
 
 /// The producer and sequence number of each idempotent batch in `part`.
-fn places_of(part: &ProduceRequest) -> Vec<(LineKey, Producer)> {
+fn sequences_of(part: &ProduceRequest) -> Vec<(StreamKey, Producer)> {
     let mut places = Vec::new();
     for topic in &part.topic_data {
         for data in &topic.partition_data {
-            if let Some(place) = data.records.as_deref().and_then(batch::place) {
+            if let Some(place) = data.records.as_deref().and_then(batch::producer_sequence) {
                 let key = (topic.name.to_string(), topic.topic_id, data.index, place.id);
                 places.push((key, place));
             }
@@ -349,12 +349,12 @@ fn places_of(part: &ProduceRequest) -> Vec<(LineKey, Producer)> {
 }
 
 /// Awaits a reply and returns its bytes, if it has any.
-async fn settled(mut reply: Reply) -> Option<Bytes> {
+async fn await_reply(mut reply: Reply) -> Option<Bytes> {
     loop {
         match reply {
             Reply::Now(parts) => return Some(super::controller::joined(&parts)),
             Reply::Later(later) => reply = later.await,
-            Reply::Silent | Reply::Close => return None,
+            Reply::NoResponse | Reply::Close => return None,
         }
     }
 }

@@ -16,24 +16,24 @@ pub(super) struct Queue {
 }
 
 /// A position in the [`Queue`], released on drop.
-pub(super) struct Place {
+pub(super) struct Ticket {
     _end: oneshot::Sender<()>,
 }
 
 impl Queue {
     /// Whether a request is still being appended.
     pub fn is_busy(&self) -> bool {
-        let mut last = self.last.lock().expect("no panic holds this lock");
+        let mut last = self.last.lock().expect("the lock is not poisoned");
         let is_open = |last: &mut oneshot::Receiver<()>| matches!(last.try_recv(), Ok(None));
         last.as_mut().is_some_and(is_open)
     }
 
     /// Joins the end of the queue. Await the returned receiver, if any, before appending: it
     /// resolves with `Canceled` when the preceding ticket is released.
-    pub fn join(&self) -> (Place, Option<oneshot::Receiver<()>>) {
+    pub fn join(&self) -> (Ticket, Option<oneshot::Receiver<()>>) {
         let (end, ended) = oneshot::channel();
-        let mut last = self.last.lock().expect("no panic holds this lock");
-        (Place { _end: end }, last.replace(ended))
+        let mut last = self.last.lock().expect("the lock is not poisoned");
+        (Ticket { _end: end }, last.replace(ended))
     }
 }
 

@@ -12,16 +12,16 @@ use highwater_record::{BatchKind, Corrupt, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, TopicId};
 
-use super::Slot;
+use super::GroupShard;
 
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 1 << 20;
 
 /// Retry interval while the partition is recovering.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// Retry interval while a corrupt segment is being repaired.
-const REPAIR_PAUSE: Duration = Duration::from_secs(1);
+const REPAIR_BACKOFF: Duration = Duration::from_secs(1);
 
 /// An error while loading group records.
 #[derive(Debug, thiserror::Error)]
@@ -42,24 +42,24 @@ enum LoadError {
     },
 }
 
-impl<R: Runtime> Slot<R> {
+impl<R: Runtime> GroupShard<R> {
     /// Spawns a task that replays all records and then starts serving groups. `known` holds the
     /// existing topics; offsets of other topics are deleted. With `None`, no offsets are deleted.
     pub(super) fn load(self: &Arc<Self>, known: Option<BTreeSet<TopicId>>) {
         let slot = Arc::clone(self);
         self.runtime.spawn("group-load", async move {
             match slot.replay().await {
-                Ok(Some((replay, read_bytes))) => slot.loaded(replay, read_bytes, known),
+                Ok(Some((replay, read_bytes))) => slot.finish_load(replay, read_bytes, known),
                 Ok(None) => {}
                 Err(error) => {
-                    slot.failed();
+                    slot.mark_failed();
                     slot.log(format_args!("cannot load consumer groups: {error}"));
                 }
             }
         });
     }
 
-    fn loaded(
+    fn finish_load(
         self: &Arc<Self>,
         replay: Replay,
         read_bytes: usize,
@@ -76,7 +76,7 @@ impl<R: Runtime> Slot<R> {
             }
             coordinator
         };
-        if !self.ready(finish, read_bytes) {
+        if !self.activate(finish, read_bytes) {
             return;
         }
         if !gone.is_empty() {
@@ -86,13 +86,13 @@ impl<R: Runtime> Slot<R> {
 
     /// Logs `error` once, backs off, and returns the initial state for restarting the replay. The
     /// error may be transient; no group is served meanwhile.
-    async fn begin_anew(&self, error: &LoadError, told: &mut bool) -> (Replay, usize, Offset) {
+    async fn restart_replay(&self, error: &LoadError, told: &mut bool) -> (Replay, usize, Offset) {
         if !std::mem::replace(told, true) {
             self.log(format_args!(
                 "restarting the load of consumer groups: {error}"
             ));
         }
-        self.runtime.sleep(REPAIR_PAUSE).await;
+        self.runtime.sleep(REPAIR_BACKOFF).await;
         (Replay::default(), 0, self.partition.offsets().start)
     }
 
@@ -115,7 +115,7 @@ impl<R: Runtime> Slot<R> {
                 Status::Offline(_) => {
                     // Recovery may truncate records that were already replayed, so start over.
                     (replay, read_bytes) = (Replay::default(), 0);
-                    self.runtime.sleep(PAUSE).await;
+                    self.runtime.sleep(RETRY_BACKOFF).await;
                     from = self.partition.offsets().start;
                     continue;
                 }
@@ -123,12 +123,12 @@ impl<R: Runtime> Slot<R> {
             }
             let readable = match self
                 .partition
-                .read_patiently(from, budget, Isolation::ReadUncommitted, None)
+                .read_with_prefetch(from, budget, Isolation::ReadUncommitted, None)
                 .await
             {
-                Err(OffsetError::Unproven(_) | OffsetError::Offline(_)) => {
+                Err(OffsetError::HighWatermarkUnknown(_) | OffsetError::Offline(_)) => {
                     self.partition.sync_now().await;
-                    self.runtime.sleep(PAUSE).await;
+                    self.runtime.sleep(RETRY_BACKOFF).await;
                     continue;
                 }
                 // A failed disk read may succeed on retry. Giving up would leave the groups
@@ -137,29 +137,29 @@ impl<R: Runtime> Slot<R> {
                     self.log(format_args!(
                         "cannot load consumer groups, retrying: {error}"
                     ));
-                    self.runtime.sleep(PAUSE).await;
+                    self.runtime.sleep(RETRY_BACKOFF).await;
                     continue;
                 }
                 // A sealed segment is corrupt. Retry after it has been repaired from another
                 // replica.
-                Err(error @ OffsetError::Damaged(_)) => {
+                Err(error @ OffsetError::Corrupt(_)) => {
                     if !std::mem::replace(&mut told, true) {
                         self.log(format_args!("group loading waits for a repair: {error}"));
                     }
-                    self.runtime.sleep(REPAIR_PAUSE).await;
+                    self.runtime.sleep(REPAIR_BACKOFF).await;
                     continue;
                 }
                 // No other replica can supply the corrupt records.
                 Err(
                     error @ OffsetError::Log(ReadError::Corrupt { .. } | ReadError::Missing { .. }),
-                ) if !self.partition.has_others() => {
+                ) if !self.partition.has_other_replicas() => {
                     return Err(error.into());
                 }
                 // The log start offset may have changed, or this broker is about to lose
                 // leadership.
                 Err(error) => {
                     let error = LoadError::Log(error);
-                    (replay, read_bytes, from) = self.begin_anew(&error, &mut told).await;
+                    (replay, read_bytes, from) = self.restart_replay(&error, &mut told).await;
                     continue;
                 }
                 Ok(readable) => readable,
@@ -171,11 +171,11 @@ impl<R: Runtime> Slot<R> {
                 read_bytes += bytes.len();
                 match apply(&mut replay, &bytes) {
                     Ok(end) => from = end.max(from),
-                    Err(LoadError::Corrupt(error)) if self.partition.has_others() => {
+                    Err(LoadError::Corrupt(error)) if self.partition.has_other_replicas() => {
                         // Some of these records may have been applied already, so start over.
                         self.partition.suspect_at(from);
                         let error = LoadError::Corrupt(error);
-                        (replay, read_bytes, from) = self.begin_anew(&error, &mut told).await;
+                        (replay, read_bytes, from) = self.restart_replay(&error, &mut told).await;
                         continue;
                     }
                     Err(error) => return Err(error),
@@ -188,7 +188,7 @@ impl<R: Runtime> Slot<R> {
                 // Recovered records are committed only after an fsync.
                 self.partition.sync_now().await;
                 if self.partition.offsets().high_watermark <= from {
-                    self.runtime.sleep(PAUSE).await;
+                    self.runtime.sleep(RETRY_BACKOFF).await;
                 }
             }
         }

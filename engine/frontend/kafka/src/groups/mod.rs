@@ -10,12 +10,12 @@ mod shard;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use highwater_broker::{Broker, Place};
+use highwater_broker::{Broker, HostedPartition};
 use highwater_metadata::state::{NewTopic, OFFSETS_TOPIC};
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
-pub(crate) use shard::Slot;
+pub(crate) use shard::GroupShard;
 
 use crate::error_code::ResponseError;
 
@@ -24,8 +24,8 @@ const SEGMENT_BYTES: &str = "16777216";
 
 /// How many times a request tries to create `__consumer_offsets`, or checks whether another request
 /// has created it, and the backoff between attempts.
-const MAKE_ATTEMPTS: usize = 20;
-const MAKE_PAUSE: Duration = Duration::from_millis(25);
+const CREATE_ATTEMPTS: usize = 20;
+const CREATE_BACKOFF: Duration = Duration::from_millis(25);
 
 /// The coordinators of this broker.
 pub(crate) struct Groups<R: Runtime> {
@@ -37,7 +37,7 @@ struct Coordinators<R: Runtime> {
     topic: TopicId,
     /// Indexed by partition, each with the leader epoch it was opened in. `None` where this broker
     /// is not the leader.
-    slots: Vec<Option<(LeaderEpoch, Arc<Slot<R>>)>>,
+    shards: Vec<Option<(LeaderEpoch, Arc<GroupShard<R>>)>>,
 }
 
 impl<R: Runtime> Default for Groups<R> {
@@ -45,7 +45,7 @@ impl<R: Runtime> Default for Groups<R> {
         Self {
             coordinators: Mutex::new(Coordinators {
                 topic: TopicId::NONE,
-                slots: Vec::new(),
+                shards: Vec::new(),
             }),
         }
     }
@@ -54,33 +54,36 @@ impl<R: Runtime> Default for Groups<R> {
 impl<R: Runtime> Groups<R> {
     /// Applies leadership changes: loads the groups of each `__consumer_offsets` partition that
     /// this broker now leads, and closes the coordinators of the other partitions.
-    pub(crate) fn follow_leaderships(&self, broker: &Broker<R>) {
+    pub(crate) fn apply_leadership_changes(&self, broker: &Broker<R>) {
         let mut coordinators = self.lock();
         // Checked under the lock, so that a concurrent shutdown closes any coordinator opened here.
         if !broker.is_stopping() {
-            coordinators.follow_leaderships(broker);
+            coordinators.apply_leadership_changes(broker);
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, Coordinators<R>> {
-        self.coordinators.lock().expect("no panic holds this lock")
+        self.coordinators.lock().expect("the lock is not poisoned")
     }
 
     /// Locks the coordinators after applying any leadership changes.
     ///
     /// # Errors
     /// The error code for the client, if another broker coordinates its group or may do so.
-    fn opened(&self, broker: &Broker<R>) -> Result<MutexGuard<'_, Coordinators<R>>, ResponseError> {
+    fn lock_current(
+        &self,
+        broker: &Broker<R>,
+    ) -> Result<MutexGuard<'_, Coordinators<R>>, ResponseError> {
         let mut coordinators = self.lock();
         // Checked under the lock, so that a concurrent shutdown closes any coordinator opened here.
         if broker.is_stopping() {
             return Err(ResponseError::NotCoordinator);
         }
-        if broker.may_be_deposed() {
+        if broker.lease_expired() {
             broker.runtime().mark("group.lease-expired");
             return Err(ResponseError::CoordinatorNotAvailable);
         }
-        coordinators.follow_leaderships(broker);
+        coordinators.apply_leadership_changes(broker);
         Ok(coordinators)
     }
 
@@ -88,19 +91,19 @@ impl<R: Runtime> Groups<R> {
     ///
     /// # Errors
     /// The error code for the client, which should look up the coordinator again later.
-    pub(crate) fn slot(
+    pub(crate) fn shard(
         &self,
         broker: &Broker<R>,
         group: &str,
-    ) -> Result<Option<Arc<Slot<R>>>, ResponseError> {
-        let coordinators = self.opened(broker)?;
-        if coordinators.slots.is_empty() {
+    ) -> Result<Option<Arc<GroupShard<R>>>, ResponseError> {
+        let coordinators = self.lock_current(broker)?;
+        if coordinators.shards.is_empty() {
             return Ok(None);
         }
-        let at = partition_of(group, coordinators.slots.len());
-        match &coordinators.slots[at] {
+        let at = partition_of(group, coordinators.shards.len());
+        match &coordinators.shards[at] {
             Some((_, slot)) => Ok(Some(Arc::clone(slot))),
-            None => Err(absent(broker, at)),
+            None => Err(no_coordinator_error(broker, at)),
         }
     }
 
@@ -108,35 +111,38 @@ impl<R: Runtime> Groups<R> {
     /// if it is missing.
     ///
     /// # Errors
-    /// As [`Groups::slot`].
-    pub(crate) async fn slot_to_write(
+    /// As [`Groups::shard`].
+    pub(crate) async fn shard_for_write(
         &self,
         broker: &Arc<Broker<R>>,
         group: &str,
-    ) -> Result<Arc<Slot<R>>, ResponseError> {
-        for _ in 0..MAKE_ATTEMPTS {
-            if let Some(slot) = self.slot(broker, group)? {
+    ) -> Result<Arc<GroupShard<R>>, ResponseError> {
+        for _ in 0..CREATE_ATTEMPTS {
+            if let Some(slot) = self.shard(broker, group)? {
                 return Ok(slot);
             }
             // Another request may be creating the topic, in which case it will exist shortly.
-            if !make_topic(broker).await {
-                broker.runtime().sleep(MAKE_PAUSE).await;
+            if !create_offsets_topic(broker).await {
+                broker.runtime().sleep(CREATE_BACKOFF).await;
             }
         }
-        self.slot(broker, group)?
+        self.shard(broker, group)?
             .ok_or(ResponseError::CoordinatorNotAvailable)
     }
 
     /// Returns all coordinators on this broker.
     ///
     /// # Errors
-    /// As [`Groups::slot`], if a coordinator that belongs on this broker is unavailable.
-    pub(crate) fn slots(&self, broker: &Broker<R>) -> Result<Vec<Arc<Slot<R>>>, ResponseError> {
-        let coordinators = self.opened(broker)?;
-        let slots = coordinators.slots.iter().enumerate();
+    /// As [`Groups::shard`], if a coordinator that belongs on this broker is unavailable.
+    pub(crate) fn shards(
+        &self,
+        broker: &Broker<R>,
+    ) -> Result<Vec<Arc<GroupShard<R>>>, ResponseError> {
+        let coordinators = self.lock_current(broker)?;
+        let slots = coordinators.shards.iter().enumerate();
         let slots = slots.filter_map(|(at, slot)| match slot {
             Some((_, slot)) => Some(Ok(Arc::clone(slot))),
-            None => match absent(broker, at) {
+            None => match no_coordinator_error(broker, at) {
                 ResponseError::NotCoordinator => None,
                 error => Some(Err(error)),
             },
@@ -146,45 +152,47 @@ impl<R: Runtime> Groups<R> {
 
     /// Deletes the offsets that were committed for a deleted topic.
     pub(crate) fn topic_deleted(&self, id: TopicId) {
-        let slots = self.open_slots();
+        let slots = self.open_shards();
         slots.iter().for_each(|slot| slot.topics_deleted(vec![id]));
     }
 
     /// Records whether this broker's lease has expired. While it has, every group request is
     /// rejected.
-    pub(crate) fn cut_off(&self, is_cut_off: bool) {
-        let slots = self.open_slots();
-        slots.iter().for_each(|slot| slot.cut_off(is_cut_off));
+    pub(crate) fn set_lease_expired(&self, is_cut_off: bool) {
+        let slots = self.open_shards();
+        slots
+            .iter()
+            .for_each(|slot| slot.set_lease_expired(is_cut_off));
     }
 
-    fn open_slots(&self) -> Vec<Arc<Slot<R>>> {
+    fn open_shards(&self) -> Vec<Arc<GroupShard<R>>> {
         let coordinators = self.lock();
-        let slots = coordinators.slots.iter().flatten();
+        let slots = coordinators.shards.iter().flatten();
         slots.map(|(_, slot)| Arc::clone(slot)).collect()
     }
 
     /// Closes all coordinators at shutdown, which fails every pending request.
     pub(crate) fn close(&self) {
-        self.lock().end();
+        self.lock().close_all();
     }
 }
 
 impl<R: Runtime> Coordinators<R> {
     /// Opens and closes coordinators to match the current topic and its partition leaders.
-    fn follow_leaderships(&mut self, broker: &Broker<R>) {
+    fn apply_leadership_changes(&mut self, broker: &Broker<R>) {
         let catalog = broker.catalog();
         let Some(topic) = catalog.named(OFFSETS_TOPIC) else {
-            return self.end();
+            return self.close_all();
         };
         if self.topic != topic.id {
-            self.end();
+            self.close_all();
             self.topic = topic.id;
         }
-        self.slots.resize_with(topic.partitions.len(), || None);
+        self.shards.resize_with(topic.partitions.len(), || None);
         let metadata = broker.metadata().state();
         let states = metadata.topic_by_id(topic.id);
-        for (at, (slot, place)) in self.slots.iter_mut().zip(&topic.partitions).enumerate() {
-            let led = place.here().filter(|partition| partition.is_leader());
+        for (at, (slot, place)) in self.shards.iter_mut().zip(&topic.partitions).enumerate() {
+            let led = place.online().filter(|partition| partition.is_leader());
             let led = led.map(|partition| (partition.epoch(), partition));
             // Partitions apply metadata sequentially, which can be slow. If the metadata has a
             // newer epoch, another broker may already be the leader.
@@ -195,30 +203,30 @@ impl<R: Runtime> Coordinators<R> {
             }
             // Another leader may have changed the log, so a new coordinator reloads it.
             if let Some((_, lost)) = slot.take() {
-                lost.lost();
+                lost.close();
             }
-            *slot = led.map(|(epoch, partition)| (epoch, Slot::open(broker, partition)));
+            *slot = led.map(|(epoch, partition)| (epoch, GroupShard::open(broker, partition)));
         }
     }
 
     /// Closes every coordinator.
-    fn end(&mut self) {
-        let slots = self.slots.drain(..).flatten();
-        slots.for_each(|(_, slot)| slot.lost());
+    fn close_all(&mut self) {
+        let slots = self.shards.drain(..).flatten();
+        slots.for_each(|(_, slot)| slot.close());
         self.topic = TopicId::NONE;
     }
 }
 
 /// Returns the error for partition `at` having no local coordinator: another broker leads it, or
 /// its log cannot be opened.
-fn absent<R: Runtime>(broker: &Broker<R>, at: usize) -> ResponseError {
+fn no_coordinator_error<R: Runtime>(broker: &Broker<R>, at: usize) -> ResponseError {
     let catalog = broker.catalog();
     let place = catalog
         .named(OFFSETS_TOPIC)
         .and_then(|topic| topic.partitions.get(at));
     match place {
-        Some(Place::Missing) | None => ResponseError::CoordinatorNotAvailable,
-        Some(Place::Here(_) | Place::Elsewhere) => ResponseError::NotCoordinator,
+        Some(HostedPartition::Offline) | None => ResponseError::CoordinatorNotAvailable,
+        Some(HostedPartition::Online(_) | HostedPartition::None) => ResponseError::NotCoordinator,
     }
 }
 
@@ -231,7 +239,7 @@ pub(crate) async fn coordinator_of<R: Runtime>(
     broker: &Arc<Broker<R>>,
     group: &str,
 ) -> Result<BrokerId, ResponseError> {
-    if broker.may_be_deposed() {
+    if broker.lease_expired() {
         // This broker's metadata may be stale, so direct the client to another broker.
         let (state, me) = (broker.metadata().state(), broker.metadata().broker());
         let topic = state.topic(OFFSETS_TOPIC);
@@ -239,30 +247,30 @@ pub(crate) async fn coordinator_of<R: Runtime>(
             topic.map(|topic| &topic.partitions[partition_of(group, topic.partitions.len())]);
         let leader = partition.and_then(|partition| {
             let leader = partition.leader.filter(|leader| *leader != me);
-            leader.or_else(|| broker.heir(partition))
+            leader.or_else(|| broker.likely_successor(partition))
         });
         return leader.ok_or(ResponseError::CoordinatorNotAvailable);
     }
-    for _ in 0..MAKE_ATTEMPTS {
+    for _ in 0..CREATE_ATTEMPTS {
         let state = broker.metadata().state();
         if let Some(topic) = state.topic(OFFSETS_TOPIC) {
             let at = partition_of(group, topic.partitions.len());
             let partition = &topic.partitions[at];
             let number = u32::try_from(at).expect("partitions are counted in 32 bits");
-            let gave_away = broker.gave_away(topic.id, number, partition.leader_epoch);
+            let gave_away = broker.has_resigned(topic.id, number, partition.leader_epoch);
             let leader = partition.leader.filter(|_| !gave_away);
             return leader.ok_or(ResponseError::CoordinatorNotAvailable);
         }
         drop(state);
-        if !make_topic(broker).await {
-            broker.runtime().sleep(MAKE_PAUSE).await;
+        if !create_offsets_topic(broker).await {
+            broker.runtime().sleep(CREATE_BACKOFF).await;
         }
     }
     Err(ResponseError::CoordinatorNotAvailable)
 }
 
 /// Creates `__consumer_offsets`. Returns `false` if it still does not exist.
-async fn make_topic<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
+async fn create_offsets_topic<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
     let partitions = i32::try_from(broker.settings().offsets_topic_partitions).unwrap_or(1);
     let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
     let topic = NewTopic {
@@ -271,7 +279,7 @@ async fn make_topic<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
         configs: vec![set("segment.bytes", SEGMENT_BYTES)],
         ..NewTopic::named(OFFSETS_TOPIC)
     };
-    crate::forward::make_topics(broker, &[topic]).await;
+    crate::forward::auto_create_topics(broker, &[topic]).await;
     broker.metadata().state().topic(OFFSETS_TOPIC).is_some()
 }
 

@@ -10,28 +10,28 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_coordinator::{
-    Answer, AppendId, Config, Coordinator, Effect, Event, Now, Record, Replay, Token,
+    AppendId, Config, Coordinator, Effect, Event, Now, Record, Replay, Response, Token,
 };
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::{Ack, AckError, Partition, ProduceError, Status};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{oneshot, within};
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_types::{Offset, TopicId};
 
 use crate::error_code::ResponseError;
 
 /// How long to wait for followers when deleting old records. A slower follower deletes them later.
-const TRIM_LIMIT: Duration = Duration::from_secs(5);
+const DELETE_RECORDS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a request waits for its change to become durable. Kafka: `offsets.commit.timeout.ms`.
-const WRITE_LIMIT: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The full state is rewritten to the log, and older records are deleted, once the log has grown by
 /// both this many bytes and twice the size of the previous rewrite.
 const GROWTH_BYTES_MIN: usize = 8 << 20;
 
 /// A group coordinator and its `__consumer_offsets` partition. Kafka: GroupCoordinatorShard.
-pub(crate) struct Slot<R: Runtime> {
+pub(crate) struct GroupShard<R: Runtime> {
     pub(super) runtime: R,
     pub(super) partition: Arc<Partition<R>>,
     state: Mutex<State>,
@@ -50,14 +50,14 @@ enum Phase {
     /// The log cannot be loaded; the error has been logged.
     Failed,
     /// This broker no longer serves the partition.
-    Gone,
+    Closed,
 }
 
 struct State {
     phase: Phase,
     config: Config,
     tokens: u64,
-    waiting: BTreeMap<Token, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<Token, oneshot::Sender<Response>>,
     /// Appends that are waiting to become durable, in log order.
     acks: VecDeque<(AppendId, oneshot::Receiver<Result<(), AckError>>)>,
     /// Whether a task is awaiting the first of `acks`.
@@ -72,14 +72,14 @@ struct State {
     is_rewriting: bool,
     /// Whether the broker's lease has expired. If so, no request reaches this coordinator and no
     /// member session expires.
-    is_cut_off: bool,
+    is_lease_expired: bool,
     /// When the timer task next wakes, in monotonic milliseconds, and a sender to wake it earlier.
     sleeps_until_ms: u64,
     wake: Option<oneshot::Sender<()>>,
-    timing: bool,
+    is_timer_running: bool,
 }
 
-impl<R: Runtime> Slot<R> {
+impl<R: Runtime> GroupShard<R> {
     /// Starts a coordinator for `partition`. It serves groups once it has loaded the partition's
     /// records.
     pub(super) fn open(broker: &Broker<R>, partition: &Arc<Partition<R>>) -> Arc<Self> {
@@ -97,17 +97,17 @@ impl<R: Runtime> Slot<R> {
                 grown_bytes: 0,
                 rewrite_bytes: 0,
                 is_rewriting: false,
-                is_cut_off: false,
+                is_lease_expired: false,
                 sleeps_until_ms: 0,
                 wake: None,
-                timing: false,
+                is_timer_running: false,
             }),
         });
         let offsets = partition.offsets();
         if offsets.start == offsets.end {
             // Nothing to load: serve groups immediately, so that the first member in a new cluster
             // does not have to retry.
-            slot.ready(|config, now| Replay::default().finish(config, now), 0);
+            slot.activate(|config, now| Replay::default().finish(config, now), 0);
         } else {
             let state = broker.metadata().state();
             let known = state.topics().map(|topic| topic.id).collect();
@@ -118,18 +118,18 @@ impl<R: Runtime> Slot<R> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic holds this lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// Submits a request to the coordinator and waits for its response.
     ///
     /// # Errors
     /// The error code for the client, which must retry or find another coordinator.
-    pub(crate) async fn ask(
+    pub(crate) async fn submit(
         self: &Arc<Self>,
         broker: &Broker<R>,
         request: impl FnOnce(Token) -> Event,
-    ) -> Result<Answer, ResponseError> {
+    ) -> Result<Response, ResponseError> {
         let answer = {
             let mut state = self.lock();
             state
@@ -147,27 +147,27 @@ impl<R: Runtime> Slot<R> {
             .map_err(|oneshot::Canceled| ResponseError::NotCoordinator)
     }
 
-    /// Like [`Slot::ask`], for a write that completes once it is durable. Times out after
-    /// [`WRITE_LIMIT`]: with too few in-sync replicas the write may never complete, and a waiting
+    /// Like [`GroupShard::submit`], for a write that completes once it is durable. Times out after
+    /// [`WRITE_TIMEOUT`]: with too few in-sync replicas the write may never complete, and a waiting
     /// client cannot send heartbeats.
     ///
     /// # Errors
-    /// As [`Slot::ask`]. After [`ResponseError::CoordinatorNotAvailable`] the write may still take
+    /// As [`GroupShard::submit`]. After [`ResponseError::CoordinatorNotAvailable`] the write may still take
     /// effect.
-    pub(crate) async fn change(
+    pub(crate) async fn submit_write(
         self: &Arc<Self>,
         broker: &Broker<R>,
         request: impl FnOnce(Token) -> Event,
-    ) -> Result<Answer, ResponseError> {
-        let answer = within(&self.runtime, WRITE_LIMIT, self.ask(broker, request)).await;
+    ) -> Result<Response, ResponseError> {
+        let answer = timeout(&self.runtime, WRITE_TIMEOUT, self.submit(broker, request)).await;
         answer.unwrap_or(Err(ResponseError::CoordinatorNotAvailable))
     }
 
     /// Reads the coordinator's state.
     ///
     /// # Errors
-    /// As [`Slot::ask`].
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&Coordinator) -> T) -> Result<T, ResponseError> {
+    /// As [`GroupShard::submit`].
+    pub(crate) fn read<T>(&self, look: impl FnOnce(&Coordinator) -> T) -> Result<T, ResponseError> {
         let mut state = self.lock();
         Ok(look(state.coordinator()?))
     }
@@ -180,14 +180,14 @@ impl<R: Runtime> Slot<R> {
     }
 
     /// Closes the coordinator, because this broker no longer serves the partition.
-    pub(super) fn lost(self: &Arc<Self>) {
+    pub(super) fn close(self: &Arc<Self>) {
         let mut state = self.lock();
         // Hold the lock throughout: no request may reach a coordinator that has just dropped its
         // groups.
         if matches!(state.phase, Phase::Ready(_)) {
-            self.run(&mut state, Event::Lost);
+            self.run(&mut state, Event::Unload);
         }
-        state.phase = Phase::Gone;
+        state.phase = Phase::Closed;
         state.waiting.clear();
         state.acks.clear();
         state.wake = None;
@@ -196,7 +196,7 @@ impl<R: Runtime> Slot<R> {
     /// Starts serving groups after loading.
     ///
     /// Returns `false` if this broker no longer serves the partition.
-    pub(super) fn ready(
+    pub(super) fn activate(
         self: &Arc<Self>,
         make: impl FnOnce(Config, Now) -> Coordinator,
         read_bytes: usize,
@@ -209,18 +209,18 @@ impl<R: Runtime> Slot<R> {
         state.phase = Phase::Ready(coordinator);
         (state.grown_bytes, state.rewrite_bytes) = (read_bytes, 0);
         state.is_rewriting = false;
-        if !state.timing {
-            state.timing = true;
+        if !state.is_timer_running {
+            state.is_timer_running = true;
             let slot = Arc::clone(self);
             self.runtime
-                .spawn("group-timers", async move { slot.keep_time().await });
+                .spawn("group-timers", async move { slot.run_timers().await });
         }
         state.wake_timers();
         true
     }
 
     /// Marks the load as permanently failed.
-    pub(super) fn failed(&self) {
+    pub(super) fn mark_failed(&self) {
         let mut state = self.lock();
         if matches!(state.phase, Phase::Loading) {
             state.phase = Phase::Failed;
@@ -264,10 +264,10 @@ impl<R: Runtime> Slot<R> {
             };
             let rewrites = matches!(event, Event::Rewrite);
             // After this event the coordinator has no groups, so a rewrite would erase the log.
-            let is_over = matches!(event, Event::Lost);
+            let is_over = matches!(event, Event::Unload);
             coordinator.handle(self.now(), event, &mut effects);
             for effect in effects {
-                self.carry_out(state, effect, &mut events);
+                self.execute(state, effect, &mut events);
             }
             if let Some(durable) = durable {
                 state.bases.retain(|id, _| *id > durable);
@@ -293,16 +293,11 @@ impl<R: Runtime> Slot<R> {
         }
     }
 
-    fn carry_out(
-        self: &Arc<Self>,
-        state: &mut State,
-        effect: Effect,
-        events: &mut VecDeque<Event>,
-    ) {
+    fn execute(self: &Arc<Self>, state: &mut State, effect: Effect, events: &mut VecDeque<Event>) {
         match effect {
-            Effect::Answer(token, answer) => {
+            Effect::Respond(token, answer) => {
                 // The first generation does not count as a rebalance.
-                if matches!(&answer, Answer::Join(joined) if joined.generation > 1) {
+                if matches!(&answer, Response::Join(joined) if joined.generation > 1) {
                     self.runtime.mark("group.rebalanced");
                 }
                 if let Some(sender) = state.waiting.remove(&token) {
@@ -326,7 +321,7 @@ impl<R: Runtime> Slot<R> {
                     // not start a second one.
                     state.is_rewriting = false;
                     self.log(format_args!("cannot append group records: {error}"));
-                    events.push_front(Event::Refused(id));
+                    events.push_front(Event::AppendFailed(id));
                     let was_offline = matches!(error, ProduceError::Offline(_));
                     if !was_offline && self.partition.status() != Status::Online {
                         // The log may contain some of these records after recovery, so reload it.
@@ -336,7 +331,7 @@ impl<R: Runtime> Slot<R> {
                     }
                 }
             },
-            Effect::Trim(id) => {
+            Effect::DeleteBefore(id) => {
                 self.runtime.mark("group.log-rewritten");
                 state.is_rewriting = false;
                 let Some(base) = state.bases.get(&id).copied() else {
@@ -344,7 +339,11 @@ impl<R: Runtime> Slot<R> {
                 };
                 let slot = Arc::clone(self);
                 self.runtime.spawn("group-trim", async move {
-                    if let Err(error) = slot.partition.trim(Some(base), TRIM_LIMIT).await {
+                    if let Err(error) = slot
+                        .partition
+                        .delete_records(Some(base), DELETE_RECORDS_TIMEOUT)
+                        .await
+                    {
                         slot.log(format_args!("cannot delete old group records: {error}"));
                     }
                 });
@@ -364,7 +363,7 @@ impl State {
             Phase::Ready(coordinator) => Ok(coordinator),
             Phase::Loading => Err(ResponseError::CoordinatorLoadInProgress),
             Phase::Failed => Err(ResponseError::CoordinatorNotAvailable),
-            Phase::Gone => Err(ResponseError::NotCoordinator),
+            Phase::Closed => Err(ResponseError::NotCoordinator),
         }
     }
 

@@ -9,7 +9,7 @@ pub(crate) const CLUSTER: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
 /// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
 pub(crate) const GROUP: i32 = bits(&[3, 6, 8, 10, 11]);
 /// The client did not request the authorized operations.
-pub(crate) const NOT_ASKED: i32 = i32::MIN;
+pub(crate) const OMITTED: i32 = i32::MIN;
 
 const fn bits(operations: &[u32]) -> i32 {
     let (mut sum, mut nth) = (0, 0);

@@ -76,7 +76,7 @@ pub(crate) async fn describe<R: Runtime>(
     let controller = broker.metadata().controller();
     let operations = match request.include_cluster_authorized_operations {
         true => authorized::CLUSTER,
-        false => authorized::NOT_ASKED,
+        false => authorized::OMITTED,
     };
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)
@@ -112,7 +112,7 @@ pub(crate) async fn describe_log_dirs<R: Runtime>(
             .map(|wanted| wanted.get(topic.name.as_ref()));
         let mut partitions = Vec::new();
         for (partition, index) in topic.partitions.iter().zip(0..) {
-            let Some(partition) = partition.here() else {
+            let Some(partition) = partition.online() else {
                 continue;
             };
             let size = partition.with_log(|log| log.size());

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_broker::Broker;
-use highwater_metadata::settings::Described;
+use highwater_metadata::settings::SettingDescription;
 use highwater_metadata::state::{
     AlterConfigError, ConfigOp, ConfigOpKind, UnknownTopic, check_topic_name,
 };
@@ -26,7 +26,7 @@ use highwater_types::BrokerId;
 
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode, broker_config, topic_config};
-use crate::handlers::topics::Explained;
+use crate::handlers::topics::ApiError;
 
 /// Kafka's resource types.
 const TOPIC: i8 = 2;
@@ -41,7 +41,7 @@ enum Resource {
 }
 
 impl Resource {
-    fn of(kind: i8, name: &str) -> Result<Self, Explained> {
+    fn of(kind: i8, name: &str) -> Result<Self, ApiError> {
         match kind {
             TOPIC => match check_topic_name(name) {
                 Ok(()) => Ok(Self::Topic(name.to_owned())),
@@ -78,7 +78,7 @@ pub(crate) async fn describe<R: Runtime>(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match described(broker, resource) {
+        match describe_resource(broker, resource) {
             Ok(settings) => result.with_configs(
                 settings
                     .into_iter()
@@ -93,10 +93,10 @@ pub(crate) async fn describe<R: Runtime>(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn described<R: Runtime>(
+fn describe_resource<R: Runtime>(
     broker: &Broker<R>,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<Described>, Explained> {
+) -> Result<Vec<SettingDescription>, ApiError> {
     let (metadata, state) = (broker.metadata(), broker.metadata().state());
     let layers = state.layers(metadata.broker(), metadata.statics());
     let mut settings = match Resource::of(resource.resource_type, &resource.resource_name)? {
@@ -127,7 +127,7 @@ fn described<R: Runtime>(
 }
 
 fn entry(
-    one: Described,
+    one: SettingDescription,
     with_synonyms: bool,
     with_documentation: bool,
 ) -> DescribeConfigsResourceResult {
@@ -156,10 +156,10 @@ fn entry(
 struct Change {
     kind: i8,
     name: StrBytes,
-    what: Result<What, Explained>,
+    alteration: Result<Alteration, ApiError>,
 }
 
-enum What {
+enum Alteration {
     Ops(Vec<ConfigOp>),
     Replace(Vec<(String, Option<String>)>),
 }
@@ -171,7 +171,7 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let changes = request.resources.into_iter().map(|resource| {
-        let ops: Result<Vec<ConfigOp>, Explained> = resource
+        let ops: Result<Vec<ConfigOp>, ApiError> = resource
             .configs
             .into_iter()
             .map(|config| {
@@ -188,12 +188,12 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
         Change {
             kind,
             name,
-            what: ops.map(What::Ops),
+            alteration: ops.map(Alteration::Ops),
         }
     });
     let answers = alter_all(broker, changes.collect(), request.validate_only).await;
     let responses = answers.into_iter().map(|(kind, name, answer)| {
-        let (code, message) = on_wire(answer);
+        let (code, message) = error_fields(answer);
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -217,16 +217,16 @@ pub(crate) async fn alter<R: Runtime>(
                 config.value.as_ref().map(ToString::to_string),
             )
         });
-        let what = Ok(What::Replace(configs.collect()));
+        let what = Ok(Alteration::Replace(configs.collect()));
         Change {
             kind: resource.resource_type,
             name: resource.resource_name,
-            what,
+            alteration: what,
         }
     });
     let answers = alter_all(broker, changes.collect(), request.validate_only).await;
     let responses = answers.into_iter().map(|(kind, name, answer)| {
-        let (code, message) = on_wire(answer);
+        let (code, message) = error_fields(answer);
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -236,7 +236,7 @@ pub(crate) async fn alter<R: Runtime>(
     AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-type Answered = (i8, StrBytes, Result<(), Explained>);
+type ResourceResult = (i8, StrBytes, Result<(), ApiError>);
 
 /// Commits each change, then waits for all live brokers to apply them. If a resource appears twice
 /// in the request, both entries are rejected (kafka item 45).
@@ -244,7 +244,7 @@ async fn alter_all<R: Runtime>(
     broker: &Arc<Broker<R>>,
     changes: Vec<Change>,
     validate_only: bool,
-) -> Vec<Answered> {
+) -> Vec<ResourceResult> {
     let mut times: BTreeMap<(i8, StrBytes), u32> = BTreeMap::new();
     for change in &changes {
         *times.entry((change.kind, change.name.clone())).or_default() += 1;
@@ -252,7 +252,7 @@ async fn alter_all<R: Runtime>(
     let mut answers = Vec::with_capacity(changes.len());
     for change in changes {
         let key = (change.kind, change.name);
-        let answer = match change.what {
+        let answer = match change.alteration {
             _ if times[&key] > 1 => {
                 let message = "Each resource must appear at most once.".to_owned();
                 Err((ResponseError::InvalidRequest, message))
@@ -262,7 +262,7 @@ async fn alter_all<R: Runtime>(
         };
         answers.push((key.0, key.1, answer));
     }
-    broker.act_everywhere().await;
+    broker.await_propagation().await;
     answers
 }
 
@@ -270,12 +270,12 @@ async fn alter_one<R: Runtime>(
     broker: &Broker<R>,
     kind: i8,
     name: &str,
-    what: &What,
+    what: &Alteration,
     validate_only: bool,
-) -> Result<(), Explained> {
+) -> Result<(), ApiError> {
     let change = match what {
-        What::Ops(ops) => ConfigsChange::Ops(ops),
-        What::Replace(configs) => ConfigsChange::Replace(configs),
+        Alteration::Ops(ops) => ConfigsChange::Ops(ops),
+        Alteration::Replace(configs) => ConfigsChange::Replace(configs),
     };
     if kind == TOPIC && name.is_empty() {
         let message = "Default topic resources are not allowed.".to_owned();
@@ -298,7 +298,7 @@ async fn alter_one<R: Runtime>(
         ),
     };
     done.map(drop).map_err(|error| match &error {
-        CommitError::Refused(refused) => (wire(refused), error.to_string()),
+        CommitError::Rejected(refused) => (wire(refused), error.to_string()),
         CommitError::NotController(_) => (ResponseError::NotController, error.to_string()),
         CommitError::Undecided => (ResponseError::RequestTimedOut, error.to_string()),
         CommitError::Full(_) | CommitError::Offline(_) => {
@@ -307,7 +307,7 @@ async fn alter_one<R: Runtime>(
     })
 }
 
-fn op_kind(number: i8) -> Result<ConfigOpKind, Explained> {
+fn op_kind(number: i8) -> Result<ConfigOpKind, ApiError> {
     match number {
         0 => Ok(ConfigOpKind::Set),
         1 => Ok(ConfigOpKind::Delete),
@@ -320,7 +320,7 @@ fn op_kind(number: i8) -> Result<ConfigOpKind, Explained> {
     }
 }
 
-fn on_wire(answer: Result<(), Explained>) -> (i16, Option<StrBytes>) {
+fn error_fields(answer: Result<(), ApiError>) -> (i16, Option<StrBytes>) {
     match answer {
         Ok(()) => (0, None),
         Err((error, message)) => (error.code(), Some(StrBytes::from_string(message))),

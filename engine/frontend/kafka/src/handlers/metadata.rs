@@ -41,14 +41,14 @@ pub(crate) async fn handle<R: Runtime>(
 ) -> MetadataResponse {
     let version = context.version();
     let with_topic_operations = request.include_topic_authorized_operations;
-    let topics = match Wanted::of(&request, version) {
-        Err(error) => refused(&request, error),
+    let topics = match TopicSelection::of(&request, version) {
+        Err(error) => error_topics(&request, error),
         Ok(wanted) => {
-            if let Wanted::Names(names) = &wanted {
-                make_missing(broker, names, request.allow_auto_topic_creation).await;
+            if let TopicSelection::Names(names) = &wanted {
+                auto_create_missing(broker, names, request.allow_auto_topic_creation).await;
             }
             let view = View::of(broker, with_topic_operations);
-            wanted.answers(&view)
+            wanted.describe(&view)
         }
     };
     let nodes = live_brokers(broker).into_iter().map(|node| {
@@ -110,14 +110,14 @@ pub(crate) fn cluster_id(state: &MetadataState) -> StrBytes {
 }
 
 /// The topics that a Metadata request selects.
-enum Wanted {
+enum TopicSelection {
     All,
     /// Deduplicated, in request order.
     Names(Vec<StrBytes>),
     Ids(BTreeSet<TopicId>),
 }
 
-impl Wanted {
+impl TopicSelection {
     fn of(request: &MetadataRequest, version: i16) -> Result<Self, ResponseError> {
         let Some(topics) = &request.topics else {
             return Ok(Self::All);
@@ -149,12 +149,12 @@ impl Wanted {
         Ok(Self::Names(names))
     }
 
-    fn answers<R: Runtime>(&self, view: &View<'_, R>) -> Vec<MetadataResponseTopic> {
+    fn describe<R: Runtime>(&self, view: &View<'_, R>) -> Vec<MetadataResponseTopic> {
         match self {
             Self::All => view.all().map(|topic| view.topic(topic)).collect(),
             Self::Names(names) => names
                 .iter()
-                .map(|name| match view.named(name) {
+                .map(|name| match view.by_name(name) {
                     Ok(topic) => view.topic(topic),
                     Err(error) => MetadataResponseTopic::default()
                         .with_error_code(error.code())
@@ -164,7 +164,7 @@ impl Wanted {
                 .collect(),
             Self::Ids(ids) => ids
                 .iter()
-                .map(|id| match view.identified(*id) {
+                .map(|id| match view.by_id(*id) {
                     Some(topic) => view.topic(topic),
                     None => MetadataResponseTopic::default()
                         .with_error_code(ResponseError::UnknownTopicId.code())
@@ -178,7 +178,7 @@ impl Wanted {
 }
 
 /// Builds the response entries for an invalid request: every requested topic gets `error`.
-fn refused(request: &MetadataRequest, error: ResponseError) -> Vec<MetadataResponseTopic> {
+fn error_topics(request: &MetadataRequest, error: ResponseError) -> Vec<MetadataResponseTopic> {
     let topics = request.topics.iter().flatten();
     topics
         .map(|topic| {
@@ -192,7 +192,11 @@ fn refused(request: &MetadataRequest, error: ResponseError) -> Vec<MetadataRespo
 
 /// Auto-creates the named topics that do not exist, if both the client and the broker allow it, and
 /// waits until they are served.
-async fn make_missing<R: Runtime>(broker: &Arc<Broker<R>>, names: &[StrBytes], allowed: bool) {
+async fn auto_create_missing<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    names: &[StrBytes],
+    allowed: bool,
+) {
     let state = broker.metadata().state();
     let catalog = broker.catalog();
     let (mut missing, mut coming) = (Vec::new(), false);
@@ -207,11 +211,11 @@ async fn make_missing<R: Runtime>(broker: &Arc<Broker<R>>, names: &[StrBytes], a
     if allowed && broker.settings().auto_create_topics && !missing.is_empty() {
         missing.truncate(AUTO_CREATED_MAX);
         // If creation is rejected, the topic is reported as unknown and the client retries.
-        crate::forward::make_topics(broker, &missing).await;
+        crate::forward::auto_create_topics(broker, &missing).await;
         coming = true;
     }
     if coming {
-        broker.act_on_changes().await;
+        broker.publish_metadata().await;
     }
 }
 
@@ -223,7 +227,7 @@ struct View<'a, R: Runtime> {
     catalog: Arc<highwater_broker::Catalog<R>>,
     operations: bool,
     /// This broker's lease has expired, and other replicas are about to take over its leaderships.
-    awaits_heirs: bool,
+    awaits_successors: bool,
 }
 
 impl<'a, R: Runtime> View<'a, R> {
@@ -234,7 +238,7 @@ impl<'a, R: Runtime> View<'a, R> {
             state,
             catalog,
             operations,
-            awaits_heirs: broker.awaits_heirs(),
+            awaits_successors: broker.in_failover_window(),
         }
     }
 
@@ -246,7 +250,7 @@ impl<'a, R: Runtime> View<'a, R> {
         self.state.topics().filter(|topic| self.serves(topic))
     }
 
-    fn named(&self, name: &str) -> Result<&Arc<Topic>, ResponseError> {
+    fn by_name(&self, name: &str) -> Result<&Arc<Topic>, ResponseError> {
         let found = self.state.topic(name).filter(|topic| self.serves(topic));
         found.ok_or_else(|| match check_topic_name(name) {
             Ok(()) => ResponseError::UnknownTopicOrPartition,
@@ -254,7 +258,7 @@ impl<'a, R: Runtime> View<'a, R> {
         })
     }
 
-    fn identified(&self, id: TopicId) -> Option<&Arc<Topic>> {
+    fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.state
             .topic_by_id(id)
             .filter(|topic| self.serves(topic))
@@ -273,12 +277,12 @@ impl<'a, R: Runtime> View<'a, R> {
         if self.operations {
             authorized::TOPIC
         } else {
-            authorized::NOT_ASKED
+            authorized::OMITTED
         }
     }
 
     /// Returns the state to report to clients for partition `index` of `topic`.
-    fn facts(&self, topic: &Topic, state: &PartitionState, index: u32) -> PartitionFacts {
+    fn partition_info(&self, topic: &Topic, state: &PartitionState, index: u32) -> PartitionInfo {
         let wire = |brokers: &[highwater_types::BrokerId]| -> Vec<BrokerId> {
             let ids = brokers.iter().map(|id| BrokerId(id.0.cast_signed()));
             ids.collect()
@@ -288,23 +292,28 @@ impl<'a, R: Runtime> View<'a, R> {
             **id != me && self.state.broker(**id).is_none_or(|broker| broker.fenced)
         };
         let offline: Vec<_> = state.replicas.iter().filter(is_gone).copied().collect();
-        let gave_away = || self.broker.gave_away(topic.id, index, state.leader_epoch);
+        let gave_away = || {
+            self.broker
+                .has_resigned(topic.id, index, state.leader_epoch)
+        };
         let leader = match state.leader {
-            Some(leader) if leader == me && self.awaits_heirs => {
+            Some(leader) if leader == me && self.awaits_successors => {
                 let mut complete = state.in_sync.iter().chain(&state.eligible);
                 let others_may = complete.any(|id| *id != me);
-                self.broker.heir(state).or((!others_may).then_some(me))
+                self.broker
+                    .likely_successor(state)
+                    .or((!others_may).then_some(me))
             }
             leader => leader.filter(|leader| *leader != me || !gave_away()),
         };
-        PartitionFacts {
+        PartitionInfo {
             error: match leader {
                 Some(_) => 0,
                 None => ResponseError::LeaderNotAvailable.code(),
             },
             leader: BrokerId(leader.map_or(-1, |leader| leader.0.cast_signed())),
             offline: wire(&offline),
-            eligible: wire(&state.eligible),
+            elr: wire(&state.eligible),
             in_sync: wire(&state.in_sync),
             replicas: wire(&state.replicas),
         }
@@ -316,7 +325,7 @@ impl<'a, R: Runtime> View<'a, R> {
             .iter()
             .zip(0..)
             .map(|(state, index)| {
-                let facts = self.facts(topic, state, index);
+                let facts = self.partition_info(topic, state, index);
                 MetadataResponsePartition::default()
                     .with_error_code(facts.error)
                     .with_partition_index(index.cast_signed())
@@ -336,12 +345,12 @@ impl<'a, R: Runtime> View<'a, R> {
 }
 
 /// A partition's state as reported to clients.
-struct PartitionFacts {
+struct PartitionInfo {
     error: i16,
     leader: BrokerId,
     replicas: Vec<BrokerId>,
     in_sync: Vec<BrokerId>,
-    eligible: Vec<BrokerId>,
+    elr: Vec<BrokerId>,
     offline: Vec<BrokerId>,
 }
 
@@ -372,13 +381,13 @@ pub(crate) async fn describe_partitions<R: Runtime>(
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in asked.into_iter().filter(|name| name.as_str() >= from) {
         let first = if name.as_str() == from { first } else { 0 };
-        let topic = match view.named(&name) {
+        let topic = match view.by_name(&name) {
             Ok(topic) => topic,
             Err(error) => {
                 let failed = DescribeTopicPartitionsResponseTopic::default()
                     .with_error_code(error.code())
                     .with_name(Some(TopicName(name)))
-                    .with_topic_authorized_operations(authorized::NOT_ASKED);
+                    .with_topic_authorized_operations(authorized::OMITTED);
                 response.topics.push(failed);
                 continue;
             }
@@ -421,7 +430,7 @@ fn page_of<R: Runtime>(
         .skip(first)
         .take(room);
     let partitions = partitions.map(|(state, index)| {
-        let facts = view.facts(topic, state, index);
+        let facts = view.partition_info(topic, state, index);
         DescribeTopicPartitionsResponsePartition::default()
             .with_error_code(facts.error)
             .with_partition_index(index.cast_signed())
@@ -429,7 +438,7 @@ fn page_of<R: Runtime>(
             .with_leader_epoch(state.leader_epoch.wire())
             .with_replica_nodes(facts.replicas)
             .with_isr_nodes(facts.in_sync)
-            .with_eligible_leader_replicas(Some(facts.eligible))
+            .with_eligible_leader_replicas(Some(facts.elr))
             .with_last_known_elr(Some(Vec::new()))
             .with_offline_replicas(facts.offline)
     });

@@ -74,7 +74,7 @@ pub(crate) async fn list<R: Runtime>(
             if twice {
                 // A duplicate partition gets a single entry with an error (kafka item 23).
                 if answered.insert(index) {
-                    partitions.push(refused(index, ResponseError::InvalidRequest));
+                    partitions.push(error_response(index, ResponseError::InvalidRequest));
                 }
                 continue;
             }
@@ -85,12 +85,12 @@ pub(crate) async fn list<R: Runtime>(
                 Ok(partition) => match find(&partition, asked, isolation, context.version()) {
                     // Another broker may be the leader by now and have newer records, which the
                     // client would skip.
-                    found if is_nothing(&found) && broker.may_be_deposed() => {
-                        refused(index, ResponseError::NotLeaderOrFollower)
+                    found if is_not_found(&found) && broker.lease_expired() => {
+                        error_response(index, ResponseError::NotLeaderOrFollower)
                     }
                     found => found,
                 },
-                Err(error) => refused(index, error),
+                Err(error) => error_response(index, error),
             };
             partitions.push(found);
         }
@@ -102,11 +102,11 @@ pub(crate) async fn list<R: Runtime>(
 }
 
 /// Whether the lookup succeeded but found no record.
-fn is_nothing(found: &ListOffsetsPartitionResponse) -> bool {
+fn is_not_found(found: &ListOffsetsPartitionResponse) -> bool {
     found.error_code == 0 && found.offset < 0
 }
 
-fn refused(index: i32, error: ResponseError) -> ListOffsetsPartitionResponse {
+fn error_response(index: i32, error: ResponseError) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse::default()
         .with_partition_index(index)
         .with_error_code(error.code())
@@ -133,22 +133,22 @@ fn find<R: Runtime>(
         }
     };
     if asked.timestamp < 0 && special_since(asked.timestamp).is_none_or(|since| version < since) {
-        return refused(index, ResponseError::UnsupportedVersion);
+        return error_response(index, ResponseError::UnsupportedVersion);
     }
     let (offsets, epoch) = match partition.watermarks(fence) {
         Ok(found) => found,
         // The log start offset is known; only the high watermark is not established yet (kafka rule
         // 99).
-        Err(OffsetError::Unproven(offsets))
+        Err(OffsetError::HighWatermarkUnknown(offsets))
             if matches!(asked.timestamp, EARLIEST | EARLIEST_LOCAL) =>
         {
             (offsets, partition.epoch())
         }
         // Older clients do not know OFFSET_NOT_AVAILABLE.
-        Err(OffsetError::Unproven(_)) if version < 5 => {
-            return refused(index, ResponseError::LeaderNotAvailable);
+        Err(OffsetError::HighWatermarkUnknown(_)) if version < 5 => {
+            return error_response(index, ResponseError::LeaderNotAvailable);
         }
-        Err(error) => return refused(index, error.wire()),
+        Err(error) => return error_response(index, error.wire()),
     };
     let found = match asked.timestamp {
         LATEST => return answer(-1, isolation.limit(&offsets).wire(), Some(epoch)),
@@ -162,7 +162,7 @@ fn find<R: Runtime>(
     match found {
         Ok(Some(found)) => answer(found.timestamp, found.offset.wire(), Some(found.epoch)),
         Ok(None) => answer(-1, -1, None),
-        Err(error) => refused(index, error.wire()),
+        Err(error) => error_response(index, error.wire()),
     }
 }
 
@@ -223,9 +223,7 @@ fn epoch_end<R: Runtime>(
             .with_end_offset(end.end_offset.wire()),
         // The epoch may belong to a new leader. Reporting it as undefined would make the client
         // reset its position.
-        Ok(None) if broker.may_be_deposed() => {
-            answer.with_error_code(OffsetError::NotLeader.code())
-        }
+        Ok(None) if broker.lease_expired() => answer.with_error_code(OffsetError::NotLeader.code()),
         Ok(None) => answer,
         Err(error) => answer.with_error_code(error.code()),
     }

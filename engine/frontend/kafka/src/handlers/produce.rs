@@ -20,21 +20,21 @@ use highwater_protocol_kafka::message::messages::produce_response::{
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::let_others_run;
+use highwater_runtime::task::yield_now;
 use highwater_types::TopicId;
 
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
-use crate::error_code::{Refused, ResponseError};
-use await_acks::{Doubt, Open, Undecided, settle};
+use crate::error_code::{BatchRejection, ResponseError};
+use await_acks::{PendingAck, PendingResponses, UnconfirmedError, await_acks};
 use batch::Shared;
-pub(crate) use repeated_partition::{names_twice, refuse_twice};
+pub(crate) use repeated_partition::{has_repeated_partition, reject_repeated_partition};
 
 /// The handler yields to other tasks on the core after appending this many bytes of records in a
 /// row. Decompressing and validating them takes about 10 ms, and a small request can hold many
 /// batches that decompress to tens of megabytes each.
-const TURN_BYTES: usize = 4 << 20;
+const YIELD_AFTER_BYTES: usize = 4 << 20;
 
 /// The progress of appending a request's batches.
 pub(crate) enum Progress<'a> {
@@ -64,14 +64,14 @@ pub(crate) fn handle<'a, R: Runtime>(
     request: ProduceRequest,
 ) -> Progress<'a> {
     let mut produce = Produce::new(frontend, context, request);
-    if produce.go_on() {
-        return Progress::Appended(produce.answer());
+    if produce.append_some() {
+        return Progress::Appended(produce.into_reply());
     }
     Progress::Appending(Box::pin(async move {
         loop {
-            let_others_run().await;
-            if produce.go_on() {
-                return produce.answer();
+            yield_now().await;
+            if produce.append_some() {
+                return produce.into_reply();
             }
         }
     }))
@@ -85,8 +85,8 @@ struct Produce<'a, R: Runtime> {
     /// Index in the request of the topic whose batches are being appended.
     at: usize,
     /// One per topic, holding the responses for the batches processed so far.
-    answers: Vec<TopicProduceResponse>,
-    undecided: Undecided,
+    responses: Vec<TopicProduceResponse>,
+    pending: PendingResponses,
 }
 
 impl<'a, R: Runtime> Produce<'a, R> {
@@ -119,58 +119,61 @@ impl<'a, R: Runtime> Produce<'a, R> {
         let topics = request.topic_data.iter();
         let answers = topics.map(|topic| {
             let partitions = Vec::with_capacity(topic.partition_data.len());
-            answer_for(version, topic).with_partition_responses(partitions)
+            topic_response(version, topic).with_partition_responses(partitions)
         });
         Self {
             shared,
             context,
-            answers: answers.collect(),
+            responses: answers.collect(),
             request,
             at: 0,
-            undecided: Undecided::default(),
+            pending: PendingResponses::default(),
         }
     }
 
-    /// Appends batches until none is left or [`TURN_BYTES`] have been processed. In the latter case
+    /// Appends batches until none is left or [`YIELD_AFTER_BYTES`] have been processed. In the latter case
     /// returns `false` and must be called again.
-    fn go_on(&mut self) -> bool {
+    fn append_some(&mut self) -> bool {
         let mut work = 0;
         while let Some(topic) = self.request.topic_data.get_mut(self.at) {
             let entry = self.shared.topic(topic);
-            let answers = &mut self.answers[self.at].partition_responses;
+            let answers = &mut self.responses[self.at].partition_responses;
             for data in &mut topic.partition_data[answers.len()..] {
-                if work >= TURN_BYTES {
+                if work >= YIELD_AFTER_BYTES {
                     return false;
                 }
                 let place = (self.at, answers.len());
-                let undecided = &mut self.undecided;
-                answers.push(self.shared.answer(place, entry, data, undecided, &mut work));
+                let undecided = &mut self.pending;
+                answers.push(
+                    self.shared
+                        .append_partition(place, entry, data, undecided, &mut work),
+                );
             }
             self.at += 1;
         }
-        work < TURN_BYTES
+        work < YIELD_AFTER_BYTES
     }
 
     /// Returns the reply, which is delayed until outstanding acknowledgements arrive. Every batch
     /// must have been appended or rejected.
-    fn answer(self) -> Reply {
+    fn into_reply(self) -> Reply {
         let (broker, context) = (self.shared.broker, self.context);
         if self.request.acks == 0 {
             // With acks=0 there is no response: an error is signalled by closing the connection
             // (kafka rule 48).
             let mut partitions = self
-                .answers
+                .responses
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
             return match partitions.any(|partition| partition.error_code != 0) {
                 true => Reply::Close,
-                false => Reply::Silent,
+                false => Reply::NoResponse,
             };
         }
-        let undecided = self.undecided;
-        let mut response = ProduceResponse::default().with_responses(self.answers);
-        if undecided.open.is_empty() && undecided.doubts.is_empty() {
-            crate::leader_hints::hint_producer(broker, context.version(), &mut response);
+        let undecided = self.pending;
+        let mut response = ProduceResponse::default().with_responses(self.responses);
+        if undecided.acks.is_empty() && undecided.unconfirmed_errors.is_empty() {
+            crate::leader_hints::add_produce_leader_hints(broker, context.version(), &mut response);
             return encoded(broker, context.header, &response);
         }
         let wait = Duration::from_millis(u64::try_from(self.request.timeout_ms).unwrap_or(0));
@@ -178,7 +181,7 @@ impl<'a, R: Runtime> Produce<'a, R> {
         let deadline = broker.runtime().mono() + wait;
         let (broker, header) = (Arc::clone(broker), context.header.clone());
         Reply::Later(Box::pin(async move {
-            settle(&broker, &header, response, undecided, deadline).await
+            await_acks(&broker, &header, response, undecided, deadline).await
         }))
     }
 }
@@ -196,24 +199,24 @@ impl<R: Runtime> Shared<'_, R> {
 
     /// Appends the batch in `data` and returns its partition response. `place` is the topic and
     /// partition index within the response. Adds the number of record bytes processed to `work`.
-    fn answer(
+    fn append_partition(
         &self,
         place: (usize, usize),
         entry: Result<&Arc<TopicEntry<R>>, ResponseError>,
         data: &mut PartitionProduceData,
-        undecided: &mut Undecided,
+        undecided: &mut PendingResponses,
         work: &mut usize,
     ) -> PartitionProduceResponse {
         let (topic, partition) = place;
         let appended = match entry {
             Ok(entry) => self.append(entry, data.index, data.records.take(), work),
-            Err(error) => Err(Refused::from(error)),
+            Err(error) => Err(BatchRejection::from(error)),
         };
         match appended {
             Ok(appended) => {
                 let answer = accepted(self.version, data.index, &appended);
                 if let Ack::Wait(ack) = appended.ack {
-                    undecided.open.push(Open {
+                    undecided.acks.push(PendingAck {
                         topic,
                         partition,
                         ack,
@@ -225,20 +228,20 @@ impl<R: Runtime> Shared<'_, R> {
                 if let (ResponseError::OutOfOrderSequenceNumber, Ok(entry)) = (why.error, entry)
                     && !self.broker.is_alone()
                 {
-                    undecided.doubts.push(Doubt {
+                    undecided.unconfirmed_errors.push(UnconfirmedError {
                         topic,
                         partition,
                         key: (entry.id, data.index.cast_unsigned()),
                     });
                 }
-                refused(self.version, data.index, why)
+                rejected(self.version, data.index, why)
             }
         }
     }
 }
 
 /// Creates an empty response for `topic`, identified by name or id as in the request.
-fn answer_for(version: i16, topic: &TopicProduceData) -> TopicProduceResponse {
+fn topic_response(version: i16, topic: &TopicProduceData) -> TopicProduceResponse {
     let answer = TopicProduceResponse::default();
     if version >= 13 {
         answer.with_topic_id(topic.topic_id)
@@ -259,7 +262,7 @@ fn accepted(version: i16, index: i32, appended: &Appended) -> PartitionProduceRe
     }
 }
 
-fn refused(version: i16, index: i32, why: Refused) -> PartitionProduceResponse {
+fn rejected(version: i16, index: i32, why: BatchRejection) -> PartitionProduceResponse {
     let mut answer = PartitionProduceResponse::default()
         .with_index(index)
         .with_error_code(why.error.code())

@@ -7,7 +7,7 @@ use highwater_broker::Broker;
 use highwater_protocol_kafka::message::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProducerId,
 };
-use highwater_protocol_peer::{Call, PeerRefusal, Reply};
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::ProducerId as Given;
 
@@ -16,7 +16,7 @@ use crate::error_code::ResponseError;
 use crate::handlers::groups::NO_TRANSACTIONS;
 
 /// Timeout for allocating a block of producer ids from the controller.
-const LIMIT: Duration = Duration::from_secs(5);
+const ALLOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Kafka's "no producer id".
 const NO_ID: i64 = -1;
@@ -50,7 +50,7 @@ pub(crate) async fn init<R: Runtime>(
     }
     let given = match broker.metadata().take_producer_id() {
         Some(id) => Ok(id),
-        None => more_ids(broker).await,
+        None => allocate_id_block(broker).await,
     };
     match given {
         Ok(id) => InitProducerIdResponse::default()
@@ -61,18 +61,23 @@ pub(crate) async fn init<R: Runtime>(
 }
 
 /// Gets a new block of ids from the controller and returns its first id.
-async fn more_ids<R: Runtime>(broker: &Arc<Broker<R>>) -> Result<Given, ResponseError> {
-    let block = match broker.ask_controller(Call::ProducerIds, LIMIT).await {
+async fn allocate_id_block<R: Runtime>(broker: &Arc<Broker<R>>) -> Result<Given, ResponseError> {
+    let block = match broker
+        .call_controller(Call::ProducerIds, ALLOCATE_TIMEOUT)
+        .await
+    {
         Ok(Reply::ProducerIds { first, end }) => (first, end),
         // On a single-node broker this means a disk error. In a cluster it means that there is no
         // majority, which the next arm handles.
-        Ok(Reply::Refused(PeerRefusal::Unavailable(_))) if broker.is_alone() => {
+        Ok(Reply::Rejected(PeerRejection::Unavailable(_))) if broker.is_alone() => {
             return Err(ResponseError::KafkaStorageError);
         }
         // A retriable error. COORDINATOR_NOT_AVAILABLE would make Java producers look for a
         // transaction coordinator, which does not exist.
         Ok(_) | Err(_) => return Err(ResponseError::CoordinatorLoadInProgress),
     };
-    broker.metadata().give_producer_ids(block.0 + 1, block.1);
+    broker
+        .metadata()
+        .set_producer_id_block(block.0 + 1, block.1);
     Ok(Given(block.0))
 }

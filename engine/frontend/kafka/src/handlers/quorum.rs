@@ -23,7 +23,7 @@ use highwater_types::BrokerId as Id;
 
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
-use crate::handlers::topics::Explained;
+use crate::handlers::topics::ApiError;
 
 /// Kafka's topic name for the metadata log.
 const TOPIC: &str = "__cluster_metadata";
@@ -35,8 +35,8 @@ const LISTENER: &str = "INTERNAL";
 const TOPICS_NAMED_MAX: usize = 5;
 
 /// How long a voter change waits for heartbeat responses, and how often it polls for them.
-const ROLL_CALL_LIMIT: Duration = Duration::from_secs(1);
-const ROLL_CALL_PAUSE: Duration = Duration::from_millis(10);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
+const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Handles DescribeQuorum: returns the leader, the voters and observers, and their log end offsets.
 pub(crate) async fn describe<R: Runtime>(
@@ -57,7 +57,7 @@ pub(crate) async fn describe<R: Runtime>(
             .with_replica_id(wire(member.id))
             .with_log_end_offset(i64::try_from(end).unwrap_or(i64::MAX));
         let ago = member
-            .heard
+            .last_contact
             .map(|heard| now.saturating_sub(heard).as_millis());
         let heard_ms = match ago {
             Some(ago) => wall_ms - i64::try_from(ago).unwrap_or(i64::MAX),
@@ -174,7 +174,7 @@ fn is_other_cluster<R: Runtime>(broker: &Broker<R>, named: Option<&str>) -> bool
     named.is_some_and(|named| !named.is_empty() && named != this)
 }
 
-fn other_cluster<R: Runtime>(broker: &Broker<R>) -> Explained {
+fn other_cluster<R: Runtime>(broker: &Broker<R>) -> ApiError {
     let this = broker.metadata().state().cluster_id().to_owned();
     let why = format!("cluster id mismatch: this is cluster {this}; check the broker address");
     (ResponseError::InconsistentClusterId, why)
@@ -182,7 +182,10 @@ fn other_cluster<R: Runtime>(broker: &Broker<R>) -> Explained {
 
 /// Waits until a majority of the voters after `change` has responded to a new heartbeat. Otherwise
 /// the old voters could commit a change that leaves no live majority, which could not be undone.
-async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
+async fn check_live_majority<R: Runtime>(
+    broker: &Broker<R>,
+    change: Change,
+) -> Result<(), ApiError> {
     let (id, votes) = match change {
         Change::AddVoter(id) => (id, true),
         Change::Remove(id) => (id, false),
@@ -196,12 +199,12 @@ async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(),
             .members
             .iter()
             .filter(|one| if one.id == id { votes } else { one.is_voter })
-            .partition(|one| one.id == me || one.heard > Some(began));
+            .partition(|one| one.id == me || one.last_contact > Some(began));
         // The quorum itself rejects a change on a non-leader, and the removal of the last voter.
         if here.len() > silent.len() || silent.is_empty() || status.leader != Some(me) {
             return Ok(());
         }
-        if runtime.mono() >= began + ROLL_CALL_LIMIT {
+        if runtime.mono() >= began + LIVENESS_TIMEOUT {
             let why = format!(
                 "node {} is not responding, and too few voters would remain to elect a controller: \
                  start it first, or remove it if it is permanently gone",
@@ -209,12 +212,12 @@ async fn roll_call<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(),
             );
             return Err((ResponseError::InvalidRequest, why));
         }
-        runtime.sleep(ROLL_CALL_PAUSE).await;
+        runtime.sleep(LIVENESS_POLL_INTERVAL).await;
     }
 }
 
-async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Explained> {
-    roll_call(broker, change).await?;
+async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), ApiError> {
+    check_live_majority(broker, change).await?;
     let quorum = broker.metadata().quorum();
     let changed = quorum.change(change).await;
     if changed == Err(ChangeError::Transfer) {
@@ -223,8 +226,8 @@ async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Ex
             .members
             .iter()
             .filter(|member| member.is_voter && Some(member.id) != status.leader);
-        if let Some(heir) = others.max_by_key(|member| member.matched) {
-            quorum.transfer(heir.id);
+        if let Some(successor) = others.max_by_key(|member| member.matched) {
+            quorum.transfer(successor.id);
         }
     }
     changed.map_err(|error| (error.wire(), error.to_string()))
@@ -259,7 +262,7 @@ pub(crate) async fn unregister<R: Runtime>(
             return refused(error, why);
         }
     }
-    if is_gone && let Err((error, why)) = leave_one_vote(broker).await {
+    if is_gone && let Err((error, why)) = demote_second_voter(broker).await {
         return refused(error, why);
     }
     if known.is_none() {
@@ -269,7 +272,7 @@ pub(crate) async fn unregister<R: Runtime>(
         Ok(true) => UnregisterBrokerResponse::default().with_error_message(None),
         Ok(false) => refused(
             ResponseError::InvalidRequest,
-            in_the_way(&broker.metadata().state(), id),
+            unregister_error_message(&broker.metadata().state(), id),
         ),
         Err(error) => refused(error.wire(), error.to_string()),
     }
@@ -277,7 +280,7 @@ pub(crate) async fn unregister<R: Runtime>(
 
 /// Demotes one voter to learner when only two nodes remain, because a quorum of two voters needs
 /// both nodes and both disks. The learner requests promotion again once a third node joins.
-async fn leave_one_vote<R: Runtime>(broker: &Broker<R>) -> Result<(), Explained> {
+async fn demote_second_voter<R: Runtime>(broker: &Broker<R>) -> Result<(), ApiError> {
     let members = broker.metadata().quorum().status().members;
     let me = broker.metadata().broker();
     if let [one, two] = members[..]
@@ -292,7 +295,7 @@ async fn leave_one_vote<R: Runtime>(broker: &Broker<R>) -> Result<(), Explained>
 }
 
 /// Explains why broker `id` cannot be unregistered yet.
-fn in_the_way(state: &MetadataState, id: Id) -> String {
+fn unregister_error_message(state: &MetadataState, id: Id) -> String {
     let topics = state.topics().filter(|topic| {
         let mut partitions = topic.partitions.iter();
         partitions.any(|partition| partition.replicas.contains(&id))

@@ -41,10 +41,10 @@ pub(crate) async fn delete<R: Runtime>(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let deleted = match begun.next().expect("one result per partition") {
-                Ok(Begun::Done(low)) => Ok(low),
-                Ok(Begun::Unfollowed(partition, start)) => {
+                Ok(Deletion::Done(low)) => Ok(low),
+                Ok(Deletion::AwaitingFollowers(partition, start)) => {
                     let left = deadline.saturating_sub(broker.runtime().mono());
-                    let followed = partition.trim(Some(start), left).await;
+                    let followed = partition.delete_records(Some(start), left).await;
                     followed.map_err(|error| error.wire())
                 }
                 Err(error) => Err(error),
@@ -70,18 +70,18 @@ pub(crate) async fn delete<R: Runtime>(
 }
 
 /// The state of a deletion before waiting for followers.
-enum Begun<R: Runtime> {
+enum Deletion<R: Runtime> {
     /// The deletion is complete; holds the low watermark.
     Done(Offset),
     /// Followers still have records before this log start offset.
-    Unfollowed(Arc<Partition<R>>, Offset),
+    AwaitingFollowers(Arc<Partition<R>>, Offset),
 }
 
 async fn delete_one<R: Runtime>(
     broker: &Arc<Broker<R>>,
     topic: &str,
     (index, offset): (i32, i64),
-) -> Result<Begun<R>, ResponseError> {
+) -> Result<Deletion<R>, ResponseError> {
     let partition = broker
         .partition_by_name(topic, index)
         .map_err(|error| error.wire())?;
@@ -93,11 +93,11 @@ async fn delete_one<R: Runtime>(
         (_, Some(offset)) => Some(offset),
         (_, None) => return Err(ResponseError::OffsetOutOfRange),
     };
-    match partition.trim(to, Duration::ZERO).await {
-        Ok(low) => Ok(Begun::Done(low)),
-        Err(OffsetError::Unfollowed) => {
+    match partition.delete_records(to, Duration::ZERO).await {
+        Ok(low) => Ok(Deletion::Done(low)),
+        Err(OffsetError::DeleteNotReplicated) => {
             let start = to.unwrap_or(partition.offsets().start);
-            Ok(Begun::Unfollowed(partition, start))
+            Ok(Deletion::AwaitingFollowers(partition, start))
         }
         Err(error) => Err(error.wire()),
     }

@@ -28,7 +28,7 @@ use highwater_types::TopicId;
 
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
-use crate::handlers::topics::{Explained, text};
+use crate::handlers::topics::{ApiError, text};
 
 /// Kafka's election types (KIP-460).
 const PREFERRED: i8 = 0;
@@ -83,7 +83,7 @@ pub(crate) async fn elect<R: Runtime>(
             return ElectLeadersResponse::default().with_error_code(error.code());
         }
     };
-    broker.act_everywhere().await;
+    broker.await_propagation().await;
     let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
     for ((name, partition), answer) in wanted.into_iter().zip(answers) {
         if all && answer == Err(ElectError::NotNeeded) {
@@ -145,7 +145,7 @@ pub(crate) async fn reassign<R: Runtime>(
                 .with_error_message(Some(StrBytes::from_string(error.to_string())));
         }
     };
-    broker.act_everywhere().await;
+    broker.await_propagation().await;
     let mut resized = resized.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
@@ -160,7 +160,7 @@ pub(crate) async fn reassign<R: Runtime>(
             match answers.next().expect("one result per reassignment") {
                 Ok(()) => answer.with_error_message(None),
                 Err(error) => {
-                    let (code, why) = explained(&error);
+                    let (code, why) = api_error(&error);
                     answer
                         .with_error_code(code.code())
                         .with_error_message(Some(StrBytes::from_string(why)))
@@ -177,7 +177,7 @@ pub(crate) async fn reassign<R: Runtime>(
         .with_responses(topics.collect())
 }
 
-fn explained(error: &ReassignError) -> Explained {
+fn api_error(error: &ReassignError) -> ApiError {
     (error.wire(), error.to_string())
 }
 

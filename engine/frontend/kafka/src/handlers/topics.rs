@@ -33,7 +33,7 @@ pub(crate) fn text(text: &str) -> StrBytes {
 }
 
 /// An error code with a human-readable message. Kafka: ApiError.
-pub(crate) type Explained = (ResponseError, String);
+pub(crate) type ApiError = (ResponseError, String);
 
 /// Handles CreateTopics, with one result per topic. The topics are served by the time the response
 /// is sent.
@@ -42,11 +42,11 @@ pub(crate) async fn create<R: Runtime>(
     _context: &Context<'_>,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let names = once_or_twice(request.topics.iter().map(|topic| &topic.name.0));
+    let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
     let wanted: Vec<NewTopic> = request
         .topics
         .iter()
-        .filter(|topic| names[&topic.name.0] == Times::Once)
+        .filter(|topic| names[&topic.name.0] == Occurrence::Once)
         .map(new_topic)
         .collect();
     let made = broker
@@ -55,7 +55,7 @@ pub(crate) async fn create<R: Runtime>(
         .await;
     let mut made = match made {
         Ok((answers, _)) => {
-            broker.act_everywhere().await;
+            broker.await_propagation().await;
             answers
                 .into_iter()
                 .map(|answer| answer.map_err(|error| (error.wire(), error.to_string())))
@@ -65,8 +65,8 @@ pub(crate) async fn create<R: Runtime>(
     };
     let mut results: Vec<CreatableTopicResult> = names
         .iter()
-        .filter(|(_, times)| **times == Times::Twice)
-        .map(|(name, _)| created(broker, name, Err(twice())))
+        .filter(|(_, times)| **times == Occurrence::Repeated)
+        .map(|(name, _)| created(broker, name, Err(duplicate_topic_error())))
         .collect();
     results.extend(
         wanted
@@ -106,7 +106,7 @@ fn new_topic(asked: &CreatableTopic) -> NewTopic {
 fn created<R: Runtime>(
     broker: &Broker<R>,
     name: &StrBytes,
-    answer: Result<Arc<Topic>, Explained>,
+    answer: Result<Arc<Topic>, ApiError>,
 ) -> CreatableTopicResult {
     let result = CreatableTopicResult::default().with_name(TopicName(name.clone()));
     let topic = match answer {
@@ -158,7 +158,7 @@ pub(crate) async fn delete<R: Runtime>(
         let named = |name| DeleteTopicState::default().with_name(Some(name));
         request.topic_names.into_iter().map(named).collect()
     };
-    let mut targets: BTreeMap<Target, Times> = BTreeMap::new();
+    let mut targets: BTreeMap<Target, Occurrence> = BTreeMap::new();
     let mut results = Vec::with_capacity(asked.len());
     // A client may rely on a response that a topic is unknown. So first wait for the outcome of any
     // creation that is in progress or whose fsync failed.
@@ -167,7 +167,7 @@ pub(crate) async fn delete<R: Runtime>(
             let result = DeletableTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_topic_id(topic.topic_id);
-            explained(result, Err((error.wire(), error.to_string())))
+            with_outcome(result, Err((error.wire(), error.to_string())))
         });
         return DeleteTopicsResponse::default().with_responses(failed.collect());
     }
@@ -176,37 +176,37 @@ pub(crate) async fn delete<R: Runtime>(
             Ok(target) => {
                 let times = targets
                     .entry(target)
-                    .and_modify(|times| *times = Times::Twice);
-                times.or_insert(Times::Once);
+                    .and_modify(|times| *times = Occurrence::Repeated);
+                times.or_insert(Occurrence::Once);
             }
             Err(failed) => results.push(failed),
         }
     }
     let ids: Vec<TopicId> = targets
         .iter()
-        .filter(|(_, times)| **times == Times::Once)
+        .filter(|(_, times)| **times == Occurrence::Once)
         .filter_map(|(target, _)| target.id)
         .collect();
     let mut deleted = delete_all(broker, context, &ids).await.into_iter();
     for (target, times) in targets {
         let answer = match (times, target.id) {
-            (Times::Twice, _) => Err(twice()),
-            (Times::Once, Some(_)) => deleted.next().expect("one result per id"),
-            (Times::Once, None) => {
-                let error = match target.asked_id {
+            (Occurrence::Repeated, _) => Err(duplicate_topic_error()),
+            (Occurrence::Once, Some(_)) => deleted.next().expect("one result per id"),
+            (Occurrence::Once, None) => {
+                let error = match target.requested_id {
                     TopicId::NONE => ResponseError::UnknownTopicOrPartition,
                     _ => ResponseError::UnknownTopicId,
                 };
                 Err((error, UnknownTopic.to_string()))
             }
         };
-        let shown = target.id.unwrap_or(target.asked_id);
+        let shown = target.id.unwrap_or(target.requested_id);
         let result = DeletableTopicResult::default()
             .with_name(target.name.map(TopicName))
             .with_topic_id(shown.uuid());
-        results.push(explained(result, answer));
+        results.push(with_outcome(result, answer));
     }
-    broker.act_everywhere().await;
+    broker.await_propagation().await;
     DeleteTopicsResponse::default().with_responses(results)
 }
 
@@ -216,7 +216,7 @@ struct Target {
     id: Option<TopicId>,
     name: Option<StrBytes>,
     /// The topic id from the request, if no topic was found.
-    asked_id: TopicId,
+    requested_id: TopicId,
 }
 
 impl Target {
@@ -240,7 +240,7 @@ impl Target {
                     .with_name(name.clone())
                     .with_topic_id(asked.topic_id);
                 let error = ResponseError::InvalidRequest;
-                return Err(explained(result, Err((error, message.to_owned()))));
+                return Err(with_outcome(result, Err((error, message.to_owned()))));
             }
         };
         Ok(match found {
@@ -249,13 +249,13 @@ impl Target {
                 Self {
                     id: Some(topic.id),
                     name,
-                    asked_id: TopicId::NONE,
+                    requested_id: TopicId::NONE,
                 }
             }
             None => Self {
                 id: None,
                 name: asked.name.clone().map(|name| name.0),
-                asked_id,
+                requested_id: asked_id,
             },
         })
     }
@@ -266,7 +266,7 @@ async fn delete_all<R: Runtime>(
     broker: &Broker<R>,
     context: &Context<'_>,
     ids: &[TopicId],
-) -> Vec<Result<(), Explained>> {
+) -> Vec<Result<(), ApiError>> {
     let explained = |error: DeleteTopicError| match error.wire() {
         // Older clients do not know TOPIC_DELETION_DISABLED.
         ResponseError::TopicDeletionDisabled if context.version() < 3 => {
@@ -283,7 +283,10 @@ async fn delete_all<R: Runtime>(
     }
 }
 
-fn explained(result: DeletableTopicResult, answer: Result<(), Explained>) -> DeletableTopicResult {
+fn with_outcome(
+    result: DeletableTopicResult,
+    answer: Result<(), ApiError>,
+) -> DeletableTopicResult {
     match answer {
         Ok(()) => result,
         Err((error, message)) => result
@@ -298,30 +301,30 @@ pub(crate) async fn create_partitions<R: Runtime>(
     _context: &Context<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let names = once_or_twice(request.topics.iter().map(|topic| &topic.name.0));
+    let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
     let mut results = Vec::with_capacity(names.len());
     for (name, times) in &names {
-        if *times == Times::Twice {
-            results.push(grown(name, Err(twice())));
+        if *times == Occurrence::Repeated {
+            results.push(partitions_result(name, Err(duplicate_topic_error())));
         }
     }
     for topic in request
         .topics
         .iter()
-        .filter(|topic| names[&topic.name.0] == Times::Once)
+        .filter(|topic| names[&topic.name.0] == Occurrence::Once)
     {
-        let answer = grow(broker, topic, request.validate_only).await;
-        results.push(grown(&topic.name, answer));
+        let answer = add_partitions(broker, topic, request.validate_only).await;
+        results.push(partitions_result(&topic.name, answer));
     }
-    broker.act_everywhere().await;
+    broker.await_propagation().await;
     CreatePartitionsResponse::default().with_results(results)
 }
 
-async fn grow<R: Runtime>(
+async fn add_partitions<R: Runtime>(
     broker: &Broker<R>,
     asked: &CreatePartitionsTopic,
     validate_only: bool,
-) -> Result<(), Explained> {
+) -> Result<(), ApiError> {
     let assignments: Option<Vec<Vec<i32>>> = asked.assignments.as_ref().map(|assignments| {
         assignments
             .iter()
@@ -341,7 +344,7 @@ async fn grow<R: Runtime>(
         .map_err(|error| (error.wire(), error.to_string()))
 }
 
-fn grown(name: &StrBytes, answer: Result<(), Explained>) -> CreatePartitionsTopicResult {
+fn partitions_result(name: &StrBytes, answer: Result<(), ApiError>) -> CreatePartitionsTopicResult {
     let result = CreatePartitionsTopicResult::default().with_name(TopicName(name.clone()));
     match answer {
         Ok(()) => result,
@@ -353,24 +356,26 @@ fn grown(name: &StrBytes, answer: Result<(), Explained>) -> CreatePartitionsTopi
 
 /// Whether a topic appears once or more than once in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Times {
+enum Occurrence {
     Once,
-    Twice,
+    Repeated,
 }
 
-fn once_or_twice<'a>(names: impl Iterator<Item = &'a StrBytes>) -> BTreeMap<StrBytes, Times> {
+fn count_occurrences<'a>(
+    names: impl Iterator<Item = &'a StrBytes>,
+) -> BTreeMap<StrBytes, Occurrence> {
     let mut times = BTreeMap::new();
     for name in names {
         times
             .entry(name.clone())
-            .and_modify(|times| *times = Times::Twice)
-            .or_insert(Times::Once);
+            .and_modify(|times| *times = Occurrence::Repeated)
+            .or_insert(Occurrence::Once);
     }
     times
 }
 
 /// The single error returned for a topic that appears more than once in a request (kafka item 44).
-fn twice() -> Explained {
+fn duplicate_topic_error() -> ApiError {
     (
         ResponseError::InvalidRequest,
         "Duplicate topic name.".to_owned(),

@@ -18,7 +18,7 @@ pub(crate) async fn handle<R: Runtime>(
     context: &Context<'_>,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    let named = |name: &str| is_software_word(name);
+    let named = |name: &str| is_valid_software_name(name);
     let bad_name =
         !named(&request.client_software_name) || !named(&request.client_software_version);
     if context.version() >= 3 && bad_name {
@@ -36,7 +36,7 @@ pub(crate) async fn handle<R: Runtime>(
 
 /// Whether `word` is a valid client software name or version: letters and digits, with `-` and `.`
 /// allowed between them. Source: KIP-511.
-fn is_software_word(word: &str) -> bool {
+fn is_valid_software_name(word: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = word.as_bytes();
@@ -45,15 +45,15 @@ fn is_software_word(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_software_word;
+    use super::is_valid_software_name;
 
     #[test]
     fn software_names_start_and_end_with_a_letter_or_digit() {
         for good in ["librdkafka", "apache-kafka-java", "4.3.1", "a"] {
-            assert!(is_software_word(good), "{good}");
+            assert!(is_valid_software_name(good), "{good}");
         }
         for bad in ["", "-a", "a.", "a b", "a/b", "é"] {
-            assert!(!is_software_word(bad), "{bad}");
+            assert!(!is_valid_software_name(bad), "{bad}");
         }
     }
 }

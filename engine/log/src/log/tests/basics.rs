@@ -1,7 +1,7 @@
 //! Appending and reading on a healthy disk.
 
 use super::*;
-use crate::{AppendError, LogError, ProducerRefusal, ReadError};
+use crate::{AppendError, LogError, ProducerRejection, ReadError};
 
 #[test]
 fn append_assigns_contiguous_offsets_and_read_returns_the_records() {
@@ -92,7 +92,7 @@ fn read_outside_of_the_log_is_out_of_range() {
         assert_eq!(
             error,
             ReadError::OutOfRange {
-                asked: Offset(asked),
+                requested: Offset(asked),
                 start,
                 end
             }
@@ -121,7 +121,7 @@ fn a_duplicate_returns_its_original_offsets() {
     let gap = log.append(&mut batch_of(5, 0, 5, &["x"]), LeaderEpoch(0), NOW_MS);
     assert!(matches!(
         gap,
-        Err(AppendError::Producer(ProducerRefusal::OutOfOrder { .. }))
+        Err(AppendError::Producer(ProducerRejection::OutOfOrder { .. }))
     ));
 }
 
@@ -132,7 +132,7 @@ fn a_duplicate_is_recognised_after_its_records_were_deleted() {
     log.append(&mut batch_of(5, 0, 0, &["a", "b"]), LeaderEpoch(0), NOW_MS)
         .expect("new");
     log.delete_before(Offset(2)).expect("the end");
-    log.retain(Offset(2), NOW_MS);
+    log.apply_retention(Offset(2), NOW_MS);
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();
     drop(log);
@@ -150,7 +150,13 @@ fn a_stale_leader_epoch_is_rejected() {
     log.become_leader(LeaderEpoch(3)).expect("newer");
     let refused = log.append(&mut batch(&["a"]), LeaderEpoch(2), NOW_MS);
     let (current, asked) = (LeaderEpoch(3), LeaderEpoch(2));
-    assert_eq!(refused, Err(AppendError::StaleEpoch { current, asked }));
+    assert_eq!(
+        refused,
+        Err(AppendError::StaleEpoch {
+            current,
+            requested: asked
+        })
+    );
     assert!(log.become_leader(LeaderEpoch(2)).is_err());
 }
 
@@ -168,11 +174,11 @@ fn create_rejects_a_non_empty_directory_and_open_rejects_another_topic() {
         page_cache_trusted: false,
     };
     let error = Log::open(&rt, None, &name(), options, NOW_MS).err();
-    let folder = "orders-0".to_owned();
+    let dir = "orders-0".to_owned();
     assert_eq!(
         error,
         Some(LogError::OtherTopic {
-            folder,
+            dir,
             found: TOPIC,
             expected: topic_id
         })

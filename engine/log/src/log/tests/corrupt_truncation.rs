@@ -29,7 +29,12 @@ fn reopened() -> (TestRuntime, TestLog) {
 /// Truncates `log` at the given offset and appends records of another epoch. Every earlier record
 /// must be unchanged or unreadable. Returns the number of readable records, and the log after
 /// another kill.
-fn goes_on_behind(rt: &TestRuntime, log: &mut TestLog, cut: u64, what: &str) -> (u64, TestLog) {
+fn truncate_and_append(
+    rt: &TestRuntime,
+    log: &mut TestLog,
+    cut: u64,
+    what: &str,
+) -> (u64, TestLog) {
     assert_eq!(
         log.truncate_to(Offset(cut), NOW_MS),
         Ok(Offset(cut)),
@@ -79,8 +84,8 @@ fn a_log_with_an_unreadable_sector_can_be_truncated_and_appended_to() {
                 let what = format!("truncated at {cut}, sector {sector} of segment {no}");
                 let (rt, mut log) = reopened();
                 let path = format!("orders-0/{no}.msg");
-                assert!(rt.disk().spoil(&path, sector * 512, 512));
-                goes_on_behind(&rt, &mut log, cut, &what);
+                assert!(rt.disk().make_unreadable(&path, sector * 512, 512));
+                truncate_and_append(&rt, &mut log, cut, &what);
             }
         }
     }
@@ -95,7 +100,7 @@ fn a_truncation_during_read_failures_loses_no_record() {
             rt.disk().fail_reads(reads);
             assert_eq!(log.truncate_to(Offset(cut), NOW_MS), Ok(Offset(cut)));
             rt.disk().end_failures();
-            let (count, log) = goes_on_behind(&rt, &mut log, cut, &what);
+            let (count, log) = truncate_and_append(&rt, &mut log, cut, &what);
             assert_eq!(count, cut, "{what}");
             assert_eq!(records(&log).len() as u64, cut + 3, "{what}");
         }
@@ -103,7 +108,7 @@ fn a_truncation_during_read_failures_loses_no_record() {
 }
 
 /// Checks the log after a power loss that follows a truncation during read failures.
-fn cut_blindly(seed: u64, keep_percent: u32, cut: u64, new_end: u64) {
+fn truncate_with_failing_reads(seed: u64, keep_percent: u32, cut: u64, new_end: u64) {
     let what = format!("seed {seed}, {keep_percent} % kept, truncated at {cut}, on to {new_end}");
     let rt = TestRuntime::new(seed);
     let mut log = create_synced(&rt);
@@ -144,7 +149,12 @@ fn power_loss_after_a_truncation_during_read_failures_leaves_the_old_or_the_new_
     for seed in 0..64 {
         for cut in 1..8 {
             for new_end in [cut, cut + 2] {
-                cut_blindly(seed, [0, 50, 80, 100][seed as usize % 4], cut, new_end);
+                truncate_with_failing_reads(
+                    seed,
+                    [0, 50, 80, 100][seed as usize % 4],
+                    cut,
+                    new_end,
+                );
             }
         }
     }

@@ -6,7 +6,7 @@ use highwater_runtime::{Disk, File, Kv};
 use highwater_sim_disk::SimKv;
 
 use crate::ReadError;
-use crate::segment::FIRST_AT;
+use crate::segment::FIRST_BATCH_AT;
 
 /// Creates a synced log with several sealed segments. Returns its records and checkpoint.
 fn some_segments(rt: &TestRuntime) -> (Vec<(u64, String)>, LogCheckpoint) {
@@ -116,13 +116,13 @@ fn a_flip_of_any_bit_of_a_sealed_segment_is_never_served() {
 fn a_misplaced_batch_does_not_falsify_timestamp_lookups() {
     // Producers' clocks may be ahead: then records are newer than the creation of the next segment.
     for first in [0, NOW_MS + 100] {
-        hides_no_time(first);
+        check_timestamp_lookups(first);
     }
 }
 
 /// Looks up timestamps in a log whose records are 1 ms apart from `first` on, before and after its
 /// first segment is corrupted.
-fn hides_no_time(first: i64) {
+fn check_timestamp_lookups(first: i64) {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     while log.segments().count() < 4 {
@@ -142,10 +142,13 @@ fn hides_no_time(first: i64) {
     drop(log);
     let rt = rt.kill();
     let stray = rt.disk().read("orders-0/1.msg").expect("the file exists");
-    let at = crate::segment::FIRST_AT as usize;
+    let at = crate::segment::FIRST_BATCH_AT as usize;
     let batch = BatchHead::parse(&stray[at..], Position(0)).expect("whole");
     let stray = &stray[at..at + batch.expect("a batch").len()];
-    assert!(rt.disk().misplace("orders-0/0.msg", at as u64, stray));
+    assert!(
+        rt.disk()
+            .misdirect_write("orders-0/0.msg", at as u64, stray)
+    );
     let (log, _) = open(&rt, Some(checkpoint), false);
     let mut told = 0;
     for (time, before) in times.zip(whole) {
@@ -165,10 +168,10 @@ fn a_corrupt_header_below_the_checkpoint_loses_no_record_if_the_first_batch_is_i
     let rt = rt.kill();
     assert!(rt.disk().corrupt("orders-0/1.msg", 40, 0));
     let (log, report) = open(&rt, Some(checkpoint), false);
-    assert_eq!(report.headers_damaged, 1);
+    assert_eq!(report.corrupt_headers, 1);
     assert_eq!(records(&log), before);
     drop(log);
-    assert!(rt.disk().corrupt("orders-0/1.msg", FIRST_AT + 40, 0));
+    assert!(rt.disk().corrupt("orders-0/1.msg", FIRST_BATCH_AT + 40, 0));
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.broken_segments, ["orders-0/1.msg"]);
     let broken = log.segments().nth(1).expect("still listed");
@@ -227,7 +230,7 @@ fn an_unreadable_partition_meta_is_rebuilt() {
     let (checkpoint, end) = (log.checkpoint(), log.end());
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().spoil("orders-0/partition.meta", 0, 512));
+    assert!(rt.disk().make_unreadable("orders-0/partition.meta", 0, 512));
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert!(report.meta_rebuilt, "{report}");
     assert_eq!(log.end(), end);
@@ -361,7 +364,7 @@ fn a_missing_or_wrong_index_does_not_change_results() {
     let changes: [(&str, Change); 4] = [
         ("good", |_| {}),
         ("missing", |kv| {
-            crate::forget_partition(kv, TOPIC, 0).expect("the store is good")
+            crate::delete_partition_index(kv, TOPIC, 0).expect("the store is good")
         }),
         ("positions off", |kv| {
             for (key, value) in kv.scan(&[0], &[255; 40], 1000).expect("the store is good") {
@@ -417,7 +420,7 @@ fn an_unreadable_first_sector_of_a_sealed_segment_does_not_keep_the_log_offline(
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
-    assert!(rt.disk().spoil("orders-0/1.msg", 0, 512));
+    assert!(rt.disk().make_unreadable("orders-0/1.msg", 0, 512));
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.broken_segments, ["orders-0/1.msg"]);
     let segments: Vec<_> = log.segments().collect();
@@ -448,7 +451,7 @@ fn an_unreadable_sector_loses_no_producer_state() {
         for sector in 0..segment.bytes.div_ceil(512) {
             let (rt, checkpoint, _) = written();
             let rt = rt.kill();
-            assert!(rt.disk().spoil(&path, sector * 512, 512));
+            assert!(rt.disk().make_unreadable(&path, sector * 512, 512));
             let (mut log, _) = open(&rt, Some(checkpoint), false);
             let again = log.append(&mut of_producer(), LeaderEpoch(0), NOW_MS);
             let is_known = again.is_ok_and(|again| again.duplicate);
@@ -474,7 +477,12 @@ fn an_idle_log_with_an_unreadable_tail_keeps_its_producer_state() {
     drop(log);
     let rt = rt.kill();
     let sector = (bytes - 1) / 512;
-    assert!(sector > 0 && rt.disk().spoil("orders-0/0.msg", sector * 512, 512));
+    assert!(
+        sector > 0
+            && rt
+                .disk()
+                .make_unreadable("orders-0/0.msg", sector * 512, 512)
+    );
     let (mut log, _) = open(&rt, Some(checkpoint), false);
     let again = log.append(&mut last(), LeaderEpoch(0), NOW_MS);
     assert!(again.expect("space").duplicate);
@@ -505,7 +513,7 @@ fn records_truncated_by_an_unclean_election_stay_truncated_with_a_corrupt_header
     let rt = rt.kill();
     assert!(rt.disk().corrupt("orders-0/1.msg", 40, 0));
     let (log, report) = open(&rt, Some(checkpoint), false);
-    assert_eq!(report.headers_damaged, 1);
+    assert_eq!(report.corrupt_headers, 1);
     assert_eq!(records(&log), before);
 }
 
@@ -515,7 +523,10 @@ fn open_fails_if_the_start_of_the_first_segment_is_unknown() {
     let (_, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
     for file in ["partition.meta", "0.msg"] {
-        assert!(rt.disk().spoil(&format!("orders-0/{file}"), 0, 512));
+        assert!(
+            rt.disk()
+                .make_unreadable(&format!("orders-0/{file}"), 0, 512)
+        );
     }
     let refused = try_open(&rt, Some(checkpoint), false).map(drop);
     let refused = refused.expect_err("the I/O error may be transient");
@@ -528,7 +539,7 @@ fn a_segment_is_served_once_its_header_is_readable_again() {
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
     let flip = |at| assert!(rt.disk().corrupt("orders-0/1.msg", at, 3));
-    let front = [1, FIRST_AT + 1];
+    let front = [1, FIRST_BATCH_AT + 1];
     front.into_iter().for_each(flip);
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.broken_segments, ["orders-0/1.msg"]);
@@ -629,7 +640,7 @@ fn corruption_of_previously_verified_bytes_is_not_served() {
         let path = format!("orders-0/{}.msg", segment.no.0);
         assert!(rt.disk().corrupt(&path, segment.bytes - 1, 3));
         if segment.end == log.end() {
-            log.forget_checks();
+            log.reset_verified();
         }
         let read = log.read(last, segment.end, 1, true);
         assert!(

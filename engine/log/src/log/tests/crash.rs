@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{Either, first};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_sim_disk::Tear;
 
 use super::*;
@@ -60,12 +60,12 @@ const SCRIPT: [(&str, Step); 14] = [
     }),
     ("retain", |log| {
         let limit = log.synced();
-        log.retain(limit, NOW_MS);
+        log.apply_retention(limit, NOW_MS);
     }),
     ("sync", |_| {}),
     ("retain", |log| {
         let limit = log.synced();
-        log.retain(limit, NOW_MS);
+        log.apply_retention(limit, NOW_MS);
     }),
     ("close", |log| log.close()),
     ("sync", |_| {}),
@@ -94,7 +94,7 @@ fn crash_at(seed: u64, steps: usize, moment: Duration, tear: Tear, with_checkpoi
         } else {
             Duration::from_secs(9)
         };
-        match rt.block_on(first(job.run(), rt.sleep(limit))) {
+        match rt.block_on(select_biased(job.run(), rt.sleep(limit))) {
             Either::First(done) => {
                 log.finish_sync(done.expect("no fault is injected"));
                 (synced, start) = (log.synced(), start_of_job);
@@ -172,7 +172,7 @@ fn a_log_start_that_counts_as_durable_after_a_kill_survives_a_power_loss() {
         log.delete_before(Offset(2)).expect("below the end");
         let job = log.begin_sync().expect("the start has moved");
         let moment = Duration::from_micros(step * 100);
-        rt.block_on(first(job.run(), rt.sleep(moment)));
+        rt.block_on(select_biased(job.run(), rt.sleep(moment)));
         drop(log);
         let rt = rt.kill();
         let (mut log, _) = open(&rt, Some(checkpoint), false);

@@ -1,7 +1,7 @@
 //! Comparing the files of two replicas.
 
 use super::*;
-use crate::{Comparison, Difference, Differs, Side, diff};
+use crate::{Comparison, Difference, DifferenceKind, Side, diff};
 
 fn compared(left: &TestRuntime, right: &TestRuntime) -> Comparison {
     diff(left.disk(), right.disk(), "orders-0").expect("no I/O error")
@@ -20,9 +20,9 @@ fn log_of(seed: u64, batches: &[(u32, &[&str])]) -> TestRuntime {
     rt
 }
 
-fn difference(offset: u64, what: Differs) -> Option<Difference> {
+fn difference(offset: u64, what: DifferenceKind) -> Option<Difference> {
     let offset = Offset(offset);
-    Some(Difference { offset, what })
+    Some(Difference { offset, kind: what })
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn equal_logs_are_equal_up_to_the_shorter_ones_end() {
     let right = log_of(2, &[(0, &["a", "b"]), (1, &["c"]), (1, &["d"])]);
     let found = compared(&left, &right);
     assert_eq!((found.start, found.end), (Offset(0), Offset(3)));
-    assert_eq!((found.difference, found.borders), (None, vec![]));
+    assert_eq!((found.difference, found.boundaries), (None, vec![]));
 }
 
 #[test]
@@ -40,11 +40,11 @@ fn the_first_differing_record_is_reported_with_the_kind_of_difference() {
     let other = log_of(2, &[(0, &["a", "x"]), (1, &["c"])]);
     assert_eq!(
         compared(&left, &other).difference,
-        difference(1, Differs::Bytes)
+        difference(1, DifferenceKind::Bytes)
     );
     let later = log_of(3, &[(0, &["a", "b"]), (2, &["c"])]);
     let (one, two) = (LeaderEpoch(1), LeaderEpoch(2));
-    let epoch = Differs::Epoch {
+    let epoch = DifferenceKind::Epoch {
         left: one,
         right: two,
     };
@@ -56,7 +56,7 @@ fn a_record_that_one_log_cannot_read_is_missing_there() {
     let left = log_of(1, &[(0, &["a"]), (0, &["b"]), (0, &["c"])]);
     let right = log_of(2, &[(0, &["a"]), (0, &["b"]), (0, &["c"])]);
     assert!(right.disk().corrupt("orders-0/1.msg", 160, 3));
-    let missing = Differs::Missing(Side::Right);
+    let missing = DifferenceKind::Missing(Side::Right);
     assert_eq!(compared(&left, &right).difference, difference(1, missing));
 }
 
@@ -71,7 +71,7 @@ fn segment_boundaries_in_only_one_log_are_reported() {
     append(&mut log, &["c"]);
     let found = compared(&left, &right);
     let borders = vec![(Offset(1), Side::Left), (Offset(3), Side::Left)];
-    assert_eq!((found.difference, found.borders), (None, borders));
+    assert_eq!((found.difference, found.boundaries), (None, borders));
 }
 
 #[test]

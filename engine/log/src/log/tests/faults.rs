@@ -188,7 +188,7 @@ fn a_log_reopened_after_a_truncation_on_a_full_disk_rejects_appends_until_synced
     let job = log.begin_sync().expect("the truncation is not durable");
     log.fail(rt.block_on(job.run()).expect_err("it fails"));
     let (mut again, _) = open(&rt, Some(log.checkpoint()), false);
-    again.replaces(&log);
+    again.inherit_from(&log);
     let early = again.append(&mut batch(&["b"]), LeaderEpoch(0), NOW_MS);
     assert!(matches!(early, Err(AppendError::Full(_))), "{early:?}");
     sync(&rt, &mut again);

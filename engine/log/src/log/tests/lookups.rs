@@ -1,7 +1,6 @@
 //! Offsets by time and by epoch.
 
 use super::*;
-use crate::EpochEnd;
 
 fn append_at(log: &mut TestLog, value: &str, timestamp: i64) {
     log.append(&mut batch_at(&[value], timestamp), LeaderEpoch(0), NOW_MS)
@@ -136,7 +135,7 @@ fn epoch_end_offsets_are_correct_after_the_log_start_advances() {
     }
     let ends = |log: &TestLog, asked| {
         log.end_offset_for(LeaderEpoch(asked))
-            .map(|end: EpochEnd| (end.epoch.0, end.end_offset.0))
+            .map(|end| (end.epoch.0, end.end_offset.0))
     };
     assert_eq!(ends(&log, 0), Some((0, 2)));
     assert_eq!(ends(&log, 1), Some((0, 2)));

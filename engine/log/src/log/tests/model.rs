@@ -153,10 +153,10 @@ impl Model {
         states.push(self.clone());
         let fits = states
             .iter()
-            .rposition(|state| state.refuses(log).is_none());
+            .rposition(|state| state.mismatch(log).is_none());
         let is_empty = restarted && start == end;
         let Some(fits) = fits.or(is_empty.then(|| states.len() - 1)) else {
-            let why: Vec<_> = states.iter().map(|state| state.refuses(log)).collect();
+            let why: Vec<_> = states.iter().map(|state| state.mismatch(log)).collect();
             panic!("{what}: the log matches no earlier state: {why:#?}");
         };
         let undone = fits + 1 < states.len();
@@ -174,7 +174,7 @@ impl Model {
     }
 
     /// The reason why `log` cannot result from a crash in this state, or `None` if it can.
-    fn refuses(&self, log: &TestLog) -> Option<String> {
+    fn mismatch(&self, log: &TestLog) -> Option<String> {
         let (start, end) = (log.start().0, log.end().0);
         if end > self.end {
             return Some(format!("it ends at {end}, past {}", self.end));

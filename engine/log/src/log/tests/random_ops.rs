@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use highwater_runtime::task::{Either, first};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Kv, Runtime};
 use highwater_sim_disk::{SimKv, Tear, stream};
 use rand_chacha::ChaCha8Rng;
@@ -74,7 +74,7 @@ impl Run {
         match self.below(100) {
             0..=34 => self.append(),
             35..=49 => self.append_replicated(),
-            50..=51 => self.sync_beside(),
+            50..=51 => self.sync_concurrently(),
             52..=66 => self.sync(),
             67..=69 => self.roll(),
             70..=72 => self.delete_before(),
@@ -206,8 +206,8 @@ impl Run {
         let limit = Offset(self.model.synced);
         let segments = self.log.segments().count();
         let retained = match self.below(3) {
-            0 => self.log.retain_below_start(limit, self.now_ms),
-            _ => self.log.retain(limit, self.now_ms),
+            0 => self.log.delete_segments_below_start(limit, self.now_ms),
+            _ => self.log.apply_retention(limit, self.now_ms),
         };
         assert!(
             self.log.start().0 <= self.model.synced.max(self.model.start),
@@ -310,7 +310,9 @@ impl Run {
         };
         let (start, older) = (self.model.start, self.model.older.len());
         let moment = Duration::from_micros(1 + self.below(6000));
-        let ended = self.rt.block_on(first(job.run(), self.rt.sleep(moment)));
+        let ended = self
+            .rt
+            .block_on(select_biased(job.run(), self.rt.sleep(moment)));
         if let Either::First(done) = ended {
             self.log.finish_sync(done.expect("no fault is injected"));
             self.model.synced(&self.log, older, start);

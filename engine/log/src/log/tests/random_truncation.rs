@@ -6,7 +6,7 @@ use highwater_types::SegmentNo;
 use super::random_ops::Run;
 use super::*;
 use crate::ReplicaError;
-use highwater_types::SegmentPlace;
+use highwater_types::SegmentBoundary;
 
 impl Run {
     /// Appends some batches from a leader, in the active segment or in the leader's next one.
@@ -25,10 +25,10 @@ impl Run {
             base = batch.end();
             batches.push(batch);
         }
-        let mut segment = self.log.segment_place();
+        let mut segment = self.log.active_segment();
         if self.below(4) == 0 {
             let no = SegmentNo(segment.no.0 + self.below(3));
-            segment = SegmentPlace {
+            segment = SegmentBoundary {
                 no,
                 start: end,
                 created_ms: self.now_ms - 7,
@@ -55,13 +55,13 @@ impl Run {
     }
 
     /// Seeds divisible by three also truncate below the high watermark, as in an unclean election.
-    fn is_wild(&self) -> bool {
+    fn truncates_committed(&self) -> bool {
         self.seed % 3 == 0
     }
 
     pub fn truncate(&mut self) {
         let mut from = self.model.start.max(self.model.limit);
-        if self.is_wild() {
+        if self.truncates_committed() {
             from = self.model.start.saturating_sub(self.below(20));
         }
         let to = from + self.below(self.model.end.saturating_sub(from) + 1);
@@ -81,12 +81,12 @@ impl Run {
     }
 
     pub fn restart(&mut self) {
-        if !self.is_wild() {
+        if !self.truncates_committed() {
             return;
         }
         let to = self.below(self.model.end + 50);
         self.log
-            .restart(Offset(to), self.now_ms)
+            .reset_to(Offset(to), self.now_ms)
             .unwrap_or_else(|error| panic!("{}: {error}", self.what()));
         self.trace.push(format!("restart {to}"));
         self.model.restart(to);
@@ -94,7 +94,7 @@ impl Run {
     }
 
     /// Runs other operations while a sync is in progress.
-    pub fn sync_beside(&mut self) {
+    pub fn sync_concurrently(&mut self) {
         let Some(job) = self.log.begin_sync() else {
             return;
         };

@@ -68,7 +68,7 @@ fn a_kill_loses_nothing_that_was_in_the_page_cache() {
     let before = records(&log);
     drop(log);
     let (log, report) = open(&rt.kill(), None, false);
-    assert_eq!((records(&log), report.cut_bytes), (before, 0));
+    assert_eq!((records(&log), report.truncated_bytes), (before, 0));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_zero_tail_and_a_torn_batch_are_truncated_at_the_batch_start() {
         file.append(&[tail]).expect("space");
         let (log, report) = open(&rt, None, false);
         assert_eq!(
-            (log.end(), report.cut_bytes),
+            (log.end(), report.truncated_bytes),
             (Offset(2), tail.len() as u64)
         );
     }
@@ -202,7 +202,7 @@ fn a_lost_head_is_reported_again_until_the_loss_is_accepted() {
     let (mut checkpoint, end) = (log.checkpoint(), log.end());
     drop(log);
     let mut rt = rt.kill();
-    assert!(rt.disk().lose("orders-0/0.msg"));
+    assert!(rt.disk().lose_file("orders-0/0.msg"));
     let mut first = Offset(0);
     for round in 0..4 {
         let (mut log, report) = open(&rt, Some(checkpoint), round % 2 == 1);
@@ -214,7 +214,7 @@ fn a_lost_head_is_reported_again_until_the_loss_is_accepted() {
         assert_eq!(log.end(), end, "round {round}");
         assert_eq!(report.missing, Some((Offset(0), first)), "round {round}");
         if round == 2 {
-            log.settle_front();
+            log.accept_head_loss();
         }
         sync(&rt, &mut log);
         checkpoint = log.checkpoint();
@@ -236,7 +236,7 @@ fn a_corrupt_header_of_the_newest_segment_loses_no_record() {
     let rt = rt.kill();
     assert!(rt.disk().corrupt("orders-0/0.msg", 40, 0));
     let (mut log, report) = open(&rt, Some(checkpoint), false);
-    assert_eq!(report.headers_damaged, 1);
+    assert_eq!(report.corrupt_headers, 1);
     append(&mut log, &["d"]);
     sync(&rt, &mut log);
     drop(log);

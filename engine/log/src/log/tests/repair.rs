@@ -5,15 +5,15 @@ use highwater_sim_disk::Tear;
 use highwater_types::{SealedSegment, SegmentNo};
 
 use super::*;
-use crate::segment::FIRST_AT;
-use crate::{DamageReason, ReadError, ReplaceError, Replaced, Replacement};
+use crate::segment::FIRST_BATCH_AT;
+use crate::{CorruptionKind, ReadError, ReplaceError, Replacement, SyncedReplacement};
 
 const FILE: &str = "orders-0/1.msg";
-const DAMAGED_AT: u64 = 700;
+const CORRUPT_AT: u64 = 700;
 
 /// A synced log whose second segment is corrupt, with its records, its checkpoint, and the
 /// segment's cluster metadata and original bytes.
-struct Damaged {
+struct CorruptLog {
     rt: TestRuntime,
     records: Vec<(u64, String)>,
     checkpoint: LogCheckpoint,
@@ -21,7 +21,7 @@ struct Damaged {
     good: Vec<u8>,
 }
 
-fn damaged(seed: u64) -> Damaged {
+fn corrupt_log(seed: u64) -> CorruptLog {
     let rt = TestRuntime::new(seed);
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 3);
@@ -38,8 +38,8 @@ fn damaged(seed: u64) -> Damaged {
     let (records, checkpoint) = (records(&log), log.checkpoint());
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt(FILE, DAMAGED_AT, 3));
-    Damaged {
+    assert!(rt.disk().corrupt(FILE, CORRUPT_AT, 3));
+    CorruptLog {
         rt,
         records,
         checkpoint,
@@ -61,8 +61,11 @@ fn readable(log: &TestLog) -> Vec<Option<(u64, String)>> {
     (log.start().0..log.end().0).map(read).collect()
 }
 
-fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::Content, crate::Damage> {
-    let mut reading = log.reading(SegmentNo(1)).expect("it opens").expect("there");
+fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::SegmentDigest, crate::Corruption> {
+    let mut reading = log
+        .begin_scrub(SegmentNo(1))
+        .expect("it opens")
+        .expect("there");
     rt.block_on(async {
         loop {
             if let Some(content) = reading.step().await? {
@@ -74,10 +77,10 @@ fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::Content, crate::Damag
 
 #[test]
 fn a_replaced_segment_equals_the_original_and_old_readers_keep_the_old_file() {
-    let it = damaged(1);
+    let it = corrupt_log(1);
     let (mut log, _) = open(&it.rt, Some(it.checkpoint), false);
     let damage = check(&it.rt, &log).expect_err("a bit is wrong");
-    assert!(matches!(damage.reason, DamageReason::Record(_)));
+    assert!(matches!(damage.reason, CorruptionKind::Record(_)));
     assert!(readable(&log).contains(&None));
     let old = it.rt.disk().open(FILE).expect("the file exists");
     let view = old.view(0, it.good.len()).expect("it reads");
@@ -85,10 +88,10 @@ fn a_replaced_segment_equals_the_original_and_old_readers_keep_the_old_file() {
 
     let mut new = log.replacement(it.wanted).expect("it is sealed");
     for piece in it.good.chunks(400) {
-        assert!(!new.is_whole());
+        assert!(!new.is_complete());
         new.add(piece).expect("good");
     }
-    assert!(new.is_whole());
+    assert!(new.is_complete());
     let new = it.rt.block_on(new.finish()).expect("it is the segment");
     log.replace(new).expect("no I/O error");
     sync(&it.rt, &mut log);
@@ -136,7 +139,7 @@ fn consecutive_repairs_restore_all_epochs() {
     for order in [[0, 1], [1, 0]] {
         for (path, ..) in &good {
             // This corruption in the first batch hides all later batches.
-            assert!(rt.disk().corrupt(path, FIRST_AT + 1, 3));
+            assert!(rt.disk().corrupt(path, FIRST_BATCH_AT + 1, 3));
         }
         rt.disk().remove("orders-0/partition.meta").expect("there");
         let (mut log, _) = open(&rt, Some(checkpoint), false);
@@ -154,11 +157,11 @@ fn consecutive_repairs_restore_all_epochs() {
 
 #[test]
 fn a_corrupt_or_mismatched_copy_leaves_the_old_file() {
-    let it = damaged(2);
+    let it = corrupt_log(2);
     let (log, _) = open(&it.rt, Some(it.checkpoint), false);
     let before = it.rt.disk().read(FILE).expect("the file exists");
     let mut new = log.replacement(it.wanted).expect("it is sealed");
-    assert!(matches!(new.add(&before), Err(ReplaceError::Damaged(_))));
+    assert!(matches!(new.add(&before), Err(ReplaceError::Corrupt(_))));
     drop(new);
     // The frames are valid, but the metadata has a different checksum.
     let wanted = SealedSegment {
@@ -169,7 +172,7 @@ fn a_corrupt_or_mismatched_copy_leaves_the_old_file() {
     new.add(&it.good).expect("good frames");
     let refused = it.rt.block_on(new.finish()).map(drop);
     assert!(
-        matches!(refused, Err(ReplaceError::Other { .. })),
+        matches!(refused, Err(ReplaceError::Mismatch { .. })),
         "{refused:?}"
     );
     assert_eq!(it.rt.disk().read(FILE).expect("the file exists"), before);
@@ -189,7 +192,7 @@ fn replicas_get_no_corrupt_bytes_of_a_segment_that_this_process_wrote() {
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
     let before = records(&log);
-    assert!(rt.disk().corrupt(FILE, DAMAGED_AT, 3));
+    assert!(rt.disk().corrupt(FILE, CORRUPT_AT, 3));
     let mut refused = 0;
     for (at, value) in &before {
         match log.replica_read(Offset(*at), 1) {
@@ -208,12 +211,12 @@ fn replicas_get_no_corrupt_bytes_of_a_segment_that_this_process_wrote() {
 enum Progress {
     Nothing,
     Coming(Replacement<highwater_sim_disk::SimDisk>),
-    Whole(Replaced<highwater_sim_disk::SimDisk>),
+    Whole(SyncedReplacement<highwater_sim_disk::SimDisk>),
     Published,
 }
 
 /// Does step `step` of a replacement.
-fn advance(it: &Damaged, log: &mut TestLog, progress: Progress, step: usize) -> Progress {
+fn advance(it: &CorruptLog, log: &mut TestLog, progress: Progress, step: usize) -> Progress {
     let half = it.good.len() / 2;
     match (step, progress) {
         (0, Progress::Nothing) => Progress::Coming(log.replacement(it.wanted).expect("sealed")),
@@ -247,7 +250,7 @@ fn a_crash_after_any_step_leaves_the_old_file_or_the_new_one() {
     let (mut old, mut new) = (0, 0);
     for seed in 0..40 {
         for (steps, tear) in (0..=6).flat_map(|steps| tears.map(|tear| (steps, tear))) {
-            let it = damaged(seed);
+            let it = corrupt_log(seed);
             let bad = it.rt.disk().read(FILE).expect("the file exists");
             let (mut log, _) = open(&it.rt, Some(it.checkpoint), false);
             let mut progress = Progress::Nothing;

@@ -8,7 +8,7 @@ use rand_chacha::rand_core::RngCore;
 
 use super::*;
 use crate::ReplicaError;
-use highwater_types::SegmentPlace;
+use highwater_types::SegmentBoundary;
 
 const FOLLOWER_MS: i64 = NOW_MS + 77;
 
@@ -34,7 +34,7 @@ fn keep_up(leader: &TestLog, follower: &mut TestLog, max_bytes: usize) {
     follow(leader, follower, max_bytes);
     let start = follower.follow_start(leader.start());
     assert_eq!(start, Ok(leader.start()));
-    follower.retain_below_start(follower.end(), NOW_MS);
+    follower.delete_segments_below_start(follower.end(), NOW_MS);
 }
 
 /// The content of every segment file.
@@ -89,7 +89,7 @@ fn lead(log: &mut TestLog, replicated: Offset, rng: &mut ChaCha8Rng, sequences: 
             let span = replicated.since(log.start()) + 1;
             let to = log.start().plus(below(span));
             log.delete_before(to).expect("below the end");
-            log.retain(replicated, NOW_MS);
+            log.apply_retention(replicated, NOW_MS);
         }
         _ => {
             let values: Vec<String> = (0..1 + below(5))
@@ -140,7 +140,7 @@ fn replication_with_any_fetch_size_gives_equal_files_and_lookups() {
 }
 
 /// Three leader batches, the first with two records, and their segment.
-fn leaders_batches() -> (Vec<u8>, SegmentPlace) {
+fn leaders_batches() -> (Vec<u8>, SegmentBoundary) {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a", "b"]);
@@ -198,7 +198,10 @@ fn batches_follow_the_log_end_and_epochs_never_go_back() {
         .expect("the first batch");
     let again = log.append_replicated(&bytes, place, LeaderEpoch(2), NOW_MS);
     let (expected, found) = (Offset(2), Offset(0));
-    assert_eq!(again, Err(ReplicaError::NotNext { expected, found }));
+    assert_eq!(
+        again,
+        Err(ReplicaError::UnexpectedOffset { expected, found })
+    );
     log.become_leader(LeaderEpoch(1)).expect("newer");
     let older = log.append_replicated(&bytes[second..], place, LeaderEpoch(2), NOW_MS);
     let (known, found) = (LeaderEpoch(1), LeaderEpoch(0));
@@ -216,14 +219,14 @@ fn a_roll_is_replicated_before_the_new_segment_has_records() {
     assert!(slice.bytes.is_empty());
     let (no, start) = (SegmentNo(1), Offset(1));
     let created_ms = NOW_MS + 5;
-    let place = SegmentPlace {
+    let place = SegmentBoundary {
         no,
         start,
         created_ms,
     };
-    assert_eq!((slice.segment, leader.segment_place()), (place, place));
+    assert_eq!((slice.segment, leader.active_segment()), (place, place));
     follow(&leader, &mut follower, 100);
-    assert_eq!(follower.segment_place(), place);
+    assert_eq!(follower.active_segment(), place);
 }
 
 #[test]
@@ -244,7 +247,7 @@ fn a_follower_ignores_roll_settings_and_deletes_only_below_the_log_start() {
     assert_eq!(follower.due_below_start(late_ms), None);
     assert_eq!(
         follower
-            .retain_below_start(follower.end(), late_ms)
+            .delete_segments_below_start(follower.end(), late_ms)
             .segments,
         0
     );
@@ -252,7 +255,7 @@ fn a_follower_ignores_roll_settings_and_deletes_only_below_the_log_start() {
     follow(&leader, &mut follower, 700);
     assert_eq!(follower.follow_start(Offset(60)), Ok(Offset(60)));
     assert_eq!(follower.due_below_start(late_ms), Some(late_ms));
-    let retained = follower.retain_below_start(follower.end(), late_ms);
+    let retained = follower.delete_segments_below_start(follower.end(), late_ms);
     assert_eq!((retained.segments, retained.rolled), (1, false));
 }
 
@@ -267,15 +270,15 @@ fn a_follower_resets_its_log_to_the_leaders_log_start() {
     }
     append(&mut leader, &["d"]);
     leader.delete_before(Offset(7)).expect("below the end");
-    leader.retain(leader.end(), NOW_MS);
+    leader.apply_retention(leader.end(), NOW_MS);
     assert_eq!(
         follower.follow_start(Offset(7)),
         Err(crate::LogError::PastEnd {
-            asked: Offset(7),
+            requested: Offset(7),
             end: Offset(1)
         })
     );
-    follower.restart(Offset(7), NOW_MS).expect("space");
+    follower.reset_to(Offset(7), NOW_MS).expect("space");
     let slice = leader.replica_read(Offset(7), 10_000).expect("its start");
     let (bytes, place) = (slice.bytes, slice.segment);
     let early = follower.append_replicated(&bytes, place, LeaderEpoch(0), NOW_MS);
@@ -303,7 +306,7 @@ fn a_batch_that_holds_the_log_start_goes_into_an_empty_log_only() {
     append(&mut leader, &["b", "c", "d"]);
     leader.delete_before(Offset(2)).expect("below the end");
     let slice = leader.replica_read(Offset(2), 10_000).expect("its start");
-    follower.restart(Offset(2), NOW_MS).expect("space");
+    follower.reset_to(Offset(2), NOW_MS).expect("space");
     sync(&right, &mut follower);
     let append = |log: &mut TestLog| {
         log.append_replicated(&slice.bytes, slice.segment, LeaderEpoch(0), NOW_MS)
@@ -321,7 +324,7 @@ fn a_batch_that_holds_the_log_start_goes_into_an_empty_log_only() {
     assert_eq!(records(&follower), records(&leader));
     let again = append(&mut follower);
     assert!(
-        matches!(again, Err(ReplicaError::NotNext { .. })),
+        matches!(again, Err(ReplicaError::UnexpectedOffset { .. })),
         "{again:?}"
     );
 }

@@ -37,10 +37,10 @@ fn expired_segments_are_deleted_including_the_active_one() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.retention_ms = Some(1000));
     assert_eq!(log.due(NOW_MS), Some(NOW_MS + 1000));
-    assert_eq!(log.retain(log.end(), NOW_MS + 1000).segments, 0);
-    assert_eq!(log.retain(log.end(), NOW_MS + 1101).segments, 2);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1000).segments, 0);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1101).segments, 2);
     assert_eq!(log.start(), Offset(4));
-    let all = log.retain(log.end(), NOW_MS + 9000);
+    let all = log.apply_retention(log.end(), NOW_MS + 9000);
     assert_eq!((all.segments, all.rolled), (2, true));
     assert_eq!((all.by_time, all.by_size), (2, 0));
     assert_eq!((log.start(), log.end()), (Offset(8), Offset(8)));
@@ -51,7 +51,7 @@ fn expired_segments_are_deleted_including_the_active_one() {
 fn nothing_at_or_above_the_limit_is_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.retention_ms = Some(1));
-    assert_eq!(log.retain(Offset(3), NOW_MS + 9000).segments, 1);
+    assert_eq!(log.apply_retention(Offset(3), NOW_MS + 9000).segments, 1);
     assert_eq!(log.start(), Offset(2));
 }
 
@@ -68,7 +68,7 @@ fn a_future_timestamp_keeps_its_segment_and_all_after_it() {
             .expect("space");
         log.roll(NOW_MS).expect("space");
     }
-    assert_eq!(log.retain(log.end(), NOW_MS + 1000).segments, 0);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1000).segments, 0);
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn records_without_timestamps_count_from_when_their_segment_was_sealed() {
     log.append(&mut batch_at(&["v"], -1), LeaderEpoch(0), NOW_MS)
         .expect("space");
     log.roll(NOW_MS + 50).expect("space");
-    assert_eq!(log.retain(log.end(), NOW_MS + 60).segments, 0);
-    assert_eq!(log.retain(log.end(), NOW_MS + 61).segments, 1);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 60).segments, 0);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 61).segments, 1);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn the_log_stays_at_least_as_large_as_its_size_limit() {
         retention_bytes: Some(segment * 2 + 1),
         ..log.config().clone()
     });
-    let retained = log.retain(log.end(), NOW_MS);
+    let retained = log.apply_retention(log.end(), NOW_MS);
     assert_eq!((retained.segments, retained.by_size), (1, 1));
     let idle_roll_ms = NOW_MS + config().segment_ms as i64;
     assert_eq!(
@@ -133,17 +133,17 @@ fn files_are_removed_only_after_the_delay_and_a_durable_log_start() {
     let mut log = four_segments(&rt, |config| config.file_delete_delay_ms = 500);
     log.delete_before(Offset(4)).expect("below the end");
     assert_eq!(log.due(NOW_MS), Some(NOW_MS));
-    let retained = log.retain(log.end(), NOW_MS);
+    let retained = log.apply_retention(log.end(), NOW_MS);
     assert_eq!((retained.segments, retained.files), (2, 0));
     assert_eq!(
-        log.retain(log.end(), NOW_MS + 500).files,
+        log.apply_retention(log.end(), NOW_MS + 500).files,
         0,
         "the log start is not durable"
     );
     sync(&rt, &mut log);
-    assert_eq!(log.retain(log.end(), NOW_MS + 499).files, 0);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 499).files, 0);
     assert_eq!(log.due(NOW_MS), Some(NOW_MS + 500));
-    assert_eq!(log.retain(log.end(), NOW_MS + 500).files, 2);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 500).files, 2);
     assert_eq!(files(&rt), ["2.msg", "3.msg"]);
 }
 
@@ -155,9 +155,9 @@ fn a_slice_stays_readable_after_its_segment_is_deleted() {
         .read(Offset(0), log.end(), 1000, true)
         .expect("in range");
     log.delete_before(log.end()).expect("the end");
-    log.retain(log.end(), NOW_MS);
+    log.apply_retention(log.end(), NOW_MS);
     sync(&rt, &mut log);
-    log.retain(log.end(), NOW_MS);
+    log.apply_retention(log.end(), NOW_MS);
     assert_eq!(files(&rt), ["4.msg"]);
     assert_eq!(records_of(&slice.bytes, Offset(0)).len(), 2);
     assert_no_violations(&rt);
@@ -169,13 +169,13 @@ fn on_a_full_disk_retention_still_frees_space() {
     let mut log = four_segments(&rt, |_| {});
     rt.disk().set_free(0);
     log.delete_before(Offset(6)).expect("below the end");
-    assert_eq!(log.retain(log.end(), NOW_MS).segments, 3);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS).segments, 3);
     for _ in 0..5 {
         if let Some(job) = log.begin_sync() {
             let done = rt.block_on(job.run()).expect("a full disk is no failure");
             log.finish_sync(done);
         }
-        log.retain(log.end(), NOW_MS);
+        log.apply_retention(log.end(), NOW_MS);
     }
     assert_eq!(files(&rt), ["3.msg"]);
     assert!(!log.needs_sync());
@@ -199,7 +199,7 @@ fn removing_a_file_on_a_full_disk_loses_no_other_segment() {
     sync(&rt, &mut log);
     let second = log.segments().nth(1).expect("there are four").start;
     log.delete_before(second).expect("below the end");
-    log.retain(log.end(), NOW_MS);
+    log.apply_retention(log.end(), NOW_MS);
     let kept = records(&log);
     sync_without_space(&rt, &mut log);
     assert!(!files(&rt).contains(&"0.msg".to_owned()));
@@ -218,15 +218,15 @@ fn a_full_disk_removes_no_file_before_the_next_one_is_durable() {
     sync(&rt, &mut log);
     // The first file is gone already.
     log.delete_before(log.end()).expect("the end");
-    log.retain(log.end(), NOW_MS);
+    log.apply_retention(log.end(), NOW_MS);
     sync(&rt, &mut log);
-    log.retain(log.end(), NOW_MS);
+    log.apply_retention(log.end(), NOW_MS);
     append(&mut log, &["synced"]);
     sync(&rt, &mut log);
     log.delete_before(log.end()).expect("the end");
     let job = log.begin_sync().expect("the log start is new");
     log.roll(NOW_MS).expect("space");
-    log.retain(log.end(), NOW_MS);
+    log.apply_retention(log.end(), NOW_MS);
     rt.disk().set_free(0);
     let done = rt.block_on(job.run()).expect("a full disk is no failure");
     log.finish_sync(done);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_runtime::task::{Either, first};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Disk, Runtime};
 use highwater_sim_disk::Tear;
 
@@ -23,7 +23,7 @@ pub(super) fn append_branch(log: &mut TestLog, branch: &str, epoch: u32, to: u64
     }
 }
 
-const CUT: u64 = 7;
+const TRUNCATE_TO: u64 = 7;
 const NEW_END: u64 = 14;
 /// The old records end in the truncated segment, or in the next one.
 const OLD_ENDS: [u64; 2] = [11, 16];
@@ -41,7 +41,7 @@ fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) 
     let what = format!("seed {seed}, {tear:?}, {lost:?}, [0, {old_end}) synced: {is_synced}");
     let rt = TestRuntime::with_sync_time(seed, Duration::from_millis(1));
     let mut log = create_synced(&rt);
-    append_branch(&mut log, "old", 1, CUT - 2);
+    append_branch(&mut log, "old", 1, TRUNCATE_TO - 2);
     sync(&rt, &mut log);
     let mut checkpoint = log.checkpoint();
     append_branch(&mut log, "old", 1, old_end);
@@ -50,8 +50,8 @@ fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) 
         checkpoint = log.checkpoint();
     }
     assert_eq!(
-        log.truncate_to(Offset(CUT), NOW_MS),
-        Ok(Offset(CUT)),
+        log.truncate_to(Offset(TRUNCATE_TO), NOW_MS),
+        Ok(Offset(TRUNCATE_TO)),
         "{what}"
     );
     append_branch(&mut log, "new", 2, NEW_END);
@@ -61,7 +61,7 @@ fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) 
             _ => Duration::from_secs(9),
         };
         let job = log.begin_sync().expect("nothing is durable");
-        if let Either::First(done) = rt.block_on(first(job.run(), rt.sleep(moment))) {
+        if let Either::First(done) = rt.block_on(select_biased(job.run(), rt.sleep(moment))) {
             log.finish_sync(done.expect("no fault is injected"));
         }
     }
@@ -73,8 +73,8 @@ fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) 
     assert_eq!(report.missing, None, "{what}");
     let got = values(&log);
     let branch = |name: &str, to: u64| -> Vec<String> {
-        let old = (0..CUT).map(|offset| value("old", offset));
-        old.chain((CUT..to).map(|offset| value(name, offset)))
+        let old = (0..TRUNCATE_TO).map(|offset| value("old", offset));
+        old.chain((TRUNCATE_TO..to).map(|offset| value(name, offset)))
             .collect()
     };
     let end = log.end().0;
@@ -127,7 +127,7 @@ fn a_checkpoint_from_before_the_truncation_loses_no_record() {
     append_branch(&mut log, "old", 1, 16);
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();
-    log.truncate_to(Offset(CUT), NOW_MS).expect("space");
+    log.truncate_to(Offset(TRUNCATE_TO), NOW_MS).expect("space");
     append_branch(&mut log, "new", 2, 36);
     sync(&rt, &mut log);
     let before = records(&log);
@@ -174,9 +174,9 @@ fn truncation_restores_an_older_producer_epoch_whose_records_are_deleted() {
     append(&mut log, &["b"]);
     sync(&rt, &mut log);
     log.delete_before(Offset(1)).expect("below the end");
-    log.retain(Offset(2), NOW_MS);
+    log.apply_retention(Offset(2), NOW_MS);
     sync(&rt, &mut log);
-    log.retain(Offset(2), NOW_MS);
+    log.apply_retention(Offset(2), NOW_MS);
     write(&mut log, 4, 0);
     sync(&rt, &mut log);
     log.truncate_to(Offset(2), NOW_MS).expect("space");
@@ -237,14 +237,14 @@ fn an_offline_log_is_not_truncated() {
         Err(LogError::Failed(_))
     ));
     assert!(matches!(
-        log.restart(Offset(9), NOW_MS),
+        log.reset_to(Offset(9), NOW_MS),
         Err(LogError::Failed(_))
     ));
 }
 
 /// Truncates on a full disk, kills the process, appends `new` and loses power. Returns how many
 /// records of `new` survive.
-fn cut_in_place_and_killed(seed: u64, is_synced: bool, new: &[&str], epoch: u32) -> usize {
+fn truncate_in_place_and_kill(seed: u64, is_synced: bool, new: &[&str], epoch: u32) -> usize {
     let old = ["a", "b", "c", "d", "e"];
     let rt = TestRuntime::new(seed);
     rt.disk()
@@ -290,7 +290,7 @@ fn records_truncated_on_a_full_disk_never_follow_those_of_a_later_run() {
     let len = batch(&["b", "c"]).len() - batch(&[""]).len();
     let long = "x".repeat(len);
     let kept = |new: &[&str]| -> usize {
-        let kept = (0..400).map(|seed| cut_in_place_and_killed(seed, false, new, 1));
+        let kept = (0..400).map(|seed| truncate_in_place_and_kill(seed, false, new, 1));
         kept.sum()
     };
     assert!(kept(&[&long]) > 50);
@@ -299,7 +299,7 @@ fn records_truncated_on_a_full_disk_never_follow_those_of_a_later_run() {
 
 #[test]
 fn the_first_sync_after_a_kill_makes_a_truncation_on_a_full_disk_durable() {
-    let kept = (0..400).map(|seed| cut_in_place_and_killed(seed, true, &["x", "y"], 0));
+    let kept = (0..400).map(|seed| truncate_in_place_and_kill(seed, true, &["x", "y"], 0));
     assert!(kept.sum::<usize>() > 50);
 }
 
@@ -309,11 +309,11 @@ fn replicas_truncated_at_the_same_offset_continue_with_identical_files() {
         let rt = TestRuntime::new(1);
         let mut log = create_synced(&rt);
         append_branch(&mut log, "old", 1, 16);
-        log.truncate_to(Offset(CUT), now_ms).expect("space");
+        log.truncate_to(Offset(TRUNCATE_TO), now_ms).expect("space");
         sync(&rt, &mut log);
         append_branch(&mut log, "new", 2, NEW_END);
         rt.disk()
-            .read(&format!("orders-0/{}.msg", log.segment_place().no))
+            .read(&format!("orders-0/{}.msg", log.active_segment().no))
     };
     let files = [NOW_MS, NOW_MS + 700].map(cut_at);
     assert!(files[0].as_ref().is_ok_and(|file| !file.is_empty()));

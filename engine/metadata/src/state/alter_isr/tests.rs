@@ -12,7 +12,7 @@ const THREE: BrokerId = BrokerId(3);
 const ID: TopicId = TopicId([7; 16]);
 
 /// The partition after its leader, broker 1, resigned while all replicas were in sync.
-fn resign(standing: &dyn Fn(BrokerId) -> Standing) -> Result<PartitionState, AlterRefused> {
+fn resign(standing: &dyn Fn(BrokerId) -> BrokerStatus) -> Result<PartitionState, AlterIsrError> {
     let everybody = PartitionState::new(vec![ONE, TWO, THREE], &[ONE, TWO, THREE]);
     resign_from(everybody, standing, false)
 }
@@ -44,11 +44,11 @@ fn state_of(partition: PartitionState) -> MetadataState {
 
 fn resign_from(
     partition: PartitionState,
-    standing: &dyn Fn(BrokerId) -> Standing,
+    standing: &dyn Fn(BrokerId) -> BrokerStatus,
     from_memory: bool,
-) -> Result<PartitionState, AlterRefused> {
+) -> Result<PartitionState, AlterIsrError> {
     let mut state = state_of(partition);
-    let change = InSyncChange {
+    let change = IsrChange {
         topic: ID,
         partition: 0,
         leader_epoch: LeaderEpoch(0),
@@ -56,11 +56,11 @@ fn resign_from(
         in_sync: Vec::new(),
     };
     let rulers = ElectionContext {
-        standing,
+        broker_status: standing,
         topic: &|_| (2, false),
-        from_memory: &|_| from_memory,
+        acks_before_fsync: &|_| from_memory,
     };
-    let record = state.alter_in_sync(ONE, &change, &rulers)?;
+    let record = state.alter_isr(ONE, &change, &rulers)?;
     let record = record.expect("the leadership ended");
     state.apply(&record).expect("it fits");
     Ok(state.topic_by_id(ID).expect("it is there").partitions[0].clone())
@@ -73,7 +73,7 @@ fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
         in_sync: vec![ONE, TWO],
         ..PartitionState::new(vec![ONE, TWO, THREE], &[ONE, TWO, THREE])
     });
-    let change = InSyncChange {
+    let change = IsrChange {
         topic: ID,
         partition: 0,
         leader_epoch: LeaderEpoch(0),
@@ -81,13 +81,11 @@ fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
         in_sync: vec![(TWO, 0)],
     };
     let rulers = ElectionContext {
-        standing: &only(&[ONE, TWO]),
+        broker_status: &only(&[ONE, TWO]),
         topic: &|_| (2, false),
-        from_memory: &|_| true,
+        acks_before_fsync: &|_| true,
     };
-    let record = state
-        .alter_in_sync(ONE, &change, &rulers)
-        .expect("it leads");
+    let record = state.alter_isr(ONE, &change, &rulers).expect("it leads");
     state.apply(&record.expect("a change")).expect("it fits");
     let now =
         |state: &MetadataState| state.topic_by_id(ID).expect("it is there").partitions[0].clone();
@@ -95,7 +93,7 @@ fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
         (now(&state).leader, &now(&state).eligible[..]),
         (Some(TWO), &[ONE][..])
     );
-    for record in state.forgot(TWO, Loss::Memory, &|_, _| true) {
+    for record in state.remove_lost_replicas(TWO, Loss::Partial, &|_, _| true) {
         state.apply(&record).expect("it fits");
     }
     assert_eq!(
@@ -106,7 +104,7 @@ fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
 
 #[test]
 fn a_resigning_leader_leaves_the_isr_and_elr() {
-    let state = resign(&|_| Standing::Live).expect("others live");
+    let state = resign(&|_| BrokerStatus::Live).expect("others live");
     assert_eq!(
         (state.leader, state.leader_epoch),
         (Some(TWO), LeaderEpoch(1))
@@ -118,8 +116,8 @@ fn a_resigning_leader_leaves_the_isr_and_elr() {
 #[test]
 fn the_last_live_replica_continues_in_a_new_epoch() {
     let alone = |broker| match broker {
-        ONE => Standing::Live,
-        _ => Standing::Gone,
+        ONE => BrokerStatus::Live,
+        _ => BrokerStatus::Gone,
     };
     let state = resign(&alone).expect("no other broker is alive");
     assert_eq!(
@@ -131,16 +129,16 @@ fn the_last_live_replica_continues_in_a_new_epoch() {
 #[test]
 fn a_resignation_is_rejected_while_the_other_brokers_are_silent() {
     let new = |broker| match broker {
-        ONE => Standing::Live,
-        _ => Standing::Silent,
+        ONE => BrokerStatus::Live,
+        _ => BrokerStatus::Silent,
     };
-    assert_eq!(resign(&new), Err(AlterRefused::Ineligible));
+    assert_eq!(resign(&new), Err(AlterIsrError::Ineligible));
 }
 
-fn only(there: &'static [BrokerId]) -> impl Fn(BrokerId) -> Standing {
+fn only(there: &'static [BrokerId]) -> impl Fn(BrokerId) -> BrokerStatus {
     |broker| match there.contains(&broker) {
-        true => Standing::Live,
-        false => Standing::Gone,
+        true => BrokerStatus::Live,
+        false => BrokerStatus::Gone,
     }
 }
 
@@ -158,11 +156,11 @@ fn a_live_elr_member_replaces_a_resigning_leader() {
 fn with_replicated_durability_a_resignation_waits_for_an_elr_member() {
     let state = resign_from(alone_in_sync(), &only(&[ONE]), true).expect("the leadership ended");
     assert_eq!((state.leader, state.leader_epoch), (None, LeaderEpoch(1)));
-    let back = state.settled(&only(&[ONE, TWO]), (2, false), None);
+    let back = state.reconciled(&only(&[ONE, TWO]), (2, false), None);
     let back = back.expect("an ELR member is back");
     assert_eq!((back.leader, back.in_sync), (Some(TWO), vec![TWO]));
     assert_eq!(back.eligible, [THREE]);
-    let unclean = state.settled(&only(&[ONE]), (2, true), None);
+    let unclean = state.reconciled(&only(&[ONE]), (2, true), None);
     assert_eq!(unclean.expect("it is allowed").leader, Some(ONE));
 }
 

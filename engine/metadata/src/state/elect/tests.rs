@@ -18,10 +18,10 @@ fn partition() -> PartitionState {
 
 fn settled(state: &PartitionState, gone: &[BrokerId], min: usize) -> PartitionState {
     let standing = |broker: BrokerId| match gone.contains(&broker) {
-        true => Standing::Gone,
-        false => Standing::Live,
+        true => BrokerStatus::Gone,
+        false => BrokerStatus::Live,
     };
-    let next = state.settled(&standing, (min, false), None);
+    let next = state.reconciled(&standing, (min, false), None);
     next.unwrap_or_else(|| state.clone())
 }
 
@@ -34,11 +34,13 @@ fn the_elr_is_kept_while_the_leader_is_silent() {
     );
     // This controller sees a lower `min.insync.replicas`, and has no heartbeat from the leader.
     let standing = |broker| match broker {
-        ONE => Standing::Silent,
-        TWO => Standing::Live,
-        _ => Standing::Gone,
+        ONE => BrokerStatus::Silent,
+        TWO => BrokerStatus::Live,
+        _ => BrokerStatus::Gone,
     };
-    let silent = alone.settled(&standing, (1, false), None).unwrap_or(alone);
+    let silent = alone
+        .reconciled(&standing, (1, false), None)
+        .unwrap_or(alone);
     assert_eq!(silent.eligible, [TWO, THREE]);
     let gone = settled(&silent, &[ONE, THREE], 1);
     assert_eq!(gone.leader, Some(TWO));
@@ -53,17 +55,17 @@ fn the_replica_that_left_last_is_known() {
     );
     let all_gone = settled(&two_gone, &[ONE, TWO, THREE], 1);
     assert_eq!(all_gone.last_known, Some(TWO));
-    let live = |_| Standing::Live;
+    let live = |_| BrokerStatus::Live;
     let led = |broker| match broker {
-        THREE => Standing::Gone,
-        _ => Standing::Live,
+        THREE => BrokerStatus::Gone,
+        _ => BrokerStatus::Live,
     };
     let unclean = all_gone
-        .settled(&led, (1, true), None)
+        .reconciled(&led, (1, true), None)
         .expect("a leader is elected");
     assert_eq!(unclean.leader, Some(TWO), "it has more than the first one");
     let back = all_gone
-        .settled(&live, (1, false), None)
+        .reconciled(&live, (1, false), None)
         .expect("it leads again");
     assert_eq!(back.leader, Some(THREE));
 }
@@ -106,8 +108,8 @@ fn the_elr_is_kept_if_min_isr_is_lowered_while_all_replicas_are_down() {
 
 #[test]
 fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
-    let unclean = |state: &PartitionState, standing: &dyn Fn(BrokerId) -> Standing| {
-        let next = state.settled(standing, (1, true), None);
+    let unclean = |state: &PartitionState, standing: &dyn Fn(BrokerId) -> BrokerStatus| {
+        let next = state.reconciled(standing, (1, true), None);
         next.and_then(|state| state.leader)
     };
     let moving = PartitionState {
@@ -118,13 +120,13 @@ fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
         ..partition()
     };
     let one_gone = |broker| match broker {
-        ONE => Standing::Gone,
-        _ => Standing::Live,
+        ONE => BrokerStatus::Gone,
+        _ => BrokerStatus::Live,
     };
     assert_eq!(unclean(&moving, &one_gone), Some(TWO));
     let only_newcomer = |broker| match broker {
-        THREE => Standing::Live,
-        _ => Standing::Gone,
+        THREE => BrokerStatus::Live,
+        _ => BrokerStatus::Gone,
     };
     assert_eq!(unclean(&moving, &only_newcomer), None);
     let eligible = PartitionState {
@@ -134,9 +136,9 @@ fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
         ..partition()
     };
     let two_may_live = |broker| match broker {
-        ONE => Standing::Gone,
-        TWO => Standing::Silent,
-        _ => Standing::Live,
+        ONE => BrokerStatus::Gone,
+        TWO => BrokerStatus::Silent,
+        _ => BrokerStatus::Live,
     };
     assert_eq!(unclean(&eligible, &two_may_live), None);
     assert_eq!(unclean(&eligible, &one_gone), Some(TWO));
@@ -145,14 +147,14 @@ fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
 #[test]
 fn a_restarted_leader_is_re_elected_only_in_a_new_epoch() {
     let alone = PartitionState::new(vec![ONE], &[ONE]);
-    let standing = |_| Standing::Live;
-    let next = alone.settled(&standing, (1, false), Some(ONE));
+    let standing = |_| BrokerStatus::Live;
+    let next = alone.reconciled(&standing, (1, false), Some(ONE));
     let next = next.expect("its leadership is over");
     assert_eq!(
         (next.leader, next.leader_epoch),
         (Some(ONE), LeaderEpoch(1))
     );
-    assert_eq!(next.settled(&standing, (1, false), None), None);
+    assert_eq!(next.reconciled(&standing, (1, false), None), None);
 }
 
 #[test]
@@ -186,33 +188,33 @@ fn a_reassignment_completes_when_the_target_replicas_are_in_the_isr() {
 #[test]
 fn a_silent_broker_keeps_what_it_leads_until_it_is_fenced() {
     let standing = |broker| match broker {
-        ONE => Standing::Silent,
-        _ => Standing::Live,
+        ONE => BrokerStatus::Silent,
+        _ => BrokerStatus::Live,
     };
-    assert_eq!(partition().settled(&standing, (2, false), None), None);
+    assert_eq!(partition().reconciled(&standing, (2, false), None), None);
 }
 
 #[test]
 fn a_leaving_leader_steps_down_only_if_another_replica_can_lead() {
     let standing = |broker| match broker {
-        ONE => Standing::Leaving,
-        _ => Standing::Live,
+        ONE => BrokerStatus::Leaving,
+        _ => BrokerStatus::Live,
     };
-    let next = partition().settled(&standing, (2, false), None);
+    let next = partition().reconciled(&standing, (2, false), None);
     assert_eq!(next.expect("it moves").leader, Some(TWO));
     let alone = PartitionState::new(vec![ONE], &[ONE]);
-    assert_eq!(alone.settled(&standing, (1, false), None), None);
+    assert_eq!(alone.reconciled(&standing, (1, false), None), None);
 }
 
 #[test]
 fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
     let alone = settled(&partition(), &[TWO, THREE], 2);
     let standing = |broker| match broker {
-        ONE => Standing::Leaving,
-        TWO => Standing::Gone,
-        _ => Standing::Live,
+        ONE => BrokerStatus::Leaving,
+        TWO => BrokerStatus::Gone,
+        _ => BrokerStatus::Live,
     };
-    let next = alone.settled(&standing, (2, true), None);
+    let next = alone.reconciled(&standing, (2, true), None);
     let next = next.expect("its disk may hang for ever");
     assert_eq!(
         (next.leader, &next.in_sync[..]),
@@ -221,29 +223,29 @@ fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
     assert_eq!(next.eligible, [ONE, TWO]);
     // The ELR is empty, and the leader is still alive.
     let alone = settled(&partition(), &[TWO, THREE], 1);
-    assert_eq!(alone.settled(&standing, (1, true), None), None);
+    assert_eq!(alone.reconciled(&standing, (1, true), None), None);
 }
 
 #[test]
 fn a_drained_broker_stays_in_the_isr_and_leads_only_as_a_last_resort() {
     let standing = |broker| match broker {
-        ONE => Standing::Drained,
-        _ => Standing::Live,
+        ONE => BrokerStatus::Drained,
+        _ => BrokerStatus::Live,
     };
-    let next = partition().settled(&standing, (2, false), None);
+    let next = partition().reconciled(&standing, (2, false), None);
     let next = next.expect("another one leads");
     assert_eq!(
         (next.leader, &next.in_sync[..]),
         (Some(TWO), &[ONE, TWO, THREE][..])
     );
-    assert_eq!(next.settled(&standing, (2, false), None), None);
+    assert_eq!(next.reconciled(&standing, (2, false), None), None);
     let alone = settled(&next, &[TWO, THREE], 1);
     assert_eq!(alone.leader, Some(ONE));
     let standing = |broker| match broker {
-        ONE => Standing::Drained,
-        _ => Standing::Gone,
+        ONE => BrokerStatus::Drained,
+        _ => BrokerStatus::Gone,
     };
-    assert_eq!(alone.settled(&standing, (1, false), None), None);
+    assert_eq!(alone.reconciled(&standing, (1, false), None), None);
 }
 
 #[test]
@@ -256,13 +258,13 @@ fn a_reassignment_completes_when_the_added_replicas_are_in_the_isr() {
         leader: Some(ONE),
         ..PartitionState::default()
     };
-    let standing = |_| Standing::Live;
-    assert_eq!(moving.settled(&standing, (1, false), None), None);
+    let standing = |_| BrokerStatus::Live;
+    assert_eq!(moving.reconciled(&standing, (1, false), None), None);
     let arrived = PartitionState {
         in_sync: vec![TWO, THREE, ONE],
         ..moving
     };
-    let next = arrived.settled(&standing, (1, false), None);
+    let next = arrived.reconciled(&standing, (1, false), None);
     let next = next.expect("it ends");
     assert_eq!(next.replicas, [TWO, THREE]);
     assert_eq!(next.leader, Some(TWO));
@@ -280,21 +282,23 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
         let min = 1 + draw(3) as usize;
         let mut state = partition();
         let mut complete: BTreeSet<BrokerId> = state.replicas.iter().copied().collect();
-        let mut standings: BTreeMap<BrokerId, Standing> =
-            complete.iter().map(|id| (*id, Standing::Live)).collect();
+        let mut standings: BTreeMap<BrokerId, BrokerStatus> = complete
+            .iter()
+            .map(|id| (*id, BrokerStatus::Live))
+            .collect();
         for step in 0..30 {
             let broker = BrokerId(1 + draw(3));
-            let live = |id: &BrokerId| standings[id] != Standing::Gone;
+            let live = |id: &BrokerId| standings[id] != BrokerStatus::Gone;
             match draw(4) {
                 0 | 1 => {
                     let standing = [
-                        Standing::Live,
-                        Standing::Live,
-                        Standing::Drained,
-                        Standing::Leaving,
-                        Standing::Silent,
-                        Standing::Gone,
-                        Standing::Gone,
+                        BrokerStatus::Live,
+                        BrokerStatus::Live,
+                        BrokerStatus::Drained,
+                        BrokerStatus::Leaving,
+                        BrokerStatus::Silent,
+                        BrokerStatus::Gone,
+                        BrokerStatus::Gone,
                     ][draw(7) as usize];
                     standings.insert(broker, standing);
                 }
@@ -316,7 +320,7 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                                 state.eligible.sort_unstable();
                             }
                             state.in_sync = kept;
-                        } else if standings[&broker].stays() {
+                        } else if standings[&broker].is_active() {
                             state.in_sync.push(broker);
                             state.eligible.retain(|id| *id != broker);
                             complete.insert(broker);
@@ -330,7 +334,7 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
             let over = (draw(4) == 0).then_some(broker);
             let standing = |id: BrokerId| standings[&id];
             let before = state.clone();
-            if let Some(next) = state.settled(&standing, (min, false), over) {
+            if let Some(next) = state.reconciled(&standing, (min, false), over) {
                 assert!(next.leader_epoch >= state.leader_epoch);
                 if next.leader != state.leader {
                     assert!(next.leader_epoch > state.leader_epoch, "seed {seed}");

@@ -50,7 +50,7 @@ fn report(start: u64, segments: &[SealedSegment]) -> SealedReport {
 
 /// Applies a report that must change something.
 fn take(state: &mut MetadataState, report: &SealedReport) {
-    let record = state.note_sealed(LEADER, report).expect("it leads");
+    let record = state.record_sealed(LEADER, report).expect("it leads");
     state
         .apply(&record.expect("it changes the state"))
         .expect("it fits");
@@ -71,7 +71,7 @@ fn reports_add_segments_and_drop_deleted_ones() {
     // The log start is in the middle of the second segment: the segment stays.
     take(&mut state, &report(15, &[]));
     assert_eq!(state.sealed(TOPIC, 1), &all[1..]);
-    assert_eq!(state.note_sealed(LEADER, &report(15, &all)), Ok(None));
+    assert_eq!(state.record_sealed(LEADER, &report(15, &all)), Ok(None));
     take(&mut state, &report(30, &[]));
     assert_eq!(state.sealed(TOPIC, 1), []);
 }
@@ -94,21 +94,21 @@ fn a_new_segment_replaces_those_that_overlap_it() {
 fn reports_from_a_stale_leader_or_with_invalid_segments_are_rejected() {
     let state = state();
     let good = report(0, &[segment(0, 0, 10, 1)]);
-    let told = |sender, report: &SealedReport| state.note_sealed(sender, report).map(|_| ());
+    let told = |sender, report: &SealedReport| state.record_sealed(sender, report).map(|_| ());
     assert_eq!(told(LEADER, &good), Ok(()));
-    assert_eq!(told(BrokerId(1), &good), Err(AlterRefused::Fenced));
+    assert_eq!(told(BrokerId(1), &good), Err(AlterIsrError::Fenced));
     let old = SealedReport {
         leader_epoch: LeaderEpoch(2),
         ..good.clone()
     };
-    assert_eq!(told(LEADER, &old), Err(AlterRefused::Fenced));
+    assert_eq!(told(LEADER, &old), Err(AlterIsrError::Fenced));
     let unknown = SealedReport {
         partition: 2,
         ..good
     };
-    assert_eq!(told(LEADER, &unknown), Err(AlterRefused::Unknown));
+    assert_eq!(told(LEADER, &unknown), Err(AlterIsrError::Unknown));
     let crossed = report(0, &[segment(0, 0, 10, 1), segment(1, 9, 20, 1)]);
-    assert_eq!(told(LEADER, &crossed), Err(AlterRefused::Ineligible));
+    assert_eq!(told(LEADER, &crossed), Err(AlterIsrError::Ineligible));
 }
 
 #[test]

@@ -162,11 +162,11 @@ fn check(header: &BatchHeader, payload_len: usize, limits: &Limits) -> Result<Co
         return Err(BatchError::DeleteHorizon);
     }
     if header.attributes & attribute::APPEND_TIME != 0 {
-        return Err(BatchError::ClaimsAppendTime);
+        return Err(BatchError::LogAppendTimeSet);
     }
     let codec = header.codec()?;
     if codec == Codec::Zstd && !limits.zstd {
-        return Err(BatchError::ZstdTooEarly);
+        return Err(BatchError::ZstdUnsupported);
     }
     let count = header.record_count;
     let bytes_max = if codec == Codec::None {
@@ -228,7 +228,7 @@ fn decode_large(wire: &[u8], header: &BatchHeader, limits: &Limits) -> Result<De
     let mut computed = crc::crc32c(&wire[at::ATTRIBUTES..HEADER_BYTES]);
     let mut seen = 0;
     let mut rest = payload;
-    while records.want_more() {
+    while records.has_remaining() {
         let record = records.take(&mut rest)?;
         let value_len = record.value.map_or(0, <[u8]>::len);
         let value_at = payload.len() - rest.len() - record.tail_len - value_len;
@@ -238,7 +238,7 @@ fn decode_large(wire: &[u8], header: &BatchHeader, limits: &Limits) -> Result<De
         seen = value_at + value_len;
     }
     if !rest.is_empty() {
-        return Err(BatchError::AfterRecords(rest.len()));
+        return Err(BatchError::TrailingBytes(rest.len()));
     }
     computed = crc::append(computed, &payload[seen..]);
     if computed != header.crc {
@@ -285,12 +285,12 @@ impl Records {
     }
 
     #[inline]
-    fn want_more(&self) -> bool {
+    fn has_remaining(&self) -> bool {
         self.index < self.count
     }
 
     #[cold]
-    fn refuse(&self, reason: RecordReason) -> BatchError {
+    fn reject(&self, reason: RecordReason) -> BatchError {
         BatchError::Record(RecordError {
             index: self.index,
             reason,
@@ -301,12 +301,12 @@ impl Records {
     #[inline(always)]
     fn next_body<'a>(&self, bytes: &mut &'a [u8]) -> Result<&'a [u8], BatchError> {
         let mut rest = *bytes;
-        let len = varint::take_i32(&mut rest).map_err(|why| self.refuse(why))?;
+        let len = varint::take_i32(&mut rest).map_err(|why| self.reject(why))?;
         if len < 0 {
-            return Err(self.refuse(RecordReason::Length(len)));
+            return Err(self.reject(RecordReason::Length(len)));
         }
         let Some((body, after)) = rest.split_at_checked(len as usize) else {
-            return Err(self.refuse(RecordReason::Truncated));
+            return Err(self.reject(RecordReason::Truncated));
         };
         *bytes = after;
         Ok(body)
@@ -315,18 +315,18 @@ impl Records {
     /// Consumes the next record from `bytes`.
     #[inline(always)]
     fn take<'a>(&self, bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, BatchError> {
-        if let Some(record) = self.take_plain(bytes) {
+        if let Some(record) = self.take_fast(bytes) {
             return Ok(record);
         }
         let body = self.next_body(bytes)?;
         self.parse(body)
     }
 
-    /// Like [`RawRecord::take_plain`], but also returns `None` if the offset delta is wrong.
+    /// Like [`RawRecord::take_fast`], but also returns `None` if the offset delta is wrong.
     #[inline(always)]
-    fn take_plain<'a>(&self, bytes: &mut &'a [u8]) -> Option<RawRecord<'a>> {
+    fn take_fast<'a>(&self, bytes: &mut &'a [u8]) -> Option<RawRecord<'a>> {
         let mut rest = *bytes;
-        let record = RawRecord::take_plain(&mut rest)?;
+        let record = RawRecord::take_fast(&mut rest)?;
         if record.offset_delta != self.index as i32 {
             return None;
         }
@@ -335,9 +335,9 @@ impl Records {
     }
 
     fn parse<'a>(&self, body: &'a [u8]) -> Result<RawRecord<'a>, BatchError> {
-        let record = RawRecord::parse(body).map_err(|why| self.refuse(why))?;
+        let record = RawRecord::parse(body).map_err(|why| self.reject(why))?;
         if record.offset_delta != self.index as i32 {
-            return Err(self.refuse(RecordReason::OffsetDelta(record.offset_delta)));
+            return Err(self.reject(RecordReason::OffsetDelta(record.offset_delta)));
         }
         Ok(record)
     }
@@ -379,28 +379,28 @@ impl Records {
 
     fn push_all(&mut self, payload: &[u8]) -> Result<(), BatchError> {
         let mut rest = payload;
-        while self.want_more() {
+        while self.has_remaining() {
             let record = self.take(&mut rest)?;
             self.push(&record);
         }
         if !rest.is_empty() {
-            return Err(BatchError::AfterRecords(rest.len()));
+            return Err(BatchError::TrailingBytes(rest.len()));
         }
         Ok(())
     }
 
     fn inflate_all(&mut self, mut inflate: Inflate<'_>) -> Result<(), BatchError> {
-        while self.want_more() {
+        while self.has_remaining() {
             let window = inflate.window();
             let mut rest = window;
-            let record = match self.take_plain(&mut rest) {
+            let record = match self.take_fast(&mut rest) {
                 Some(record) => record,
                 None => match self.next_body(&mut rest) {
                     Ok(body) => self.parse(body)?,
                     // The record ends after the window.
                     Err(BatchError::Record(error)) if error.reason == RecordReason::Truncated => {
                         if !inflate.fill()? {
-                            return Err(self.refuse(RecordReason::Truncated));
+                            return Err(self.reject(RecordReason::Truncated));
                         }
                         continue;
                     }
@@ -420,7 +420,7 @@ impl Records {
                 return Ok(());
             }
         }
-        Err(BatchError::AfterRecords(inflate.window().len()))
+        Err(BatchError::TrailingBytes(inflate.window().len()))
     }
 
     fn finish(

@@ -151,7 +151,7 @@ fn write_piece(
 ) -> Result<(), Corrupt> {
     let facts = &batch.head.facts;
     // Records are shorter on the wire than as frames.
-    out.reserve(batch.bytes.len().min(PIECE_BYTES_MAX) + HEADER_BYTES + 2 * FRONT_BYTES);
+    out.reserve(batch.bytes.len().min(PIECE_BYTES_MAX) + HEADER_BYTES + 2 * PREFIX_BYTES);
     let mut piece: Option<Piece> = None;
     for _ in 0..extent.frame_count {
         let frame = frames.step(Check::Head).expect("the extent was scanned")?;
@@ -169,7 +169,7 @@ fn write_piece(
 
 /// The packed varints before a record's key and value, for the common case where each takes one or
 /// two bytes.
-struct Front {
+struct RecordPrefix {
     /// The record length, attributes, the two deltas and the key length; if the key is empty, also
     /// the value length.
     front: u128,
@@ -179,14 +179,14 @@ struct Front {
     between_len: usize,
 }
 
-/// The full width of a [`Front`] is copied and the unused bytes are then truncated, because a
+/// The full width of a [`RecordPrefix`] is copied and the unused bytes are then truncated, because a
 /// constant-length copy needs no function call.
-const FRONT_BYTES: usize = size_of::<u128>();
+const PREFIX_BYTES: usize = size_of::<u128>();
 
-impl Front {
+impl RecordPrefix {
     /// Returns `None` if any varint takes more than two bytes.
     #[inline(always)]
-    fn pack(numbers: Numbers, key_len: usize, rest_len: usize) -> Option<Self> {
+    fn pack(numbers: RecordVarints, key_len: usize, rest_len: usize) -> Option<Self> {
         let [timestamp_delta, offset_delta, stated_key_len, value_len] = numbers;
         let (start, start_len) = varint::pack([timestamp_delta, offset_delta, stated_key_len])?;
         let (between, between_len) = varint::pack([value_len])?;
@@ -222,7 +222,7 @@ impl Front {
 }
 
 /// The timestamp delta, offset delta, key length and value length. A length of -1 means null.
-type Numbers = [i64; 4];
+type RecordVarints = [i64; 4];
 
 /// A v2 batch that is being written.
 struct Piece {
@@ -299,12 +299,12 @@ impl Piece {
         let numbers = [timestamp_delta, offset_delta, key_len, value_len];
         let start = out.len();
         let rest_len = value.len() + headers.len();
-        match Front::pack(numbers, key.len(), rest_len) {
+        match RecordPrefix::pack(numbers, key.len(), rest_len) {
             Some(front) => {
-                out.reserve(2 * FRONT_BYTES + key.len() + rest_len);
+                out.reserve(2 * PREFIX_BYTES + key.len() + rest_len);
                 front.put(key, out);
             }
-            None => put_front(numbers, key, rest_len, out),
+            None => put_prefix(numbers, key, rest_len, out),
         }
         let value_at = out.len();
         out.put_slice(value);
@@ -329,7 +329,7 @@ impl Piece {
 }
 
 /// Writes everything before a record's value, including the key. Handles varints of any length.
-fn put_front(numbers: Numbers, key: &[u8], rest_len: usize, out: &mut BytesMut) {
+fn put_prefix(numbers: RecordVarints, key: &[u8], rest_len: usize, out: &mut BytesMut) {
     let [timestamp_delta, offset_delta, key_len, value_len] = numbers;
     let numbers_len: usize = numbers.map(varint::len).iter().sum();
     let body_len = 1 + numbers_len + key.len() + rest_len;

@@ -59,7 +59,7 @@ pub enum BatchError {
     /// The client set the timestamp type to LogAppendTime: INVALID_TIMESTAMP (kafka rule 4, kafka
     /// item 11).
     #[error("a client may not set the timestamp type to LogAppendTime")]
-    ClaimsAppendTime,
+    LogAppendTimeSet,
     /// The record count is zero, negative, or more than the bytes can hold: INVALID_RECORD.
     #[error("invalid record count {count} for {bytes} bytes of records")]
     RecordCount {
@@ -90,7 +90,7 @@ pub enum BatchError {
     /// zstd in a request version that does not support it: UNSUPPORTED_COMPRESSION_TYPE (kafka rule
     /// 1).
     #[error("zstd requires Produce version 7 or later")]
-    ZstdTooEarly,
+    ZstdUnsupported,
     /// Decompression failed: INVALID_RECORD (kafka item 9).
     #[error("cannot decompress the {codec} batch: {why}")]
     Inflate {
@@ -107,7 +107,7 @@ pub enum BatchError {
     },
     /// Bytes after the last record: INVALID_RECORD.
     #[error("{0} or more bytes after the last record")]
-    AfterRecords(usize),
+    TrailingBytes(usize),
     /// A malformed record: INVALID_RECORD, with the record's index (kafka rule 4).
     #[error("{0}")]
     Record(RecordError),

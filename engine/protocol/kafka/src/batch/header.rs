@@ -170,7 +170,7 @@ impl BatchHeader {
 /// Returns the producer id, epoch and base sequence of the batch at the start of `wire`, even if
 /// the rest of the batch is invalid. `None` if the producer is not idempotent.
 #[must_use]
-pub fn place(wire: &[u8]) -> Option<Producer> {
+pub fn producer_sequence(wire: &[u8]) -> Option<Producer> {
     let header = BatchHeader::fields(&mut &*wire)?;
     (header.producer_id >= 0).then_some(Producer {
         id: ProducerId(header.producer_id),

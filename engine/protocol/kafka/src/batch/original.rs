@@ -37,7 +37,12 @@ pub struct Original {
 /// `decoded` must be the result of decoding `wire`; `base` and `epoch` are the values that the log
 /// assigned.
 #[must_use]
-pub fn keep(wire: &[u8], decoded: &Decoded, base: Offset, epoch: LeaderEpoch) -> Option<Original> {
+pub fn copy_patched(
+    wire: &[u8],
+    decoded: &Decoded,
+    base: Offset,
+    epoch: LeaderEpoch,
+) -> Option<Original> {
     if !decoded.is_original {
         return None;
     }

@@ -168,7 +168,7 @@ fn read_one(
     }
     match rest.len() {
         0 => Ok(batch),
-        rest => Err(BatchError::AfterRecords(rest)),
+        rest => Err(BatchError::TrailingBytes(rest)),
     }
 }
 

@@ -31,15 +31,15 @@ impl<'a> RawRecord<'a> {
     /// or two bytes. This covers nearly every record and avoids per-byte bounds checks. `None` does
     /// not mean that the record is invalid: fall back to [`RawRecord::parse`].
     #[inline(always)]
-    pub(super) fn take_plain(bytes: &mut &'a [u8]) -> Option<Self> {
+    pub(super) fn take_fast(bytes: &mut &'a [u8]) -> Option<Self> {
         let start: &[u8; START_BYTES] = bytes.first_chunk()?;
-        let mut numbers = Short::new(start, 0);
+        let mut numbers = ShortVarints::new(start, 0);
         let body_len = numbers.next()?;
         let body_at = numbers.len;
         let end = body_at + usize::try_from(body_len).ok()?;
         let record = bytes.get(..end)?;
         // Attributes are unused and may be anything.
-        let mut numbers = Short::new(start, body_at + 1);
+        let mut numbers = ShortVarints::new(start, body_at + 1);
         let timestamp_delta = numbers.next()?;
         let offset_delta = numbers.next()? as i32;
         let key_len = numbers.next()? as i32;
@@ -120,13 +120,13 @@ fn headers(tail: &[u8]) -> Result<&[u8], RecordReason> {
 const START_BYTES: usize = 11;
 
 /// Reads up to four varints of one or two bytes each from one 64-bit word.
-struct Short {
+struct ShortVarints {
     word: u64,
     /// Bytes consumed so far.
     len: usize,
 }
 
-impl Short {
+impl ShortVarints {
     #[inline(always)]
     fn new(start: &[u8; START_BYTES], at: usize) -> Self {
         let word = start[at..].first_chunk().expect("at most three bytes in");
@@ -219,7 +219,7 @@ mod tests {
                     assert_eq!(i64::from(record.offset_delta), offset_delta);
                     assert_eq!(record.key.map_or(-1, |key| key.len() as i64), key_len);
                     assert_eq!((record.value, record.headers), (None, &[][..]));
-                    check_plain(&body);
+                    check_fast_path(&body);
                 }
             }
         }
@@ -227,14 +227,14 @@ mod tests {
 
     /// Checks that the fast path matches the slow path or declines. Returns whether it parsed a
     /// record.
-    fn check_plain(body: &[u8]) -> bool {
+    fn check_fast_path(body: &[u8]) -> bool {
         let mut bytes = BytesMut::new();
         varint::put(body.len() as i64, &mut bytes);
         bytes.extend_from_slice(body);
         let whole = bytes.len();
         bytes.extend_from_slice(b"next");
         let mut rest = &bytes[..];
-        let Some(plain) = RawRecord::take_plain(&mut rest) else {
+        let Some(plain) = RawRecord::take_fast(&mut rest) else {
             assert_eq!(rest, bytes, "nothing was consumed");
             return false;
         };
@@ -272,7 +272,7 @@ mod tests {
                 let len = random.next_u32() as usize % body.len();
                 body.truncate(len);
             }
-            taken += usize::from(check_plain(&body));
+            taken += usize::from(check_fast_path(&body));
         }
         assert!(taken > 40_000, "only {taken} took the fast path");
     }

@@ -124,5 +124,5 @@ pub enum MalformedReason {
     NotUtf8,
     /// A null in a non-nullable field, or another violation that only the decoder detects.
     #[error("a required field is null, or a field is otherwise invalid")]
-    Refused,
+    InvalidField,
 }

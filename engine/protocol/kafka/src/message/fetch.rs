@@ -36,7 +36,7 @@ pub fn encode(
     let api = api::of(ApiKey::Fetch);
     let flexible = api.is_flexible(version);
     let fixed = BytesMut::with_capacity(64 + 96 * records.len());
-    let mut out = Out {
+    let mut out = FrameBuilder {
         version,
         flexible,
         fixed,
@@ -51,7 +51,7 @@ pub fn encode(
 
 /// A frame under construction: its fixed bytes in one buffer, and the positions where record bytes
 /// are inserted.
-struct Out<'a> {
+struct FrameBuilder<'a> {
     version: i16,
     flexible: bool,
     fixed: BytesMut,
@@ -60,7 +60,7 @@ struct Out<'a> {
     inserted_len: usize,
 }
 
-impl<'a> Out<'a> {
+impl<'a> FrameBuilder<'a> {
     fn response(&mut self, response: &FetchResponse, records: &'a [Vec<Bytes>]) {
         self.fixed.put_i32(response.throttle_time_ms);
         if self.version >= 7 {

@@ -78,13 +78,13 @@ fn client_id(reader: &mut Reader<'_>, frame: &Bytes) -> Result<Option<StrBytes>,
     let id = frame.slice(reader.at() - len..reader.at());
     Ok(Some(match StrBytes::from_utf8(id.clone()) {
         Ok(id) => id,
-        Err(_) => StrBytes::from_string(readable(&id)),
+        Err(_) => StrBytes::from_string(to_utf8_lossy(&id)),
     }))
 }
 
 /// Converts `id` to UTF-8 of at most the same length. The replacement character for an invalid byte
 /// takes three bytes, and callers rely on the string length limit.
-fn readable(id: &[u8]) -> String {
+fn to_utf8_lossy(id: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(id).into_owned();
     text.truncate(text.floor_char_boundary(id.len()));
     text

@@ -37,11 +37,11 @@ pub(super) fn decode_commit_v10(body: &Bytes) -> Result<OffsetCommitRequest, Mal
             reader.skip_tags()?;
             Ok(partition)
         })?
-        .ok_or_else(|| reader.refuse(MalformedReason::Refused))?;
+        .ok_or_else(|| reader.malformed(MalformedReason::InvalidField))?;
         reader.skip_tags()?;
         Ok(topic)
     })?
-    .ok_or_else(|| reader.refuse(MalformedReason::Refused))?;
+    .ok_or_else(|| reader.malformed(MalformedReason::InvalidField))?;
     reader.skip_tags()?;
     Ok(request)
 }
@@ -60,14 +60,14 @@ pub(super) fn decode_fetch_v10(body: &Bytes) -> Result<OffsetFetchRequest, Malfo
             let mut topic = OffsetFetchRequestTopics::default();
             topic.topic_id = uuid::Uuid::from_bytes(reader.id()?);
             topic.partition_indexes = array(reader, Reader::i32)?
-                .ok_or_else(|| reader.refuse(MalformedReason::Refused))?;
+                .ok_or_else(|| reader.malformed(MalformedReason::InvalidField))?;
             reader.skip_tags()?;
             Ok(topic)
         })?;
         reader.skip_tags()?;
         Ok(group)
     })?
-    .ok_or_else(|| reader.refuse(MalformedReason::Refused))?;
+    .ok_or_else(|| reader.malformed(MalformedReason::InvalidField))?;
     request.require_stable = reader.u8()? != 0;
     reader.skip_tags()?;
     Ok(request)

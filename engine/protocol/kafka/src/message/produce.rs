@@ -66,6 +66,6 @@ fn count(reader: &mut Reader<'_>, compact: bool) -> Result<usize, Malformed> {
     let at = reader.at();
     reader.count(compact)?.ok_or(Malformed {
         at,
-        reason: MalformedReason::Refused,
+        reason: MalformedReason::InvalidField,
     })
 }

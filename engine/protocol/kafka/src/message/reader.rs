@@ -31,7 +31,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Creates an error at the current position.
-    pub(super) fn refuse(&self, reason: MalformedReason) -> Malformed {
+    pub(super) fn malformed(&self, reason: MalformedReason) -> Malformed {
         Malformed {
             at: self.at,
             reason,
@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
                 needed: len,
                 left: self.left(),
             };
-            return Err(self.refuse(reason));
+            return Err(self.malformed(reason));
         }
         self.at += len;
         Ok(())
@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         };
         if len > STRING_BYTES_MAX {
-            return Err(self.refuse(MalformedReason::StringTooLong(len)));
+            return Err(self.malformed(MalformedReason::StringTooLong(len)));
         }
         self.skip(len)?;
         Ok(Some(len))
@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
         let at = self.at;
         self.string(compact)?.ok_or(Malformed {
             at,
-            reason: MalformedReason::Refused,
+            reason: MalformedReason::InvalidField,
         })
     }
 
@@ -203,7 +203,7 @@ impl<'a> Reader<'a> {
                 count,
                 left: self.left(),
             };
-            return Err(self.refuse(reason));
+            return Err(self.malformed(reason));
         }
         Ok(Some(count))
     }

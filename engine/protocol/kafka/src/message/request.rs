@@ -116,6 +116,6 @@ fn decode_body(key: ApiKey, version: i16, body: Bytes) -> Result<Request, Malfor
     };
     Request::decode_guarded(key, layout, &mut body.clone()).ok_or(Malformed {
         at: 0,
-        reason: MalformedReason::Refused,
+        reason: MalformedReason::InvalidField,
     })
 }

@@ -1,7 +1,10 @@
 //! Messages for tests: one of every kind, and random ones.
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
+use highwater_types::{
+    BrokerId, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport, SegmentNo,
+    TopicId,
+};
 
 use super::super::*;
 use crate::testing::Draw;
@@ -31,12 +34,12 @@ fn position() -> ReplicaPosition {
     }
 }
 
-fn news(news: News) -> ReplicaNews {
-    ReplicaNews {
+fn partition_response(update: FetchResult) -> PartitionFetchResponse {
+    PartitionFetchResponse {
         topic: TOPIC,
         partition: 3,
         leader_epoch: LeaderEpoch(5),
-        news,
+        result: update,
     }
 }
 
@@ -58,7 +61,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         address: "a:9093".to_owned(),
         voter: true,
     };
-    let alter = Call::Alter(vec![InSyncChange {
+    let alter = Call::AlterIsr(vec![IsrChange {
         topic: TOPIC,
         partition: 3,
         leader_epoch: LeaderEpoch(5),
@@ -72,7 +75,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     let heartbeat = Heartbeat {
         node,
         incarnation: 9,
-        acted: 77,
+        published: 77,
         leaving: false,
     };
     let fetch = ReplicaFetch {
@@ -107,25 +110,25 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         partition: 3,
         from: Offset(60),
     };
-    let seen = Reply::Seen {
+    let seen = Reply::Discovered {
         node,
         cluster: Some("c1".to_owned()),
         leader: Some((BrokerId(1), "b:9093".to_owned())),
     };
-    let heard = Reply::Heard {
+    let heard = Reply::HeartbeatAck {
         fenced: true,
         may_leave: false,
     };
     let altered = Reply::Altered(vec![
         Ok(()),
-        Err(AlterRefusal::Unknown),
-        Err(AlterRefusal::Fenced),
-        Err(AlterRefusal::Outdated),
-        Err(AlterRefusal::Ineligible),
+        Err(AlterIsrErrorCode::Unknown),
+        Err(AlterIsrErrorCode::Fenced),
+        Err(AlterIsrErrorCode::Outdated),
+        Err(AlterIsrErrorCode::Ineligible),
     ]);
-    let records = News::Records {
+    let records = FetchResult::Records {
         from: Offset(100),
-        segment: SegmentPlace {
+        segment: SegmentBoundary {
             no: SegmentNo(2),
             start: Offset(60),
             created_ms: -1,
@@ -134,25 +137,25 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         log_start: Offset(7),
         bytes: Bytes::from_static(b"records"),
     };
-    let diverged = News::Diverged {
+    let diverged = FetchResult::Diverged(EpochEnd {
         epoch: LeaderEpoch(3),
-        end: Offset(50),
-    };
-    let out_of_range = News::OutOfRange {
+        end_offset: Offset(50),
+    });
+    let out_of_range = FetchResult::OutOfRange {
         start: Offset(200),
         end: Offset(300),
     };
-    let all_news = [
+    let results = [
         records,
         diverged,
         out_of_range,
-        News::NotLeader,
-        News::Unavailable,
+        FetchResult::NotLeader,
+        FetchResult::Unavailable,
     ];
-    let refused = |refusal| reply(Reply::Refused(refusal));
+    let refused = |refusal| reply(Reply::Rejected(refusal));
     vec![
         ("ping", Frame::Ping),
-        ("look", call(Call::Look)),
+        ("look", call(Call::Discover)),
         ("join", call(join)),
         ("register", call(Call::Register(registration))),
         ("heartbeat", call(Call::Heartbeat(heartbeat))),
@@ -164,8 +167,8 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ("segment", call(segment)),
         ("records", call(records_from)),
         ("lost", call(Call::Lost(vec![(TOPIC, 3)]))),
-        ("unread", call(Call::Unread(vec![(TOPIC, 3)]))),
-        ("ends", call(Call::Ends(vec![(TOPIC, 3)]))),
+        ("unread", call(Call::Unreadable(vec![(TOPIC, 3)]))),
+        ("ends", call(Call::LogEndOffsets(vec![(TOPIC, 3)]))),
         (
             "behind",
             call(Call::Behind {
@@ -175,17 +178,17 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ),
         (
             "not_controller",
-            refused(PeerRefusal::NotController(Some(node))),
+            refused(PeerRejection::NotController(Some(node))),
         ),
-        ("no_controller", refused(PeerRefusal::NotController(None))),
-        ("stale", refused(PeerRefusal::StaleIncarnation)),
+        ("no_controller", refused(PeerRejection::NotController(None))),
+        ("stale", refused(PeerRejection::StaleIncarnation)),
         (
             "unavailable",
-            refused(PeerRefusal::Unavailable("now".to_owned())),
+            refused(PeerRejection::Unavailable("now".to_owned())),
         ),
         (
             "impossible",
-            refused(PeerRefusal::Impossible("never".to_owned())),
+            refused(PeerRejection::Impossible("never".to_owned())),
         ),
         ("seen", reply(seen)),
         ("joined", reply(Reply::Joined)),
@@ -201,11 +204,17 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ),
         (
             "answer",
-            reply(Reply::Answer(Bytes::from_static(b"answer"))),
+            reply(Reply::Forwarded(Bytes::from_static(b"answer"))),
         ),
-        ("news", reply(Reply::News(all_news.map(news).to_vec()))),
-        ("piece", reply(Reply::Piece(Bytes::from_static(b"piece")))),
-        ("ended", reply(Reply::Ends(vec![Some(Offset(7)), None]))),
+        (
+            "fetched",
+            reply(Reply::Fetched(results.map(partition_response).to_vec())),
+        ),
+        ("piece", reply(Reply::Chunk(Bytes::from_static(b"piece")))),
+        (
+            "ended",
+            reply(Reply::LogEndOffsets(vec![Some(Offset(7)), None])),
+        ),
         (
             "quorum",
             Frame::Notice(Notice::Quorum(Bytes::from_static(b"vote"))),
@@ -271,20 +280,20 @@ fn any_position(draw: &mut Draw) -> ReplicaPosition {
     }
 }
 
-fn any_news(draw: &mut Draw) -> ReplicaNews {
-    let news = match draw.below(5) {
-        0 => News::Diverged {
+fn any_partition_response(draw: &mut Draw) -> PartitionFetchResponse {
+    let update = match draw.below(5) {
+        0 => FetchResult::Diverged(EpochEnd {
             epoch: epoch(draw),
-            end: offset(draw),
-        },
-        1 => News::OutOfRange {
+            end_offset: offset(draw),
+        }),
+        1 => FetchResult::OutOfRange {
             start: offset(draw),
             end: offset(draw),
         },
-        2 => News::NotLeader,
-        _ => News::Records {
+        2 => FetchResult::NotLeader,
+        _ => FetchResult::Records {
             from: offset(draw),
-            segment: SegmentPlace {
+            segment: SegmentBoundary {
                 no: SegmentNo(draw.next()),
                 start: offset(draw),
                 created_ms: draw.next() as i64,
@@ -294,16 +303,16 @@ fn any_news(draw: &mut Draw) -> ReplicaNews {
             bytes: bytes(draw),
         },
     };
-    ReplicaNews {
+    PartitionFetchResponse {
         topic: topic(draw),
         partition: draw.next() as u32,
         leader_epoch: epoch(draw),
-        news,
+        result: update,
     }
 }
 
-fn any_change(draw: &mut Draw) -> InSyncChange {
-    InSyncChange {
+fn any_change(draw: &mut Draw) -> IsrChange {
+    IsrChange {
         topic: topic(draw),
         partition: draw.next() as u32,
         leader_epoch: epoch(draw),
@@ -340,15 +349,15 @@ pub(super) fn any_frame(draw: &mut Draw) -> Frame {
             positions: list(draw, any_position),
             forgotten: list(draw, |draw| (topic(draw), draw.next() as u32)),
         })),
-        1 | 2 => reply(Reply::News(list(draw, any_news))),
+        1 | 2 => reply(Reply::Fetched(list(draw, any_partition_response))),
         3 => call(Call::Forward {
             client: text(draw),
             frame: bytes(draw),
         }),
-        4 => call(Call::Alter(list(draw, any_change))),
+        4 => call(Call::AlterIsr(list(draw, any_change))),
         5 => Frame::Notice(Notice::Progress(list(draw, any_position))),
         6 => Frame::Notice(Notice::Quorum(bytes(draw))),
-        7 => reply(Reply::Seen {
+        7 => reply(Reply::Discovered {
             node: node(draw),
             cluster: draw.one_in(2).then(|| text(draw)),
             leader: draw.one_in(2).then(|| (node(draw), text(draw))),

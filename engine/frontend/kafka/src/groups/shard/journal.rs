@@ -10,12 +10,12 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::oneshot;
 use highwater_types::Offset;
 
-use super::{Phase, Slot};
+use super::{GroupShard, Phase};
 
 /// The records of one append are split into batches of about this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-impl<R: Runtime> Slot<R> {
+impl<R: Runtime> GroupShard<R> {
     /// Appends `records` atomically. Returns their first offset and the acknowledgement to await.
     pub(super) fn append(&self, records: &[Record]) -> Result<(Offset, Ack), ProduceError> {
         let now_ms = self.runtime.wall_ms();
@@ -65,7 +65,7 @@ impl<R: Runtime> Slot<R> {
             if !matches!(state.phase, Phase::Ready(_)) {
                 return;
             }
-            self.run(&mut state, Event::Lost);
+            self.run(&mut state, Event::Unload);
             state.phase = Phase::Loading;
             state.waiting.clear();
             state.acks.clear();

@@ -5,35 +5,35 @@ use std::time::Duration;
 
 use highwater_coordinator::Event;
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{first, oneshot};
+use highwater_runtime::task::{oneshot, select_biased};
 
-use super::{Phase, Slot, State};
+use super::{GroupShard, Phase, State};
 
 /// The longest that the timer task sleeps before checking whether this broker still serves the
 /// partition.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-impl<R: Runtime> Slot<R> {
+impl<R: Runtime> GroupShard<R> {
     /// Records whether the broker's lease has expired. Members must not time out because their
     /// heartbeats were rejected during that time.
-    pub(in crate::groups) fn cut_off(self: &Arc<Self>, is_cut_off: bool) {
+    pub(in crate::groups) fn set_lease_expired(self: &Arc<Self>, is_cut_off: bool) {
         let mut state = self.lock();
-        let was_cut_off = std::mem::replace(&mut state.is_cut_off, is_cut_off);
+        let was_cut_off = std::mem::replace(&mut state.is_lease_expired, is_cut_off);
         if was_cut_off && !is_cut_off && matches!(state.phase, Phase::Ready(_)) {
-            self.run(&mut state, Event::Reached);
+            self.run(&mut state, Event::Reachable);
         }
     }
 
     /// Ticks the coordinator at each of its deadlines, until this broker no longer serves the
     /// partition.
-    pub(super) async fn keep_time(self: Arc<Self>) {
+    pub(super) async fn run_timers(self: Arc<Self>) {
         loop {
             let now_ms = self.now().mono_ms;
             let (sleep_ms, woken) = {
                 let mut state = self.lock();
                 let next = match &state.phase {
-                    Phase::Gone => return,
-                    Phase::Ready(_) if state.is_cut_off => None,
+                    Phase::Closed => return,
+                    Phase::Ready(_) if state.is_lease_expired => None,
                     Phase::Ready(coordinator) => coordinator.next_deadline(),
                     Phase::Loading | Phase::Failed => None,
                 };
@@ -47,7 +47,7 @@ impl<R: Runtime> Slot<R> {
                 self.event(Event::Tick);
             } else {
                 let sleep = self.runtime.sleep(Duration::from_millis(sleep_ms));
-                first(woken, sleep).await;
+                select_biased(woken, sleep).await;
             }
         }
     }

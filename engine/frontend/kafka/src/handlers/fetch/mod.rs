@@ -19,7 +19,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
-use crate::fetch_session::{Asked, Begin, Key, SessionError};
+use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
 /// elapses.
@@ -31,8 +31,8 @@ pub(crate) async fn handle<R: Runtime>(
     let broker = &frontend.broker;
     let runtime = broker.runtime();
     let version = context.version();
-    let asked = asked_of(&request, version);
-    let forgotten = forgotten_of(&request, version);
+    let asked = requested_partitions(&request, version);
+    let forgotten = forgotten_partitions(&request, version);
     let at = (request.session_id, request.session_epoch);
     let begin = {
         let draw = runtime.draw("fetch-session");
@@ -42,13 +42,15 @@ pub(crate) async fn handle<R: Runtime>(
     };
     let begin = match begin {
         Ok(begin) => begin,
-        Err(error) => return refuse(broker, context, &request, error),
+        Err(error) => return reject(broker, context, &request, error),
     };
     let mut plan = match plan(frontend, begin, asked) {
         Ok(plan) => plan,
-        Err(error) => return refuse(broker, context, &request, error),
+        Err(error) => return reject(broker, context, &request, error),
     };
-    if matches!(begin, Begin::Continued { .. }) && runtime.buggify("bug.session-forgets-epoch") {
+    if matches!(begin, FetchContext::Incremental { .. })
+        && runtime.buggify("bug.session-forgets-epoch")
+    {
         // Planted bug: only the first fetch of a session has its leader epoch checked (KAFKA-9338).
         plan.iter_mut()
             .for_each(|(_, asked)| asked.current_epoch = -1);
@@ -62,7 +64,7 @@ pub(crate) async fn handle<R: Runtime>(
         version,
         plan: plan
             .into_iter()
-            .map(|(key, asked)| Planned::resolve(broker, key, asked))
+            .map(|(key, asked)| FetchTarget::resolve(broker, key, asked))
             .collect(),
         isolation: match request.isolation_level {
             1 => Isolation::ReadCommitted,
@@ -75,12 +77,12 @@ pub(crate) async fn handle<R: Runtime>(
         bytes_max: usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(answer_bytes_max),
-        near: brokers_near(broker, &request.rack_id),
+        rack_brokers: brokers_in_rack(broker, &request.rack_id),
         is_follower: request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0,
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let found = fetch.read_or_wait(wait).await;
-    match fetch.answer(begin, found) {
+    match fetch.build_response(begin, found) {
         Ok((response, records)) => {
             let id = context.header.correlation_id;
             match fetch::encode(id, version, &response, &records) {
@@ -91,13 +93,13 @@ pub(crate) async fn handle<R: Runtime>(
                 }
             }
         }
-        Err(error) => refuse(broker, context, &request, error),
+        Err(error) => reject(broker, context, &request, error),
     }
 }
 
 /// Returns the live brokers in the consumer's `rack`. Empty if this broker is in that rack, or
 /// the consumer specified no rack.
-fn brokers_near<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
+fn brokers_in_rack<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
     if rack.is_empty() || broker.settings().rack.as_deref() == Some(rack) {
         return Vec::new();
     }
@@ -109,7 +111,7 @@ fn brokers_near<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
 }
 
 /// Builds the top-level error response for a fetch session error.
-fn refuse<R: Runtime>(
+fn reject<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
     request: &FetchRequest,
@@ -137,13 +139,13 @@ fn keys(version: i16, topic: &TopicName, id: uuid::Uuid) -> impl Fn(i32) -> Key 
     }
 }
 
-fn asked_of(request: &FetchRequest, version: i16) -> Vec<(Key, Asked)> {
+fn requested_partitions(request: &FetchRequest, version: i16) -> Vec<(Key, FetchParams)> {
     let topics = request.topics.iter();
     topics
         .flat_map(|topic| {
             let key = keys(version, &topic.topic, topic.topic_id);
             topic.partitions.iter().map(move |partition| {
-                let asked = Asked {
+                let asked = FetchParams {
                     fetch_offset: partition.fetch_offset,
                     max_bytes: partition.partition_max_bytes,
                     current_epoch: partition.current_leader_epoch,
@@ -155,7 +157,7 @@ fn asked_of(request: &FetchRequest, version: i16) -> Vec<(Key, Asked)> {
         .collect()
 }
 
-fn forgotten_of(request: &FetchRequest, version: i16) -> Vec<Key> {
+fn forgotten_partitions(request: &FetchRequest, version: i16) -> Vec<Key> {
     let topics = request.forgotten_topics_data.iter();
     topics
         .flat_map(|topic| {
@@ -172,39 +174,39 @@ fn forgotten_of(request: &FetchRequest, version: i16) -> Vec<Key> {
 /// request.
 fn plan<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    begin: Begin,
-    asked: Vec<(Key, Asked)>,
-) -> Result<Vec<(Key, Asked)>, SessionError> {
+    begin: FetchContext,
+    asked: Vec<(Key, FetchParams)>,
+) -> Result<Vec<(Key, FetchParams)>, SessionError> {
     match frontend.sessions().session(begin)? {
         Some(session) => Ok(session
             .partitions()
             .map(|(key, asked)| (key.clone(), *asked))
             .collect()),
-        None => Ok(each_once(asked)),
+        None => Ok(deduplicate(asked)),
     }
 }
 
 /// Removes duplicate partitions, as a session does: each entry costs a read and a delayed fetch
 /// registration.
-fn each_once(mut asked: Vec<(Key, Asked)>) -> Vec<(Key, Asked)> {
+fn deduplicate(mut asked: Vec<(Key, FetchParams)>) -> Vec<(Key, FetchParams)> {
     if asked.len() > 1 {
         let mut seen = BTreeSet::new();
-        let news: Vec<bool> = asked.iter().map(|(key, _)| seen.insert(key)).collect();
-        let mut news = news.into_iter();
-        asked.retain(|_| news.next() == Some(true));
+        let update: Vec<bool> = asked.iter().map(|(key, _)| seen.insert(key)).collect();
+        let mut update = update.into_iter();
+        asked.retain(|_| update.next() == Some(true));
     }
     asked
 }
 
 /// One partition to read.
-struct Planned<R: Runtime> {
+struct FetchTarget<R: Runtime> {
     key: Key,
-    asked: Asked,
+    params: FetchParams,
     partition: Result<Arc<Partition<R>>, ResponseError>,
 }
 
-impl<R: Runtime> Planned<R> {
-    fn resolve(broker: &Arc<Broker<R>>, key: Key, asked: Asked) -> Self {
+impl<R: Runtime> FetchTarget<R> {
+    fn resolve(broker: &Arc<Broker<R>>, key: Key, asked: FetchParams) -> Self {
         let partition = if key.name.is_empty() {
             broker
                 .partition_by_id(key.id, key.partition)
@@ -216,22 +218,22 @@ impl<R: Runtime> Planned<R> {
         };
         Self {
             key,
-            asked,
+            params: asked,
             partition,
         }
     }
 
     /// Whether the client's last fetched epoch is newer than this broker's leader epoch.
-    fn knows_more(&self) -> bool {
-        let last = LeaderEpoch::from_wire(self.asked.last_fetched_epoch);
+    fn client_has_newer_epoch(&self) -> bool {
+        let last = LeaderEpoch::from_wire(self.params.last_fetched_epoch);
         let here = self.partition.as_ref();
         last.is_some_and(|last| here.is_ok_and(|partition| partition.epoch() < last))
     }
 
     /// Schedules an early scrub of the segment at the fetch offset, after stored bytes could not be
     /// served.
-    fn suspect(&self) {
-        let from = Offset::from_wire(self.asked.fetch_offset);
+    fn request_scrub(&self) {
+        let from = Offset::from_wire(self.params.fetch_offset);
         if let (Ok(partition), Some(from)) = (&self.partition, from) {
             partition.suspect_at(from);
         }
@@ -240,26 +242,26 @@ impl<R: Runtime> Planned<R> {
     /// Returns the error code for corrupt records. With other replicas, the records are repaired
     /// from them, so the error is retriable (KAFKA_STORAGE_ERROR). Otherwise it is CORRUPT_MESSAGE,
     /// so that the client reports the loss instead of retrying forever.
-    fn damaged(&self) -> ResponseError {
+    fn corruption_error(&self) -> ResponseError {
         match &self.partition {
-            Ok(partition) if partition.has_others() => ResponseError::KafkaStorageError,
+            Ok(partition) if partition.has_other_replicas() => ResponseError::KafkaStorageError,
             _ => ResponseError::CorruptMessage,
         }
     }
 
     /// Names the partition in log messages.
-    fn place(&self) -> String {
+    fn label(&self) -> String {
         format!("{} partition {}", self.key.name, self.key.partition)
     }
 }
 
 /// The result of reading one partition. Kafka: LogReadResult.
-struct Found {
+struct ReadResult {
     /// The watermarks that limited the read; `None` if the read failed.
     offsets: Option<Offsets>,
     /// The watermarks, if the error may be transient. Such an error is returned only after
     /// `max_wait_ms` has elapsed.
-    unproven: Option<Offsets>,
+    transient_offsets: Option<Offsets>,
     error: Option<ResponseError>,
     diverging: Option<(LeaderEpoch, Offset)>,
     /// The preferred read replica that the consumer should fetch from instead (KIP-392).
@@ -271,11 +273,11 @@ struct Found {
     len: usize,
 }
 
-impl Found {
+impl ReadResult {
     fn failed(error: ResponseError) -> Self {
         Self {
             offsets: None,
-            unproven: None,
+            transient_offsets: None,
             error: Some(error),
             diverging: None,
             preferred: None,
@@ -285,13 +287,14 @@ impl Found {
         }
     }
 
-    fn refused(error: &OffsetError) -> Self {
+    fn from_offset_error(error: &OffsetError) -> Self {
         let unproven = match error {
-            OffsetError::Unproven(offsets) | OffsetError::DeletedHere(offsets) => Some(*offsets),
+            OffsetError::HighWatermarkUnknown(offsets)
+            | OffsetError::DeletedOnLeaderOnly(offsets) => Some(*offsets),
             _ => None,
         };
         Self {
-            unproven,
+            transient_offsets: unproven,
             ..Self::failed(error.wire())
         }
     }
@@ -302,11 +305,11 @@ struct Fetch<'a, R: Runtime> {
     broker: &'a Arc<Broker<R>>,
     peer: SocketAddr,
     version: i16,
-    plan: Vec<Planned<R>>,
+    plan: Vec<FetchTarget<R>>,
     isolation: Isolation,
     bytes_min: usize,
     bytes_max: usize,
     /// The live brokers in the consumer's rack; empty if this broker is in that rack.
-    near: Vec<BrokerId>,
+    rack_brokers: Vec<BrokerId>,
     is_follower: bool,
 }

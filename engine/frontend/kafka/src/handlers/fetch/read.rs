@@ -4,14 +4,16 @@
 use std::time::Duration;
 
 use highwater_log::ReadError;
-use highwater_partition::{Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable, Waiter};
-use highwater_runtime::task::within;
+use highwater_partition::{
+    DelayedFetch, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
+};
+use highwater_runtime::task::timeout;
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{LeaderEpoch, Offset};
 
-use super::{Fetch, Found, Planned};
+use super::{Fetch, FetchTarget, ReadResult};
 use crate::error_code::ResponseError;
-use crate::fetch_session::Asked;
+use crate::fetch_session::FetchParams;
 
 /// The first Fetch version that followers also serve (KIP-392; kafka rule 60).
 const ANY_REPLICA_SINCE: i16 = 11;
@@ -19,16 +21,16 @@ const ANY_REPLICA_SINCE: i16 = 11;
 impl<R: Runtime> Fetch<'_, R> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
     /// elapses (kafka rule 62). Kafka: DelayedFetch.
-    pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<Found> {
+    pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult> {
         let runtime = self.broker.runtime();
-        let knows_more = || self.plan.iter().any(Planned::knows_more);
+        let knows_more = || self.plan.iter().any(FetchTarget::client_has_newer_epoch);
         self.broker.catch_up(knows_more).await;
         let deadline = runtime.mono() + wait;
         loop {
             let mut found = self.read().await;
             let bytes: usize = found.iter().map(|found| found.len).sum();
             let urgent = found.iter().any(|one| {
-                (one.error.is_some() && one.unproven.is_none())
+                (one.error.is_some() && one.transient_offsets.is_none())
                     || one.diverging.is_some()
                     || one.preferred.is_some()
             });
@@ -38,25 +40,28 @@ impl<R: Runtime> Fetch<'_, R> {
             let is_due = bytes >= self.bytes_min || left.is_zero() || is_early;
             if is_due || urgent || found.is_empty() {
                 if left.is_zero() {
-                    self.send_away(&mut found);
+                    self.redirect_if_lease_expired(&mut found);
                 }
                 return found;
             }
-            let waiter = Waiter::new((self.bytes_min - bytes) as u64);
+            let waiter = DelayedFetch::new((self.bytes_min - bytes) as u64);
             let parked: Vec<_> = self
                 .plan
                 .iter()
                 .zip(&found)
                 .filter_map(|(planned, found)| {
                     let partition = planned.partition.as_ref().ok()?;
-                    let seen = found.offsets.as_ref().or(found.unproven.as_ref())?;
+                    let seen = found
+                        .offsets
+                        .as_ref()
+                        .or(found.transient_offsets.as_ref())?;
                     let seen = self.isolation.limit(seen);
                     Some(partition.park(&waiter, self.isolation, seen))
                 })
                 .collect();
             drop(found);
             // After a wakeup or a timeout alike, the next iteration reads whatever is available.
-            let _ = within(runtime, left, waiter.woken()).await;
+            let _ = timeout(runtime, left, waiter.woken()).await;
             drop(parked);
         }
     }
@@ -64,16 +69,16 @@ impl<R: Runtime> Fetch<'_, R> {
     /// For 5 s after the lease expires, an empty long poll returns NOT_LEADER_OR_FOLLOWER if
     /// another replica can lead, so consumers refresh their metadata. Otherwise they would poll
     /// this broker forever.
-    fn send_away(&self, found: &mut [Found]) {
-        if !self.broker.awaits_heirs() {
+    fn redirect_if_lease_expired(&self, found: &mut [ReadResult]) {
+        if !self.broker.in_failover_window() {
             return;
         }
         for (planned, found) in self.plan.iter().zip(found) {
             let is_empty = found.error.is_none() && found.len == 0;
             let partition = planned.partition.as_ref();
-            if is_empty && partition.is_ok_and(|partition| partition.has_heirs()) {
+            if is_empty && partition.is_ok_and(|partition| partition.has_other_isr_members()) {
                 self.broker.runtime().mark("fetch.redirected");
-                *found = Found::failed(ResponseError::NotLeaderOrFollower);
+                *found = ReadResult::failed(ResponseError::NotLeaderOrFollower);
             }
         }
     }
@@ -81,7 +86,7 @@ impl<R: Runtime> Fetch<'_, R> {
     /// Reads every partition, within the request's `max_bytes` (kafka rule 63). Bytes missing from
     /// the page cache are loaded concurrently for all partitions; then all partitions are read
     /// again.
-    async fn read(&self) -> Vec<Found> {
+    async fn read(&self) -> Vec<ReadResult> {
         let mut found = self.read_once(None);
         let fetching: Vec<_> = found
             .iter_mut()
@@ -103,16 +108,16 @@ impl<R: Runtime> Fetch<'_, R> {
 
     /// Reads every partition once. `fetched` has the result of loading each partition's bytes, if
     /// any were loaded.
-    fn read_once(&self, fetched: Option<&[Result<(), DiskError>]>) -> Vec<Found> {
+    fn read_once(&self, fetched: Option<&[Result<(), DiskError>]>) -> Vec<ReadResult> {
         let mut left = self.bytes_max.min(self.broker.response_memory().room());
         let mut none_yet = true;
         let plan = self.plan.iter().enumerate();
         plan.map(|(at, planned)| {
             let found = match fetched.map(|fetched| &fetched[at]) {
                 Some(Err(error)) => {
-                    self.broker.log_corrupt(&planned.place(), error);
-                    planned.suspect();
-                    Found::failed(ResponseError::KafkaStorageError)
+                    self.broker.log_corrupt(&planned.label(), error);
+                    planned.request_scrub();
+                    ReadResult::failed(ResponseError::KafkaStorageError)
                 }
                 waited => self.read_one(planned, left, none_yet, waited.is_some()),
             };
@@ -125,31 +130,31 @@ impl<R: Runtime> Fetch<'_, R> {
 
     fn read_one(
         &self,
-        planned: &Planned<R>,
+        planned: &FetchTarget<R>,
         left: usize,
         at_least_one: bool,
         stall: bool,
-    ) -> Found {
+    ) -> ReadResult {
         let partition = match &planned.partition {
             Ok(partition) => partition,
-            Err(error) => return Found::failed(*error),
+            Err(error) => return ReadResult::failed(*error),
         };
         if self.is_follower {
-            return Found::failed(ResponseError::NotLeaderOrFollower);
+            return ReadResult::failed(ResponseError::NotLeaderOrFollower);
         }
-        let asked = &planned.asked;
+        let asked = &planned.params;
         let fence = LeaderEpoch::from_wire(asked.current_epoch);
         let Some(from) = Offset::from_wire(asked.fetch_offset) else {
-            return Found::failed(ResponseError::OffsetOutOfRange);
+            return ReadResult::failed(ResponseError::OffsetOutOfRange);
         };
         match diverging(partition, asked, from) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
                 let offsets = Some(partition.offsets());
                 let diverging = Some(diverging);
-                return Found {
+                return ReadResult {
                     offsets,
-                    unproven: None,
+                    transient_offsets: None,
                     error: None,
                     diverging,
                     preferred: None,
@@ -161,13 +166,15 @@ impl<R: Runtime> Fetch<'_, R> {
             // This broker is a follower and may lag behind the consumer, which is indistinguishable
             // from log truncation.
             Err(OffsetError::NotLeader) if self.version >= ANY_REPLICA_SINCE => {}
-            Err(error) => return self.refused(error),
+            Err(error) => return self.error_result(error),
         }
-        if let Some(replica) = partition.replica_near(self.peer, from, &self.near, fence) {
+        if let Some(replica) =
+            partition.preferred_read_replica(self.peer, from, &self.rack_brokers, fence)
+        {
             self.broker.runtime().mark("fetch.preferred-replica");
-            return Found {
+            return ReadResult {
                 offsets: Some(partition.offsets()),
-                unproven: None,
+                transient_offsets: None,
                 error: None,
                 diverging: None,
                 preferred: Some(replica),
@@ -188,9 +195,9 @@ impl<R: Runtime> Fetch<'_, R> {
             stall,
         };
         match partition.read(from, budget, self.isolation, fence) {
-            Ok(Lookup::Cold { fetching, offsets }) => Found {
+            Ok(Lookup::Cold { fetching, offsets }) => ReadResult {
                 offsets: Some(offsets),
-                unproven: None,
+                transient_offsets: None,
                 error: None,
                 diverging: None,
                 preferred: None,
@@ -208,9 +215,9 @@ impl<R: Runtime> Fetch<'_, R> {
                     }
                 };
                 let offsets = Some(offsets);
-                Found {
+                ReadResult {
                     offsets,
-                    unproven: None,
+                    transient_offsets: None,
                     error: None,
                     diverging: None,
                     preferred: None,
@@ -220,25 +227,25 @@ impl<R: Runtime> Fetch<'_, R> {
                 }
             }
             Err(error) => {
-                if let OffsetError::Log(error) | OffsetError::Damaged(error) = &error
+                if let OffsetError::Log(error) | OffsetError::Corrupt(error) = &error
                     && !matches!(error, ReadError::OutOfRange { .. })
                 {
-                    self.broker.log_corrupt(&planned.place(), error);
+                    self.broker.log_corrupt(&planned.label(), error);
                 }
-                self.refused(error)
+                self.error_result(error)
             }
         }
     }
 
     /// Converts a read error to a result. OFFSET_OUT_OF_RANGE makes a client reset its position, so
     /// a broker whose lease has expired must not return it: a new leader may have the record.
-    fn refused(&self, error: OffsetError) -> Found {
+    fn error_result(&self, error: OffsetError) -> ReadResult {
         match error {
-            OffsetError::OutOfRange { .. } if self.broker.may_be_deposed() => {
+            OffsetError::OutOfRange { .. } if self.broker.lease_expired() => {
                 self.broker.runtime().mark("fetch.lease-expired");
-                Found::refused(&OffsetError::NotLeader)
+                ReadResult::from_offset_error(&OffsetError::NotLeader)
             }
-            error => Found::refused(&error),
+            error => ReadResult::from_offset_error(&error),
         }
     }
 }
@@ -247,7 +254,7 @@ impl<R: Runtime> Fetch<'_, R> {
 /// Requires the request's `last_fetched_epoch` (kafka rule 34).
 fn diverging<R: Runtime>(
     partition: &Partition<R>,
-    asked: &Asked,
+    asked: &FetchParams,
     from: Offset,
 ) -> Result<Option<(LeaderEpoch, Offset)>, OffsetError> {
     let Some(last) = LeaderEpoch::from_wire(asked.last_fetched_epoch) else {

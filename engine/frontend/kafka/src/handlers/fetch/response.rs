@@ -12,18 +12,18 @@ use highwater_record::{Corrupt, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position};
 
-use super::{Fetch, Found, Planned};
-use crate::fetch_session::{Begin, Key, Sent, SessionError};
+use super::{Fetch, FetchTarget, ReadResult};
+use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
 
 impl<R: Runtime> Fetch<'_, R> {
     /// Builds the response, and records in the fetch session which offsets were sent (KIP-227;
     /// kafka rule 68).
-    pub(super) fn answer(
+    pub(super) fn build_response(
         &self,
-        begin: Begin,
-        found: Vec<Found>,
+        begin: FetchContext,
+        found: Vec<ReadResult>,
     ) -> Result<(FetchResponse, Vec<Vec<Bytes>>), SessionError> {
-        let told = self.tell_session(begin, &found)?;
+        let told = self.update_session(begin, &found)?;
         let session_id = if self.version >= 7 { begin.id() } else { 0 };
         let mut response = FetchResponse::default().with_session_id(session_id);
         let mut records = Vec::new();
@@ -34,41 +34,49 @@ impl<R: Runtime> Fetch<'_, R> {
                 records.push(bytes);
             }
         }
-        crate::leader_hints::hint_consumer(self.broker, self.version, &mut response);
+        crate::leader_hints::add_fetch_leader_hints(self.broker, self.version, &mut response);
         Ok((response, records))
     }
 
     /// Updates the fetch session and returns, for each partition, whether the response includes it.
     /// A full fetch includes all partitions; an incremental fetch only those that changed.
-    fn tell_session(&self, begin: Begin, found: &[Found]) -> Result<Vec<bool>, SessionError> {
+    fn update_session(
+        &self,
+        begin: FetchContext,
+        found: &[ReadResult],
+    ) -> Result<Vec<bool>, SessionError> {
         let mut sessions = self.frontend.sessions();
         let Some(session) = sessions.session(begin)? else {
             return Ok(vec![true; found.len()]);
         };
-        let only_news = matches!(begin, Begin::Continued { .. });
-        if only_news {
+        let is_incremental = matches!(begin, FetchContext::Incremental { .. });
+        if is_incremental {
             self.broker.runtime().mark("fetch.session");
         }
         let told = self.plan.iter().zip(found).map(|(planned, found)| {
-            let sent = found.offsets.map(|offsets| Sent {
+            let sent = found.offsets.map(|offsets| SentOffsets {
                 high_watermark: offsets.high_watermark.wire(),
                 log_start: offsets.start.wire(),
             });
-            let news = found.len > 0
+            let update = found.len > 0
                 || found.error.is_some()
                 || found.diverging.is_some()
                 || found.preferred.is_some()
-                || sent.is_none_or(|sent| session.is_news(&planned.key, sent));
-            if news || !only_news {
+                || sent.is_none_or(|sent| session.has_changed(&planned.key, sent));
+            if update || !is_incremental {
                 let sent = sent.filter(|_| found.error.is_none());
-                session.told(&planned.key, sent, found.len > 0);
+                session.record_sent(&planned.key, sent, found.len > 0);
             }
-            news || !only_news
+            update || !is_incremental
         });
         Ok(told.collect())
     }
 
-    fn partition_data(&self, planned: &Planned<R>, found: Found) -> (PartitionData, Vec<Bytes>) {
+    fn partition_data(
+        &self,
+        planned: &FetchTarget<R>,
+        found: ReadResult,
+    ) -> (PartitionData, Vec<Bytes>) {
         let mut data = PartitionData::default()
             .with_partition_index(planned.key.partition)
             .with_high_watermark(-1)
@@ -93,24 +101,24 @@ impl<R: Runtime> Fetch<'_, R> {
             data.diverging_epoch.epoch = epoch.wire();
             data.diverging_epoch.end_offset = end.wire();
         }
-        let from = Offset::from_wire(planned.asked.fetch_offset).unwrap_or(Offset::ZERO);
+        let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
         match found
             .readable
-            .map(|readable| self.wire(readable, from, planned.asked.max_bytes))
+            .map(|readable| self.encode_records(readable, from, planned.params.max_bytes))
         {
             None => (data, Vec::new()),
             Some(Ok(bytes)) => (data, bytes),
             Some(Err(error)) => {
-                self.broker.log_corrupt(&planned.place(), &error);
-                planned.suspect();
-                data.error_code = planned.damaged().code();
+                self.broker.log_corrupt(&planned.label(), &error);
+                planned.request_scrub();
+                data.error_code = planned.corruption_error().code();
                 (data, Vec::new())
             }
         }
     }
 
     /// Converts the records that were read to v2 batches.
-    fn wire(
+    fn encode_records(
         &self,
         readable: Readable,
         from: Offset,

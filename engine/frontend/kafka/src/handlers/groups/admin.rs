@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_coordinator::{Answer, Description, Event, GroupState};
+use highwater_coordinator::{Description, Event, GroupState, Response};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::delete_groups_response::DeletableGroupResult;
 use highwater_protocol_kafka::message::messages::describe_groups_response::{
@@ -16,7 +16,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::Runtime;
 
-use super::{own, wire, wrong};
+use super::{to_arc_str, to_str_bytes, unexpected_response};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
@@ -43,12 +43,12 @@ pub(crate) async fn list<R: Runtime>(
         .filter(|state| has_type && fits(&request.states_filter, state.name()))
         .collect();
     let mut groups = Vec::new();
-    let slots = match frontend.groups.slots(broker) {
+    let slots = match frontend.groups.shards(broker) {
         Ok(slots) => slots,
         Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
     };
     for slot in slots {
-        let listed = match slot.look(|coordinator| coordinator.list().collect::<Vec<_>>()) {
+        let listed = match slot.read(|coordinator| coordinator.list().collect::<Vec<_>>()) {
             Ok(listed) => listed,
             // Fail the whole request: the client would mistake a partial list for a complete one.
             Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
@@ -58,8 +58,8 @@ pub(crate) async fn list<R: Runtime>(
                 continue;
             }
             let mut answer = ListedGroup::default()
-                .with_group_id(GroupId(wire(&group.group)))
-                .with_protocol_type(wire(&group.protocol_type));
+                .with_group_id(GroupId(to_str_bytes(&group.group)))
+                .with_protocol_type(to_str_bytes(&group.protocol_type));
             if version >= 4 {
                 answer.group_state = StrBytes::from_static_str(group.state.name());
             }
@@ -84,8 +84,8 @@ pub(crate) async fn describe<R: Runtime>(
     let mut seen = BTreeSet::new();
     let groups = request.groups.into_iter();
     let groups = groups.filter(|id| seen.insert(id.clone())).map(|id| {
-        let found = match frontend.groups.slot(broker, &id.0) {
-            Ok(Some(slot)) => slot.look(|coordinator| coordinator.describe(&id.0)),
+        let found = match frontend.groups.shard(broker, &id.0) {
+            Ok(Some(slot)) => slot.read(|coordinator| coordinator.describe(&id.0)),
             Ok(None) => Ok(None),
             Err(error) => Err(error),
         };
@@ -122,19 +122,19 @@ fn described(
     };
     let members = group.members.iter().map(|member| {
         let answer = DescribedGroupMember::default()
-            .with_member_id(wire(&member.id))
-            .with_client_id(wire(&member.client_id))
-            .with_client_host(wire(&member.client_host))
+            .with_member_id(to_str_bytes(&member.id))
+            .with_client_id(to_str_bytes(&member.client_id))
+            .with_client_host(to_str_bytes(&member.client_host))
             .with_member_metadata(member.metadata.clone())
             .with_member_assignment(member.assignment.clone());
         let instance = member.instance_id.as_ref().filter(|_| version >= 4);
-        answer.with_group_instance_id(instance.map(wire))
+        answer.with_group_instance_id(instance.map(to_str_bytes))
     });
     answer
         .with_group_id(id)
         .with_group_state(StrBytes::from_static_str(group.state.name()))
-        .with_protocol_type(wire(&group.protocol_type))
-        .with_protocol_data(wire(&group.protocol_name))
+        .with_protocol_type(to_str_bytes(&group.protocol_type))
+        .with_protocol_data(to_str_bytes(&group.protocol_name))
         .with_members(members.collect())
 }
 
@@ -164,13 +164,13 @@ async fn delete_one<R: Runtime>(
     let broker = &frontend.broker;
     let slot = frontend
         .groups
-        .slot(broker, &id.0)?
+        .shard(broker, &id.0)?
         .ok_or(ResponseError::GroupIdNotFound)?;
     match slot
-        .change(broker, |token| Event::DeleteGroup(token, own(&id.0)))
+        .submit_write(broker, |token| Event::DeleteGroup(token, to_arc_str(&id.0)))
         .await?
     {
-        Answer::DeleteGroup(result) => result.map_err(|error| error.wire()),
-        other => wrong(&other),
+        Response::DeleteGroup(result) => result.map_err(|error| error.wire()),
+        other => unexpected_response(&other),
     }
 }

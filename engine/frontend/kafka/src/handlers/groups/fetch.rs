@@ -19,8 +19,8 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
-use super::offsets::Shown;
-use super::wire;
+use super::offsets::PartitionOffset;
+use super::to_str_bytes;
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
@@ -39,7 +39,7 @@ pub(crate) async fn fetch<R: Runtime>(
         let groups = request.groups.into_iter();
         let groups = groups
             .filter(|group| seen.insert(group.group_id.clone()))
-            .map(|group| of_group(frontend, version, group));
+            .map(|group| fetch_group(frontend, version, group));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
     // Versions before 8 carry a single group.
@@ -54,7 +54,7 @@ pub(crate) async fn fetch<R: Runtime>(
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(request.group_id)
         .with_topics(topics);
-    let found = of_group(frontend, version, group);
+    let found = fetch_group(frontend, version, group);
     let code = found.error_code;
     let topics = found.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
@@ -85,7 +85,7 @@ pub(crate) async fn fetch<R: Runtime>(
     }
 }
 
-fn of_group<R: Runtime>(
+fn fetch_group<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     version: i16,
     request: OffsetFetchRequestGroup,
@@ -100,11 +100,11 @@ fn of_group<R: Runtime>(
         group: &group.0,
     };
     let look = |coordinator: Option<&Coordinator>| match &request.topics {
-        Some(topics) => view.asked(coordinator, topics),
+        Some(topics) => view.requested(coordinator, topics),
         None => view.all(coordinator),
     };
-    let found = match frontend.groups.slot(broker, &group.0) {
-        Ok(Some(slot)) => slot.look(|coordinator| look(Some(coordinator))),
+    let found = match frontend.groups.shard(broker, &group.0) {
+        Ok(Some(slot)) => slot.read(|coordinator| look(Some(coordinator))),
         Ok(None) => Ok(look(None)),
         Err(error) => Err(error),
     };
@@ -133,7 +133,7 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    fn asked(
+    fn requested(
         &self,
         coordinator: Option<&Coordinator>,
         topics: &[OffsetFetchRequestTopics],
@@ -152,9 +152,9 @@ impl View<'_> {
             let indexes = indexes.filter(|index| seen.insert((name, id, **index)));
             let partitions = indexes.map(|index| {
                 if by_id && entry.is_none() {
-                    Shown::nothing(*index, ResponseError::UnknownTopicId.code())
+                    PartitionOffset::missing(*index, ResponseError::UnknownTopicId.code())
                 } else {
-                    Shown::find(coordinator, self.group, entry, *index)
+                    PartitionOffset::find(coordinator, self.group, entry, *index)
                 }
             });
             self.topic(asked.name.clone(), asked.topic_id, partitions.collect())
@@ -167,7 +167,7 @@ impl View<'_> {
         let Some(coordinator) = coordinator else {
             return Vec::new();
         };
-        let mut topics: Vec<(&Arc<Topic>, Vec<Shown>)> = Vec::new();
+        let mut topics: Vec<(&Arc<Topic>, Vec<PartitionOffset>)> = Vec::new();
         for (name, partition, committed) in coordinator.offsets(self.group) {
             let entry = self.state.topic(name);
             let Some(entry) = entry.filter(|entry| entry.id == committed.topic_id) else {
@@ -177,13 +177,13 @@ impl View<'_> {
                 topics.push((entry, Vec::new()));
             }
             let (_, shown) = topics.last_mut().expect("one was just pushed");
-            shown.push(Shown::of(partition.cast_signed(), committed));
+            shown.push(PartitionOffset::of(partition.cast_signed(), committed));
         }
         let topics = topics.into_iter().map(|(entry, shown)| {
             let name = if self.version >= 10 {
                 StrBytes::new()
             } else {
-                wire(&entry.name)
+                to_str_bytes(&entry.name)
             };
             self.topic(TopicName(name), entry.id.uuid(), shown)
         });
@@ -194,7 +194,7 @@ impl View<'_> {
         &self,
         name: TopicName,
         id: uuid::Uuid,
-        partitions: Vec<Shown>,
+        partitions: Vec<PartitionOffset>,
     ) -> OffsetFetchResponseTopics {
         let partitions = partitions.into_iter().map(|shown| {
             OffsetFetchResponsePartitions::default()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_coordinator::{
-    Answer, Event, GroupError, Heartbeat, Identity, Join, JoinAnswer, Leave, Protocol, Sync,
+    Event, GroupError, Heartbeat, Identity, Join, JoinResponse, Leave, Protocol, Response, Sync,
 };
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::join_group_response::JoinGroupResponseMember;
@@ -15,7 +15,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::Runtime;
 
-use super::{identity, own, wire, wrong};
+use super::{identity, to_arc_str, to_str_bytes, unexpected_response};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
@@ -29,15 +29,15 @@ pub(crate) async fn join<R: Runtime>(
     let broker = &frontend.broker;
     let version = context.version();
     let protocols = request.protocols.iter().map(|protocol| Protocol {
-        name: own(&protocol.name),
+        name: to_arc_str(&protocol.name),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
     let runtime = broker.runtime();
     let (high, low) = (runtime.draw("member-id"), runtime.draw("member-id"));
     let join = Join {
-        group: own(&request.group_id.0),
-        member_id: own(&request.member_id),
-        instance_id: request.group_instance_id.as_ref().map(own),
+        group: to_arc_str(&request.group_id.0),
+        member_id: to_arc_str(&request.member_id),
+        instance_id: request.group_instance_id.as_ref().map(to_arc_str),
         client_id: Arc::from(context.client_id()),
         client_host: Arc::from(context.client_host()),
         session_timeout_ms: request.session_timeout_ms,
@@ -46,7 +46,7 @@ pub(crate) async fn join<R: Runtime>(
         } else {
             request.rebalance_timeout_ms
         },
-        protocol_type: own(&request.protocol_type),
+        protocol_type: to_arc_str(&request.protocol_type),
         protocols: protocols.collect(),
         requires_member_id: version >= 4,
         may_skip_assignment: version >= 9,
@@ -54,43 +54,43 @@ pub(crate) async fn join<R: Runtime>(
     };
     // The response fields for a request that reaches no coordinator. The error code is set
     // separately.
-    let unseen = JoinAnswer::refused(GroupError::Moved, own(&request.member_id));
-    let refused = |error: ResponseError| joined(version, error.code(), &unseen);
+    let unseen = JoinResponse::rejected(GroupError::NotCoordinator, to_arc_str(&request.member_id));
+    let refused = |error: ResponseError| join_response(version, error.code(), &unseen);
     let slot = match frontend
         .groups
-        .slot_to_write(broker, &request.group_id.0)
+        .shard_for_write(broker, &request.group_id.0)
         .await
     {
         Ok(slot) => slot,
         Err(error) => return refused(error),
     };
-    match slot.ask(broker, |token| Event::Join(token, join)).await {
-        Ok(Answer::Join(answer)) => {
+    match slot.submit(broker, |token| Event::Join(token, join)).await {
+        Ok(Response::Join(answer)) => {
             let code = answer.error.map_or(0, |error| error.code());
-            joined(version, code, &answer)
+            join_response(version, code, &answer)
         }
-        Ok(other) => wrong(&other),
+        Ok(other) => unexpected_response(&other),
         Err(error) => refused(error),
     }
 }
 
-fn joined(version: i16, code: i16, answer: &JoinAnswer) -> JoinGroupResponse {
+fn join_response(version: i16, code: i16, answer: &JoinResponse) -> JoinGroupResponse {
     // Before version 7 the protocol name is not nullable.
     let no_name = (version < 7).then(StrBytes::new);
     let members = answer.members.iter().map(|member| {
         JoinGroupResponseMember::default()
-            .with_member_id(wire(&member.member_id))
-            .with_group_instance_id(member.instance_id.as_ref().map(wire))
+            .with_member_id(to_str_bytes(&member.member_id))
+            .with_group_instance_id(member.instance_id.as_ref().map(to_str_bytes))
             .with_metadata(member.metadata.clone())
     });
     JoinGroupResponse::default()
         .with_error_code(code)
         .with_generation_id(answer.generation)
-        .with_protocol_type(answer.protocol_type.as_ref().map(wire))
-        .with_protocol_name(answer.protocol_name.as_ref().map(wire).or(no_name))
-        .with_leader(wire(&answer.leader))
+        .with_protocol_type(answer.protocol_type.as_ref().map(to_str_bytes))
+        .with_protocol_name(answer.protocol_name.as_ref().map(to_str_bytes).or(no_name))
+        .with_leader(to_str_bytes(&answer.leader))
         .with_skip_assignment(version >= 9 && answer.skip_assignment)
-        .with_member_id(wire(&answer.member_id))
+        .with_member_id(to_str_bytes(&answer.member_id))
         .with_members(members.collect())
 }
 
@@ -103,22 +103,22 @@ pub(crate) async fn sync<R: Runtime>(
     let broker = &frontend.broker;
     let assignments = request.assignments.iter().map(|share| {
         (
-            own(&share.member_id),
+            to_arc_str(&share.member_id),
             Bytes::copy_from_slice(&share.assignment),
         )
     });
     let sync = Sync {
-        group: own(&request.group_id.0),
+        group: to_arc_str(&request.group_id.0),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
-        protocol_type: request.protocol_type.as_ref().map(own),
-        protocol_name: request.protocol_name.as_ref().map(own),
+        protocol_type: request.protocol_type.as_ref().map(to_arc_str),
+        protocol_name: request.protocol_name.as_ref().map(to_arc_str),
         assignments: assignments.collect(),
     };
     let refused = |code: i16| SyncGroupResponse::default().with_error_code(code);
     let slot = match frontend
         .groups
-        .slot_to_write(broker, &request.group_id.0)
+        .shard_for_write(broker, &request.group_id.0)
         .await
     {
         Ok(slot) => slot,
@@ -129,13 +129,13 @@ pub(crate) async fn sync<R: Runtime>(
             ));
         }
     };
-    match slot.ask(broker, |token| Event::Sync(token, sync)).await {
-        Ok(Answer::Sync(Ok(answer))) => SyncGroupResponse::default()
-            .with_protocol_type(answer.protocol_type.as_ref().map(wire))
-            .with_protocol_name(answer.protocol_name.as_ref().map(wire))
+    match slot.submit(broker, |token| Event::Sync(token, sync)).await {
+        Ok(Response::Sync(Ok(answer))) => SyncGroupResponse::default()
+            .with_protocol_type(answer.protocol_type.as_ref().map(to_str_bytes))
+            .with_protocol_name(answer.protocol_name.as_ref().map(to_str_bytes))
             .with_assignment(answer.assignment),
-        Ok(Answer::Sync(Err(error))) => refused(error.code()),
-        Ok(other) => wrong(&other),
+        Ok(Response::Sync(Err(error))) => refused(error.code()),
+        Ok(other) => unexpected_response(&other),
         Err(error) => refused(while_loading(
             error,
             ResponseError::RebalanceInProgress.code(),
@@ -161,27 +161,27 @@ pub(crate) async fn heartbeat<R: Runtime>(
 ) -> HeartbeatResponse {
     let broker = &frontend.broker;
     let beat = Heartbeat {
-        group: own(&request.group_id.0),
+        group: to_arc_str(&request.group_id.0),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
     };
     let answer = HeartbeatResponse::default();
     let slot = match frontend
         .groups
-        .slot_to_write(broker, &request.group_id.0)
+        .shard_for_write(broker, &request.group_id.0)
         .await
     {
         Ok(slot) => slot,
         Err(error) => return answer.with_error_code(while_loading(error, 0)),
     };
     match slot
-        .ask(broker, |token| Event::Heartbeat(token, beat))
+        .submit(broker, |token| Event::Heartbeat(token, beat))
         .await
     {
-        Ok(Answer::Heartbeat(result)) => {
+        Ok(Response::Heartbeat(result)) => {
             answer.with_error_code(result.err().map_or(0, |error| error.code()))
         }
-        Ok(other) => wrong(&other),
+        Ok(other) => unexpected_response(&other),
         Err(error) => answer.with_error_code(while_loading(error, 0)),
     }
 }
@@ -206,22 +206,25 @@ pub(crate) async fn leave<R: Runtime>(
         return LeaveGroupResponse::default().with_error_code(code);
     }
     let leave = Leave {
-        group: own(&request.group_id.0),
+        group: to_arc_str(&request.group_id.0),
         members,
     };
     let refused =
         |error: ResponseError| LeaveGroupResponse::default().with_error_code(error.code());
     let slot = match frontend
         .groups
-        .slot_to_write(broker, &request.group_id.0)
+        .shard_for_write(broker, &request.group_id.0)
         .await
     {
         Ok(slot) => slot,
         Err(error) => return refused(error),
     };
-    let results = match slot.ask(broker, |token| Event::Leave(token, leave)).await {
-        Ok(Answer::Leave(results)) => results,
-        Ok(other) => wrong(&other),
+    let results = match slot
+        .submit(broker, |token| Event::Leave(token, leave))
+        .await
+    {
+        Ok(Response::Leave(results)) => results,
+        Ok(other) => unexpected_response(&other),
         Err(error) => return refused(error),
     };
     let code = |result: &Result<(), _>| result.as_ref().err().map_or(0, WireCode::code);

@@ -10,7 +10,7 @@ pub(crate) mod offsets;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
-use highwater_coordinator::{Answer, Identity};
+use highwater_coordinator::{Identity, Response};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::find_coordinator_response::Coordinator;
 use highwater_protocol_kafka::message::messages::{
@@ -105,25 +105,25 @@ async fn coordinator<R: Runtime>(
 }
 
 /// Copies an engine string into a protocol message.
-pub(crate) fn wire(text: &Arc<str>) -> StrBytes {
+pub(crate) fn to_str_bytes(text: &Arc<str>) -> StrBytes {
     StrBytes::from_string(text.to_string())
 }
 
 /// Copies a string out of a protocol message, so that the engine can keep it beyond the request.
-pub(crate) fn own(text: &StrBytes) -> Arc<str> {
+pub(crate) fn to_arc_str(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())
 }
 
 /// Builds a member's identity from the ids in its request.
 fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
     Identity {
-        member_id: own(member_id),
-        instance_id: instance_id.map(own),
+        member_id: to_arc_str(member_id),
+        instance_id: instance_id.map(to_arc_str),
     }
 }
 
 /// Panics on a response of the wrong type for its request, which is a bug in the coordinator.
 #[track_caller]
-fn wrong(answer: &Answer) -> ! {
+fn unexpected_response(answer: &Response) -> ! {
     panic!("the coordinator returned a response of the wrong type: {answer:?}")
 }

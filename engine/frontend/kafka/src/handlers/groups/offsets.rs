@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_coordinator::{
-    Answer, Commit, CommitOffset, Committed, Coordinator, DeleteOffsets, Event,
+    Commit, CommitOffset, Committed, Coordinator, DeleteOffsets, Event, Response,
 };
 use highwater_metadata::state::{MetadataState, Topic};
 use highwater_protocol_kafka::message::StrBytes;
@@ -21,7 +21,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
-use super::{identity, own, wrong};
+use super::{identity, to_arc_str, unexpected_response};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
@@ -43,12 +43,12 @@ pub(crate) async fn commit<R: Runtime>(
     let topics: Vec<_> = request
         .topics
         .iter()
-        .map(|topic| committed_topic(&state, topic, by_id, &mut offsets))
+        .map(|topic| validate_topic(&state, topic, by_id, &mut offsets))
         .collect();
     let results = if offsets.is_empty() {
         Ok(Vec::new())
     } else {
-        keep(frontend, &request, offsets).await
+        commit_offsets(frontend, &request, offsets).await
     };
     let mut next = 0;
     let topics = request
@@ -84,7 +84,7 @@ pub(crate) async fn commit<R: Runtime>(
 
 /// Adds the offsets of existing partitions to `offsets`. Returns each partition's error, if any, in
 /// request order.
-fn committed_topic(
+fn validate_topic(
     state: &MetadataState,
     topic: &OffsetCommitRequestTopic,
     by_id: bool,
@@ -113,7 +113,7 @@ fn committed_topic(
             partition,
             offset: asked.committed_offset,
             leader_epoch: asked.committed_leader_epoch,
-            metadata: metadata.map_or_else(|| Arc::from(""), own),
+            metadata: metadata.map_or_else(|| Arc::from(""), to_arc_str),
         });
         None
     });
@@ -121,7 +121,7 @@ fn committed_topic(
 }
 
 /// Commits the offsets through the coordinator. Returns one error code per offset.
-async fn keep<R: Runtime>(
+async fn commit_offsets<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     request: &OffsetCommitRequest,
     offsets: Vec<CommitOffset>,
@@ -133,24 +133,24 @@ async fn keep<R: Runtime>(
     }
     let slot = frontend
         .groups
-        .slot_to_write(broker, &request.group_id.0)
+        .shard_for_write(broker, &request.group_id.0)
         .await?;
     let commit = Commit {
-        group: own(&request.group_id.0),
+        group: to_arc_str(&request.group_id.0),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id_or_member_epoch,
         retention_ms: u64::try_from(request.retention_time_ms).ok(),
         offsets,
     };
     match slot
-        .change(broker, |token| Event::Commit(token, commit))
+        .submit_write(broker, |token| Event::Commit(token, commit))
         .await?
     {
-        Answer::Commit(results) => {
+        Response::Commit(results) => {
             let code = |result: &Result<(), _>| result.as_ref().err().map_or(0, WireCode::code);
             Ok(results.iter().map(code).collect())
         }
-        other => wrong(&other),
+        other => unexpected_response(&other),
     }
 }
 
@@ -179,7 +179,7 @@ pub(crate) async fn delete<R: Runtime>(
         partitions.extend(there.map(|partition| (Arc::clone(&entry.name), partition)));
     }
     let asked = partitions.clone();
-    let results = match forget(frontend, &request, partitions).await {
+    let results = match delete_offsets(frontend, &request, partitions).await {
         Ok(results) => results,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
     };
@@ -187,7 +187,7 @@ pub(crate) async fn delete<R: Runtime>(
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
             let index = u32::try_from(asked.partition_index).unwrap_or(u32::MAX);
-            let code = codes.get(&(own(&topic.name.0), index)).copied();
+            let code = codes.get(&(to_arc_str(&topic.name.0), index)).copied();
             let unknown = ResponseError::UnknownTopicOrPartition.code();
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(asked.partition_index)
@@ -201,33 +201,33 @@ pub(crate) async fn delete<R: Runtime>(
     OffsetDeleteResponse::default().with_topics(topics.collect())
 }
 
-async fn forget<R: Runtime>(
+async fn delete_offsets<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     request: &OffsetDeleteRequest,
     partitions: Vec<(Arc<str>, u32)>,
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
-    let slot = frontend.groups.slot(broker, &request.group_id.0)?;
+    let slot = frontend.groups.shard(broker, &request.group_id.0)?;
     let slot = slot.ok_or(ResponseError::GroupIdNotFound)?;
     let delete = DeleteOffsets {
-        group: own(&request.group_id.0),
+        group: to_arc_str(&request.group_id.0),
         partitions,
     };
     match slot
-        .change(broker, |token| Event::DeleteOffsets(token, delete))
+        .submit_write(broker, |token| Event::DeleteOffsets(token, delete))
         .await?
     {
-        Answer::DeleteOffsets(Ok(results)) => {
+        Response::DeleteOffsets(Ok(results)) => {
             let code = |result: &Result<(), _>| result.as_ref().err().map_or(0, WireCode::code);
             Ok(results.iter().map(code).collect())
         }
-        Answer::DeleteOffsets(Err(error)) => Err(error.wire()),
-        other => wrong(&other),
+        Response::DeleteOffsets(Err(error)) => Err(error.wire()),
+        other => unexpected_response(&other),
     }
 }
 
 /// One partition's entry in an OffsetFetch response, independent of the response version.
-pub(super) struct Shown {
+pub(super) struct PartitionOffset {
     pub(super) partition: i32,
     pub(super) offset: i64,
     pub(super) leader_epoch: i32,
@@ -235,9 +235,9 @@ pub(super) struct Shown {
     pub(super) code: i16,
 }
 
-impl Shown {
+impl PartitionOffset {
     /// An entry without an offset: none was committed, or `code` is the error.
-    pub(super) fn nothing(partition: i32, code: i16) -> Self {
+    pub(super) fn missing(partition: i32, code: i16) -> Self {
         Self {
             partition,
             offset: -1,
@@ -252,7 +252,7 @@ impl Shown {
             partition,
             offset: committed.offset,
             leader_epoch: committed.leader_epoch,
-            metadata: super::wire(&committed.metadata),
+            metadata: super::to_str_bytes(&committed.metadata),
             code: 0,
         }
     }
@@ -270,7 +270,7 @@ impl Shown {
             let committed = coordinator?.offset(group, &topic.name, index)?;
             (committed.topic_id == topic.id).then_some(committed)
         };
-        found().map_or(Self::nothing(partition, 0), |committed| {
+        found().map_or(Self::missing(partition, 0), |committed| {
             Self::of(partition, committed)
         })
     }

@@ -9,15 +9,15 @@ use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ProduceResponse;
 use highwater_protocol_kafka::message::messages::produce_response::TopicProduceResponse;
 use highwater_runtime::Runtime;
-use highwater_runtime::task::{oneshot, within};
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_types::TopicId;
 
-use super::refused;
+use super::rejected;
 use crate::dispatch::{Reply, encoded};
-use crate::error_code::{Refused, ResponseError, WireCode};
+use crate::error_code::{BatchRejection, ResponseError, WireCode};
 
 /// A partition response that awaits an acknowledgement, with its position in the Produce response.
-pub(super) struct Open {
+pub(super) struct PendingAck {
     pub(super) topic: usize,
     pub(super) partition: usize,
     pub(super) ack: oneshot::Receiver<Result<(), AckError>>,
@@ -25,7 +25,7 @@ pub(super) struct Open {
 
 /// An OUT_OF_ORDER_SEQUENCE_NUMBER error that is not confirmed yet: if another broker is the leader
 /// by now, that broker may have the preceding batch.
-pub(super) struct Doubt {
+pub(super) struct UnconfirmedError {
     pub(super) topic: usize,
     pub(super) partition: usize,
     pub(super) key: PartitionKey,
@@ -33,41 +33,42 @@ pub(super) struct Doubt {
 
 /// The partition responses that are not yet final after all batches have been appended.
 #[derive(Default)]
-pub(super) struct Undecided {
-    pub(super) open: Vec<Open>,
-    pub(super) doubts: Vec<Doubt>,
+pub(super) struct PendingResponses {
+    pub(super) acks: Vec<PendingAck>,
+    pub(super) unconfirmed_errors: Vec<UnconfirmedError>,
 }
 
 /// Waits until every pending partition response is final or the request times out at `deadline`
 /// (kafka rule 50).
-pub(super) async fn settle<R: Runtime>(
+pub(super) async fn await_acks<R: Runtime>(
     broker: &Arc<Broker<R>>,
     header: &RequestHeader,
     mut response: ProduceResponse,
-    undecided: Undecided,
+    undecided: PendingResponses,
     deadline: Duration,
 ) -> Reply {
     let runtime = broker.runtime();
-    for doubt in undecided.doubts {
+    for unconfirmed in undecided.unconfirmed_errors {
         // Producers treat this error as fatal, so return it only after confirming leadership.
-        if !broker.certainly_leads(doubt.key).await {
+        if !broker.confirm_leadership(unconfirmed.key).await {
             runtime.mark("produce.leadership-unconfirmed");
-            let answer = &mut response.responses[doubt.topic].partition_responses[doubt.partition];
-            *answer = refused(
+            let answer = &mut response.responses[unconfirmed.topic].partition_responses
+                [unconfirmed.partition];
+            *answer = rejected(
                 header.version,
                 answer.index,
                 ResponseError::NotLeaderOrFollower.into(),
             );
         }
     }
-    for Open {
+    for PendingAck {
         topic,
         partition,
         ack,
-    } in undecided.open
+    } in undecided.acks
     {
         let left = deadline.saturating_sub(runtime.mono());
-        let ack = within(runtime, left, ack).await;
+        let ack = timeout(runtime, left, ack).await;
         let answer = &response.responses[topic];
         let index = answer.partition_responses[partition].index;
         let (error, message) = match ack {
@@ -78,7 +79,7 @@ pub(super) async fn settle<R: Runtime>(
                 ResponseError::NotLeaderOrFollower,
                 "the broker is stopping".to_owned(),
             ),
-            None => match shortage(broker, answer, index) {
+            None => match under_min_isr_error(broker, answer, index) {
                 Some(error) => (error.wire(), error.to_string()),
                 None => (
                     ResponseError::RequestTimedOut,
@@ -87,15 +88,15 @@ pub(super) async fn settle<R: Runtime>(
             },
         };
         response.responses[topic].partition_responses[partition] =
-            refused(header.version, index, Refused::new(error, message));
+            rejected(header.version, index, BatchRejection::new(error, message));
     }
-    crate::leader_hints::hint_producer(broker, header.version, &mut response);
+    crate::leader_hints::add_produce_leader_hints(broker, header.version, &mut response);
     encoded(broker, header, &response)
 }
 
 /// Returns the error for a batch that timed out, if the ISR is smaller than `min.insync.replicas`
 /// (kafka rule 50).
-fn shortage<R: Runtime>(
+fn under_min_isr_error<R: Runtime>(
     broker: &Broker<R>,
     topic: &TopicProduceResponse,
     index: i32,
@@ -104,5 +105,5 @@ fn shortage<R: Runtime>(
     let named = catalog.named(&topic.name);
     let entry = named.or_else(|| catalog.with_id(TopicId::from_uuid(topic.topic_id)))?;
     let place = entry.partitions.get(usize::try_from(index).ok()?)?;
-    place.here()?.shortage()
+    place.online()?.min_isr_error()
 }

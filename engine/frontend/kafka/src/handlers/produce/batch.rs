@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::{Broker, Catalog, Place, TopicEntry};
-use highwater_log::{AppendError, ProducerRefusal};
+use highwater_broker::{Broker, Catalog, HostedPartition, TopicEntry};
+use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, Limits, Timestamps};
@@ -12,7 +12,7 @@ use highwater_protocol_peer::PEER_FRAME_BYTES_MAX;
 use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
-use crate::error_code::{Refused, ResponseError};
+use crate::error_code::{BatchRejection, ResponseError};
 use crate::handlers::groups::NO_TRANSACTIONS;
 
 /// A batch is copied for the tail cache if it is at most this size, or less than half of its
@@ -44,14 +44,16 @@ impl<R: Runtime> Shared<'_, R> {
         index: i32,
         records: Option<Bytes>,
         work: &mut usize,
-    ) -> Result<Appended, Refused> {
+    ) -> Result<Appended, BatchRejection> {
         let appended = self.append_at(topic, index, records.as_ref(), work);
         if let Err(why) = &appended
-            && let Some(place) = records.as_ref().and_then(|wire| batch::place(wire))
+            && let Some(place) = records
+                .as_ref()
+                .and_then(|wire| batch::producer_sequence(wire))
         {
             self.frontend
-                .postponed
-                .note((topic.id, index), &place, why.error);
+                .sequence_gaps
+                .record_rejection((topic.id, index), &place, why.error);
         }
         appended
     }
@@ -62,7 +64,7 @@ impl<R: Runtime> Shared<'_, R> {
         index: i32,
         records: Option<&Bytes>,
         work: &mut usize,
-    ) -> Result<Appended, Refused> {
+    ) -> Result<Appended, BatchRejection> {
         let acks = self.acks?;
         if self.transactional {
             return Err(NO_TRANSACTIONS.into());
@@ -75,21 +77,21 @@ impl<R: Runtime> Shared<'_, R> {
             .and_then(|index| topic.partitions.get(index))
             .ok_or(ResponseError::UnknownTopicOrPartition)?;
         let partition = match partition {
-            Place::Here(partition) => partition,
-            Place::Missing => return Err(ResponseError::KafkaStorageError.into()),
-            Place::Elsewhere => return Err(ResponseError::NotLeaderOrFollower.into()),
+            HostedPartition::Online(partition) => partition,
+            HostedPartition::Offline => return Err(ResponseError::KafkaStorageError.into()),
+            HostedPartition::None => return Err(ResponseError::NotLeaderOrFollower.into()),
         };
         let wire = records.ok_or_else(|| {
-            Refused::new(
+            BatchRejection::new(
                 ResponseError::InvalidRecord,
                 "the request has no record batch for this partition".to_owned(),
             )
         })?;
         let appended = self.append_to(partition, topic, wire, acks, work);
         if appended.is_err()
-            && let Some(place) = batch::place(wire)
+            && let Some(place) = batch::producer_sequence(wire)
         {
-            partition.refuse(&place);
+            partition.record_rejection(&place);
         }
         appended
     }
@@ -101,10 +103,10 @@ impl<R: Runtime> Shared<'_, R> {
         wire: &Bytes,
         acks: Acks,
         work: &mut usize,
-    ) -> Result<Appended, Refused> {
+    ) -> Result<Appended, BatchRejection> {
         if self.broker.disk_is_full() {
             let why = "the disk is nearly full: free space or delete records".to_owned();
-            return Err(Refused::new(ResponseError::KafkaStorageError, why));
+            return Err(BatchRejection::new(ResponseError::KafkaStorageError, why));
         }
         let now_ms = self.broker.runtime().wall_ms();
         let limits = limits(self.version, &topic.settings, now_ms);
@@ -125,7 +127,7 @@ impl<R: Runtime> Shared<'_, R> {
         let (bytes, segment_bytes) = (decoded.wire_len, topic.settings.segment_bytes);
         if bytes as u64 > segment_bytes {
             let why = format!("a batch of {bytes} bytes exceeds segment.bytes ({segment_bytes})");
-            return Err(Refused::new(ResponseError::RecordListTooLarge, why));
+            return Err(BatchRejection::new(ResponseError::RecordListTooLarge, why));
         }
         if decoded.batch.len() > STORED_BYTES_MAX {
             let why = format!(
@@ -133,12 +135,12 @@ impl<R: Runtime> Shared<'_, R> {
                  smaller batches",
                 decoded.batch.len()
             );
-            return Err(Refused::new(ResponseError::MessageTooLarge, why));
+            return Err(BatchRejection::new(ResponseError::MessageTooLarge, why));
         }
         if limits.timestamps == Timestamps::Append {
             decoded.batch.stamp_append_time(now_ms);
         }
-        let original = (decoded.is_original && self.broker.keeps_tails()).then(|| {
+        let original = (decoded.is_original && self.broker.has_tail_cache()).then(|| {
             let wire = wire.slice(..decoded.wire_len);
             if wire.len() <= COPY_BYTES_MAX || wire.len() < self.bytes / 2 {
                 Bytes::copy_from_slice(&wire)
@@ -149,27 +151,35 @@ impl<R: Runtime> Shared<'_, R> {
         match partition.append(&mut decoded.batch, original, acks, now_ms) {
             // Another broker may be the leader by now and have the producer's earlier batches.
             // Producers treat this error as fatal, so it must not be returned.
-            Err(ProduceError::Log(AppendError::Producer(_))) if self.broker.may_be_deposed() => {
+            Err(ProduceError::Log(AppendError::Producer(_))) if self.broker.lease_expired() => {
                 self.broker.runtime().mark("produce.lease-expired");
                 Err(ResponseError::NotLeaderOrFollower.into())
             }
-            Err(error) => Err(self.refusal(partition, wire, error)),
+            Err(error) => Err(self.to_rejection(partition, wire, error)),
             Ok(appended) => Ok(appended),
         }
     }
 
     /// Maps `error` to a wire error. A sequence gap caused by an earlier retriable rejection gets
     /// that error again, not OUT_OF_ORDER_SEQUENCE_NUMBER.
-    fn refusal(&self, partition: &Partition<R>, wire: &Bytes, error: ProduceError) -> Refused {
+    fn to_rejection(
+        &self,
+        partition: &Partition<R>,
+        wire: &Bytes,
+        error: ProduceError,
+    ) -> BatchRejection {
         let (topic, index) = partition.key();
         if let ProduceError::Log(AppendError::Producer(refusal)) = &error
-            && let ProducerRefusal::OutOfOrder { expected, .. } = *refusal
-            && let Some(place) = batch::place(wire)
+            && let ProducerRejection::OutOfOrder { expected, .. } = *refusal
+            && let Some(place) = batch::producer_sequence(wire)
             && let named = (topic, index.cast_signed())
-            && let Some(later) = self.frontend.postponed.in_gap(named, expected, &place)
+            && let Some(later) = self
+                .frontend
+                .sequence_gaps
+                .error_in_gap(named, expected, &place)
         {
             self.broker.runtime().mark("produce.retriable-gap");
-            return Refused::new(later, "an earlier batch must be retried first".to_owned());
+            return BatchRejection::new(later, "an earlier batch must be retried first".to_owned());
         }
         error.into()
     }

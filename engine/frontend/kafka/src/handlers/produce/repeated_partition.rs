@@ -11,13 +11,13 @@ use highwater_protocol_kafka::message::messages::produce_response::PartitionProd
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
 use highwater_runtime::Runtime;
 
-use super::answer_for;
+use super::topic_response;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::ResponseError;
 
 /// Whether `request` has two batches for one partition.
-pub(crate) fn names_twice(request: &ProduceRequest) -> bool {
+pub(crate) fn has_repeated_partition(request: &ProduceRequest) -> bool {
     let topics = &request.topic_data;
     let count: usize = topics.iter().map(|topic| topic.partition_data.len()).sum();
     if count < 2 {
@@ -32,8 +32,8 @@ pub(crate) fn names_twice(request: &ProduceRequest) -> bool {
     named.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Rejects every batch of a `request` for which [`names_twice`] is true.
-pub(crate) fn refuse_twice<R: Runtime>(
+/// Rejects every batch of a `request` for which [`has_repeated_partition`] is true.
+pub(crate) fn reject_repeated_partition<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
     request: &ProduceRequest,
@@ -54,7 +54,7 @@ pub(crate) fn refuse_twice<R: Runtime>(
                 .with_base_offset(-1)
                 .with_log_append_time_ms(-1)
         });
-        answer_for(version, topic).with_partition_responses(partitions.collect())
+        topic_response(version, topic).with_partition_responses(partitions.collect())
     });
     let response = ProduceResponse::default().with_responses(topics.collect());
     encoded(broker, context.header, &response)

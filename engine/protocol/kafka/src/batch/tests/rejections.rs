@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn refused(wire: &[u8]) -> BatchError {
+fn rejected(wire: &[u8]) -> BatchError {
     decoded(wire).expect_err("rejected")
 }
 
@@ -21,9 +21,9 @@ fn with_header(change: impl Fn(&mut BatchHeader)) -> BytesMut {
 fn every_strict_prefix_is_rejected_as_truncated() {
     for codec in Codec::ALL {
         let wire = write(&two_records(), codec);
-        assert_eq!(refused(&[]), BatchError::Empty);
+        assert_eq!(rejected(&[]), BatchError::Empty);
         for cut in 1..wire.len() {
-            let got = refused(&wire[..cut]);
+            let got = rejected(&wire[..cut]);
             assert!(
                 matches!(got, BatchError::Truncated { .. }),
                 "{codec}, byte {cut}: {got}"
@@ -59,26 +59,26 @@ fn header_fields_are_checked() {
     let old = |magic: u8| {
         let mut wire = write(&two_records(), Codec::None);
         wire[16] = magic;
-        refused(&wire)
+        rejected(&wire)
     };
     assert_eq!(old(0), BatchError::OldMagic(0));
     assert_eq!(old(1), BatchError::OldMagic(1));
     assert_eq!(old(3), BatchError::UnknownMagic(3));
     assert_eq!(
-        refused(&with_header(|h| h.attributes |= 1 << 5)),
+        rejected(&with_header(|h| h.attributes |= 1 << 5)),
         BatchError::Control
     );
     assert_eq!(
-        refused(&with_header(|h| h.attributes |= 1 << 6)),
+        rejected(&with_header(|h| h.attributes |= 1 << 6)),
         BatchError::DeleteHorizon
     );
     assert_eq!(
-        refused(&with_header(|h| h.attributes |= 1 << 3)),
-        BatchError::ClaimsAppendTime
+        rejected(&with_header(|h| h.attributes |= 1 << 3)),
+        BatchError::LogAppendTimeSet
     );
-    let got = refused(&with_header(|h| h.last_offset_delta = 2));
+    let got = rejected(&with_header(|h| h.last_offset_delta = 2));
     assert_eq!(got, BatchError::LastOffsetDelta { last: 2, count: 2 });
-    let got = refused(&with_header(|h| h.producer_id = 4));
+    let got = rejected(&with_header(|h| h.producer_id = 4));
     assert_eq!(
         got,
         BatchError::Sequence {
@@ -88,12 +88,12 @@ fn header_fields_are_checked() {
     );
     let mut wire = write(&two_records(), Codec::None);
     wire[..8].copy_from_slice(&5i64.to_be_bytes());
-    assert_eq!(refused(&wire), BatchError::BaseOffset(5));
+    assert_eq!(rejected(&wire), BatchError::BaseOffset(5));
     for codec in 5..8 {
         let mut wire = write(&two_records(), Codec::None);
         wire[22] |= codec;
         assert_eq!(
-            refused(&resealed(wire)),
+            rejected(&resealed(wire)),
             BatchError::UnknownCodec(codec.into())
         );
     }
@@ -104,11 +104,11 @@ fn invalid_batch_lengths_are_rejected() {
     for batch_len in [-1, 0, 48, i32::MIN] {
         let mut wire = write(&two_records(), Codec::None);
         wire[8..12].copy_from_slice(&i32::to_be_bytes(batch_len));
-        assert_eq!(refused(&wire), BatchError::Length(batch_len));
+        assert_eq!(rejected(&wire), BatchError::Length(batch_len));
     }
     let mut wire = write(&two_records(), Codec::None);
     wire[8..12].copy_from_slice(&i32::MAX.to_be_bytes());
-    assert!(matches!(refused(&wire), BatchError::Truncated { .. }));
+    assert!(matches!(rejected(&wire), BatchError::Truncated { .. }));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_second_batch_is_rejected() {
     let mut wire = write(&two_records(), Codec::None);
     let second = wire.clone();
     wire.extend_from_slice(&second);
-    assert_eq!(refused(&wire), BatchError::SecondBatch);
+    assert_eq!(rejected(&wire), BatchError::SecondBatch);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn record_counts_are_validated() {
             let mut wire = write(&two_records(), codec);
             wire[57..61].copy_from_slice(&i32::to_be_bytes(count));
             wire[23..27].copy_from_slice(&i32::to_be_bytes(count.wrapping_sub(1)));
-            let got = refused(&resealed(wire));
+            let got = rejected(&resealed(wire));
             let bytes_max = if codec == Codec::None {
                 100
             } else {
@@ -178,7 +178,7 @@ fn record_counts_are_validated() {
         wire[57..61].copy_from_slice(&1i32.to_be_bytes());
         wire[23..27].copy_from_slice(&0i32.to_be_bytes());
         assert!(
-            matches!(refused(&resealed(wire)), BatchError::AfterRecords(_)),
+            matches!(rejected(&resealed(wire)), BatchError::TrailingBytes(_)),
             "{codec}"
         );
     }
@@ -211,7 +211,7 @@ fn malformed_records_are_reported_by_index() {
         (&[13, 0, 0, 2, 1, 1, 0], RecordReason::Length(-7)),
         (&[255, 255, 255, 255, 255, 1, 0], RecordReason::Varint),
     ] {
-        let got = refused(&of_payload(2, &[&good, second].concat()));
+        let got = rejected(&of_payload(2, &[&good, second].concat()));
         let expected = RecordError { index: 1, reason };
         assert_eq!(got, BatchError::Record(expected.clone()), "{second:?}");
         assert_eq!(got.record_errors(), [expected]);
@@ -308,7 +308,7 @@ fn the_two_size_limits_hold() {
         &limits,
         &mut Scratch::new(),
     );
-    assert_eq!(got.expect_err("rejected"), BatchError::ZstdTooEarly);
+    assert_eq!(got.expect_err("rejected"), BatchError::ZstdUnsupported);
 }
 
 #[test]
@@ -317,10 +317,10 @@ fn content_that_does_not_decompress_is_rejected() {
         for content in [&[][..], &[0], &[1, 2, 3, 4, 5, 6, 7, 8, 9], &[255; 40]] {
             let mut wire = of_payload(2, content);
             wire[22] |= codec.wire() as u8;
-            let got = refused(&resealed(wire));
+            let got = rejected(&resealed(wire));
             let is_refused = matches!(
                 got,
-                BatchError::Inflate { .. } | BatchError::Record(_) | BatchError::AfterRecords(_)
+                BatchError::Inflate { .. } | BatchError::Record(_) | BatchError::TrailingBytes(_)
             );
             assert!(is_refused, "{codec}, {content:?}: {got}");
         }

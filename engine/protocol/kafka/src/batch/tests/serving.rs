@@ -80,7 +80,7 @@ fn consumers_see_the_log_append_time() {
     };
     let wire = write(&batch, Codec::Gzip);
     let decoded = decode(&wire, &limits, &mut Scratch::new()).expect("accepted");
-    assert!(original::keep(&wire, &decoded, Offset(3), LeaderEpoch(6)).is_none());
+    assert!(original::copy_patched(&wire, &decoded, Offset(3), LeaderEpoch(6)).is_none());
     let mut staged = decoded.batch;
     staged.stamp_append_time(123_456);
     staged.assign(Offset(3), LeaderEpoch(6));
@@ -101,7 +101,7 @@ fn the_original_batch_has_the_same_records_as_the_frames() {
             let mut wire = write(&batch, codec);
             wire.extend_from_slice(b"trailing");
             let decoded = decoded(&wire).expect("accepted");
-            let original = original::keep(&wire, &decoded, Offset(1 << 33), LeaderEpoch(6));
+            let original = original::copy_patched(&wire, &decoded, Offset(1 << 33), LeaderEpoch(6));
             let original = original.expect("an original");
             assert_eq!(original.codec, codec);
             assert_eq!(original.end, Offset((1 << 33) + batch.records.len() as u64));

@@ -50,7 +50,7 @@ fn partition(draw: &mut Draw, version: i16) -> (PartitionData, Vec<Bytes>) {
     (data, parts)
 }
 
-fn answer(draw: &mut Draw, version: i16) -> (FetchResponse, Vec<Vec<Bytes>>) {
+fn any_response(draw: &mut Draw, version: i16) -> (FetchResponse, Vec<Vec<Bytes>>) {
     let mut response = FetchResponse::default();
     let mut records = Vec::new();
     response.throttle_time_ms = draw.below(100) as i32;
@@ -90,7 +90,7 @@ fn the_concatenated_parts_match_kafka_protocol() {
     for version in 4..=18 {
         for seed in 0..200 {
             let mut draw = Draw::new(seed);
-            let (response, records) = answer(&mut draw, version);
+            let (response, records) = any_response(&mut draw, version);
             let whole = encode_response(5, ApiKey::Fetch, version, &response).unwrap();
             let parts = encode(5, version, &response, &records).unwrap();
             assert!(parts.iter().all(|part| !part.is_empty()), "seed {seed}");

@@ -139,7 +139,7 @@ impl Walk<'_> {
                 cost: self.cost,
                 budget: self.budget,
             };
-            return Err(self.reader.refuse(reason));
+            return Err(self.reader.malformed(reason));
         }
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Walk<'_> {
         self.elements += elements;
         if self.elements > ELEMENTS_MAX {
             let reason = MalformedReason::TooMany(self.elements);
-            return Err(self.reader.refuse(reason));
+            return Err(self.reader.malformed(reason));
         }
         Ok(())
     }

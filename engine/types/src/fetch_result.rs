@@ -1,0 +1,49 @@
+//! What a leader returns to a follower for one partition.
+
+use bytes::Bytes;
+
+use crate::{LeaderEpoch, Offset, SegmentBoundary};
+
+/// The leader's response to a follower fetch for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FetchResult {
+    /// Records from the follower's log end offset on. Without records, it carries new watermarks or
+    /// a segment roll.
+    Records {
+        /// The follower's fetch offset.
+        from: Offset,
+        /// The leader's segment that holds `bytes`; its active segment when `bytes` is empty.
+        segment: SegmentBoundary,
+        /// The leader's high watermark.
+        high_watermark: Offset,
+        /// The leader's log start offset.
+        log_start: Offset,
+        /// Whole batches, exactly as in the leader's segment file. May be empty.
+        bytes: Bytes,
+    },
+    /// The follower's log has diverged. Carries the leader's largest epoch at or below the
+    /// follower's latest one, and its end offset on the leader (KIP-595 `DivergingEpoch`; kafka
+    /// rule 34).
+    Diverged(EpochEnd),
+    /// The fetch offset is outside the leader's log (kafka rule 39), or the leader does not know
+    /// the follower's latest epoch.
+    OutOfRange {
+        /// The leader's log start offset.
+        start: Offset,
+        /// The leader's log end offset.
+        end: Offset,
+    },
+    /// The partition was deleted, or the follower's leader epoch is stale.
+    NotLeader,
+    /// The leader cannot read the records now.
+    Unavailable,
+}
+
+/// The end offset of a leader epoch, as in an OffsetsForLeaderEpoch response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochEnd {
+    /// The largest epoch in the log that is not greater than the requested one.
+    pub epoch: LeaderEpoch,
+    /// The offset after its last record.
+    pub end_offset: Offset,
+}
