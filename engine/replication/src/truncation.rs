@@ -1,6 +1,6 @@
 //! Computes the offset to which a follower truncates when its log has diverged from the leader's.
 
-use highwater_types::{EpochEnd, LeaderEpoch, Offset};
+use highwater_types::{EpochEnd, Offset};
 
 /// Returns the offset to which a follower with log end offset `log_end` must truncate.
 ///
@@ -28,6 +28,8 @@ pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offse
 
 #[cfg(test)]
 mod tests {
+    use highwater_types::LeaderEpoch;
+
     use super::*;
 
     /// A log as runs of (epoch, records).

@@ -96,7 +96,7 @@ fn a_node_with_an_unknown_id_is_called_by_address() {
         assert_eq!(asked.await, Ok(refused));
         pair.one.sleep(Duration::from_millis(1)).await;
     });
-    assert_eq!(pair.service.seen(), ["1 asks Look", "1 is gone"]);
+    assert_eq!(pair.service.seen(), ["1 asks Discover", "1 is gone"]);
 }
 
 #[test]

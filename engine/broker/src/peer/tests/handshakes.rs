@@ -88,7 +88,7 @@ fn a_duplicate_or_unexpected_node_id_is_rejected() {
         };
         let same = handshake_error(&three, same, TWO_AT).await;
         assert_eq!(same, HandshakeError::DuplicateId(TWO));
-        assert!(same.to_string().contains("node 2"), "{same}");
+        assert!(same.to_string().contains("also has node id 2"), "{same}");
 
         pair.peers.set_address(BrokerId(7), TWO_AT);
         let wrong = pair.peers.call(BrokerId(7), ask("echo", b""), LONG).await;
