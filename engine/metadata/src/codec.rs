@@ -20,14 +20,12 @@ const PARTITION_CHANGED: u8 = 5;
 const TOPIC_CONFIGURED: u8 = 6;
 const BROKER_CONFIGURED: u8 = 7;
 const PRODUCER_IDS_ALLOCATED: u8 = 8;
-/// Version 1 only; superseded by [`BROKER_REGISTERED`].
-const BROKER_STARTED: u8 = 9;
 const BROKER_REGISTERED: u8 = 10;
 const BROKER_CHANGED: u8 = 11;
 const BROKER_REMOVED: u8 = 12;
 const SEGMENTS_SEALED: u8 = 13;
 
-/// The version that this code writes, and the newest that it reads.
+/// The version that this code writes and reads.
 pub const VERSION: u8 = 4;
 
 /// Written for "no broker": broker ids start at 1.
@@ -127,28 +125,28 @@ pub fn encode_all(records: &[MetadataRecord]) -> Vec<u8> {
     out
 }
 
-/// Reads what [`encode_all`] wrote in any version from 2 on; `None` for other bytes.
+/// Reads what [`encode_all`] wrote; `None` for other bytes.
 #[must_use]
 pub fn decode_all(input: &[u8]) -> Option<Vec<MetadataRecord>> {
     let (&version, rest) = input.split_first()?;
-    if !(2..=VERSION).contains(&version) {
+    if version != VERSION {
         return None;
     }
     let (count, mut rest) = rest.split_first_chunk()?;
     let count = u32::from_be_bytes(*count);
-    let records: Option<Vec<_>> = (0..count).map(|_| decode(&mut rest, version)).collect();
+    let records: Option<Vec<_>> = (0..count).map(|_| decode(&mut rest)).collect();
     records.filter(|_| rest.is_empty())
 }
 
-/// Decodes one record of `version` from the front of `input`; `None` if it is invalid or
+/// Decodes one record from the front of `input`; `None` if it is invalid or
 /// incomplete.
-pub fn decode(input: &mut &[u8], version: u8) -> Option<MetadataRecord> {
+pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
     let record = match input.try_get_u8().ok()? {
         CLUSTER => MetadataRecord::Cluster {
             id: Arc::from(text(input)?),
         },
         TOPIC_CREATED => MetadataRecord::TopicCreated {
-            topic: Arc::new(topic(input, version)?),
+            topic: Arc::new(topic(input)?),
         },
         TOPIC_DELETED => MetadataRecord::TopicDeleted {
             id: topic_id(input)?,
@@ -156,12 +154,12 @@ pub fn decode(input: &mut &[u8], version: u8) -> Option<MetadataRecord> {
         PARTITIONS_ADDED => MetadataRecord::PartitionsAdded {
             id: topic_id(input)?,
             first: input.try_get_u32().ok()?,
-            partitions: partitions(input, version)?,
+            partitions: partitions(input)?,
         },
         PARTITION_CHANGED => MetadataRecord::PartitionChanged {
             id: topic_id(input)?,
             partition: input.try_get_u32().ok()?,
-            state: partition(input, version)?,
+            state: partition(input)?,
         },
         TOPIC_CONFIGURED => MetadataRecord::TopicConfigured {
             id: topic_id(input)?,
@@ -175,13 +173,6 @@ pub fn decode(input: &mut &[u8], version: u8) -> Option<MetadataRecord> {
             first: input.try_get_i64().ok()?,
             end: input.try_get_i64().ok()?,
         },
-        BROKER_STARTED if version == 1 => {
-            let id = BrokerId(input.try_get_u32().ok()?);
-            let incarnation = input.try_get_u64().ok()?;
-            MetadataRecord::BrokerRegistered {
-                broker: Arc::new(BrokerState::started(id, incarnation)),
-            }
-        }
         BROKER_REGISTERED => MetadataRecord::BrokerRegistered {
             broker: Arc::new(broker(input)?),
         },
@@ -269,7 +260,7 @@ fn put_topic(topic: &Topic, out: &mut Vec<u8>) {
     put_partitions(&topic.partitions, out);
 }
 
-fn topic(input: &mut &[u8], version: u8) -> Option<Topic> {
+fn topic(input: &mut &[u8]) -> Option<Topic> {
     let (id, name) = (topic_id(input)?, text(input)?);
     // The name is used in directory names.
     check_topic_name(&name).ok()?;
@@ -278,7 +269,7 @@ fn topic(input: &mut &[u8], version: u8) -> Option<Topic> {
     for _ in 0..input.try_get_u16().ok()? {
         configs.insert(text(input)?, text(input)?);
     }
-    let partitions = partitions(input, version)?;
+    let partitions = partitions(input)?;
     Some(Topic {
         name: Arc::from(name),
         id,
@@ -295,10 +286,10 @@ fn put_partitions(partitions: &[PartitionState], out: &mut Vec<u8>) {
     }
 }
 
-fn partitions(input: &mut &[u8], version: u8) -> Option<Vec<PartitionState>> {
+fn partitions(input: &mut &[u8]) -> Option<Vec<PartitionState>> {
     // Grows as partitions are read: the count alone allocates nothing.
     (0..input.try_get_u32().ok()?)
-        .map(|_| partition(input, version))
+        .map(|_| partition(input))
         .collect()
 }
 
@@ -324,27 +315,19 @@ fn put_partition(state: &PartitionState, out: &mut Vec<u8>) {
     out.put_u32(state.last_known.map_or(NO_BROKER, |broker| broker.0));
 }
 
-fn partition(input: &mut &[u8], version: u8) -> Option<PartitionState> {
-    let mut state = PartitionState {
+fn partition(input: &mut &[u8]) -> Option<PartitionState> {
+    Some(PartitionState {
         leader: optional_broker(input)?,
         leader_epoch: leader_epoch(input)?,
         partition_epoch: input.try_get_u32().ok()?,
         replicas: brokers(input)?,
         in_sync: brokers(input)?,
-        ..PartitionState::default()
-    };
-    if version >= 2 {
-        state.eligible = brokers(input)?;
-        state.adding = brokers(input)?;
-        state.removing = brokers(input)?;
-    }
-    if version >= 3 {
-        state.unclean = leader_epoch(input)?;
-    }
-    if version >= 4 {
-        state.last_known = optional_broker(input)?;
-    }
-    Some(state)
+        eligible: brokers(input)?,
+        adding: brokers(input)?,
+        removing: brokers(input)?,
+        unclean: leader_epoch(input)?,
+        last_known: optional_broker(input)?,
+    })
 }
 
 /// Decodes a leader epoch. Clients receive it as an `i32`, so larger values are rejected.

@@ -7,7 +7,6 @@
 mod changes;
 mod codec;
 mod metadata;
-mod old;
 pub mod settings;
 pub mod state;
 mod state_machine;
@@ -17,7 +16,6 @@ pub use highwater_quorum::OpenError as ReadStateError;
 pub use metadata::{
     Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,
 };
-pub use old::RecoverError;
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};
 pub use state_machine::{MetadataStateMachine, read_state};

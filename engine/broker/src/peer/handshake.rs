@@ -116,7 +116,7 @@ pub(super) async fn accept<R: Runtime>(
     }
     let proof = proof(me, Side::Acceptor, &got, &sent).finalize();
     send(output, &[&[1], &proof.into_bytes()]).await?;
-    if theirs.has_cluster() && me.cluster.load(Ordering::Relaxed) == 0 {
+    if theirs.cluster != 0 && me.cluster.load(Ordering::Relaxed) == 0 {
         me.is_expected_member.store(true, Ordering::Relaxed);
     }
     Ok(theirs)

@@ -138,15 +138,11 @@ impl<R: Runtime> Broker<R> {
         false
     }
 
-    /// Requests log end offsets over a dedicated connection, because an older node closes the
-    /// connection on this request.
+    /// Requests the log end offsets of `keys` from `other`; `None` if no response arrives in time.
     async fn request_end_offsets(&self, other: BrokerId, keys: &[PartitionKey]) -> Option<Reply> {
         let peers = self.cluster.peers.as_ref().filter(|_| !keys.is_empty())?;
-        let link = peers.dial(other, PROBE_LIMIT).await.ok()?;
-        let reply = link
-            .call(Call::LogEndOffsets(keys.to_vec()), RESPONSE_TIMEOUT)
-            .await;
-        reply.ok()
+        let call = Call::LogEndOffsets(keys.to_vec());
+        peers.call(other, call, RESPONSE_TIMEOUT).await.ok()
     }
 
     /// Handles [`Call::LogEndOffsets`]. Rejects the request until this broker has reported its data loss to

@@ -9,14 +9,13 @@
 //!
 //! `offset` is the log end offset that the snapshot covers. `print` is the fingerprint of the batch
 //! that ends there, because after a truncation another batch may end at the same offset.
-//! `forgotten` is the largest id of a producer whose state may be missing, or -1 for none. In
-//! version 2 it is a u8, which is 1 if any producer may be missing; version 1 has no such field.
+//! `forgotten` is the largest id of a producer whose state may be missing, or -1 for none.
 //! Specified in `docs/format/log.md`.
 
 use bytes::{BufMut, Bytes};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
-use super::{ALL_FORGOTTEN, BatchEntry, NONE_FORGOTTEN, ProducerEntry, ProducerState, WINDOW};
+use super::{BatchEntry, ProducerEntry, ProducerState, WINDOW};
 use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWPS";
@@ -54,26 +53,16 @@ pub(crate) struct Snapshot {
     pub(crate) producers: ProducerState,
 }
 
-/// Decodes a snapshot file. Returns `None` if it is corrupt or has a newer version; the caller then
+/// Decodes a snapshot file. Returns `None` if it is corrupt or has another version; the caller then
 /// rebuilds the state.
 pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
-    let mut version = VERSION;
-    let body = loop {
-        match coding::open(MAGIC, version, content) {
-            Opened::Body(body) => break body,
-            Opened::OtherVersion(older) if (1..version).contains(&older) => version = older,
-            Opened::OtherVersion(_) | Opened::Corrupt => return None,
-        }
+    let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
+        return None;
     };
     let mut take = Decoder(body);
     let offset = Offset(take.u64()?);
     let print = take.u32()?;
-    let forgotten = match version {
-        1 => ALL_FORGOTTEN,
-        2 if take.u8()? != 0 => ALL_FORGOTTEN,
-        2 => NONE_FORGOTTEN,
-        _ => ProducerId(take.i64()?),
-    };
+    let forgotten = ProducerId(take.i64()?);
     let mut producers = ProducerState {
         forgotten,
         ..ProducerState::default()

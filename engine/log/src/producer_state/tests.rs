@@ -88,28 +88,6 @@ fn a_producer_that_never_wrote_starts_at_0_unless_it_may_be_forgotten() {
 }
 
 #[test]
-fn older_snapshot_versions_are_read_with_a_coarser_forgotten_id() {
-    let table = table_of(&[(0, 0, 0, 2)]);
-    let new = encode(&table, Offset(2), 1).to_vec();
-    for (version, flag, forgotten) in [
-        (1, None, ALL_FORGOTTEN),
-        (2, Some(1), ALL_FORGOTTEN),
-        (2, Some(0), NONE_FORGOTTEN),
-    ] {
-        let mut old = new.clone();
-        old[4] = version;
-        let at = 5 + 8 + 4;
-        old.splice(at..at + 8, flag);
-        let crc_at = old.len() - 4;
-        let crc = crc32c::crc32c(&old[..crc_at]);
-        old[crc_at..].copy_from_slice(&crc.to_be_bytes());
-        let snapshot = decode(&old).expect("it is read");
-        assert_eq!(snapshot.producers.entries, table.entries);
-        assert_eq!(snapshot.producers.forgotten, forgotten);
-    }
-}
-
-#[test]
 fn exactly_the_last_five_batches_are_duplicates() {
     let batches: Vec<_> = (0..7).map(|i| (0, i * 2, i as u64 * 2, 2)).collect();
     let table = table_of(&batches);

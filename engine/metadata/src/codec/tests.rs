@@ -140,51 +140,6 @@ fn bytes_of_a_commit_are_golden() {
 }
 
 #[test]
-fn a_partition_of_version_2_is_read() {
-    let mut bytes = vec![2, 0, 0, 0, 1, 5];
-    bytes.extend([7; 16]);
-    // Partition 1, leader 2, leader epoch 3, partition epoch 4; two replicas, one in the ISR and
-    // one in the ELR.
-    let numbers = [1, 2, 3, 4].map(|number: u32| number.to_be_bytes());
-    bytes.extend(numbers.as_flattened());
-    bytes.extend([0, 2, 0, 0, 0, 1, 0, 0, 0, 2, 0, 1, 0, 0, 0, 2]);
-    bytes.extend([0, 1, 0, 0, 0, 1, 0, 0, 0, 0]);
-    let state = PartitionState {
-        leader: Some(BrokerId(2)),
-        leader_epoch: LeaderEpoch(3),
-        partition_epoch: 4,
-        replicas: vec![BrokerId(1), BrokerId(2)],
-        in_sync: vec![BrokerId(2)],
-        eligible: vec![BrokerId(1)],
-        ..PartitionState::default()
-    };
-    let expected = MetadataRecord::PartitionChanged {
-        id: TopicId([7; 16]),
-        partition: 1,
-        state,
-    };
-    assert_eq!(decode_all(&bytes), Some(vec![expected]));
-}
-
-#[test]
-fn a_partition_of_version_3_is_version_4_without_its_end() {
-    let state = PartitionState {
-        unclean: LeaderEpoch(2),
-        ..PartitionState::new(vec![BrokerId(1), BrokerId(2)], &[BrokerId(1)])
-    };
-    let record = MetadataRecord::PartitionChanged {
-        id: TopicId([7; 16]),
-        partition: 1,
-        state,
-    };
-    let mut bytes = encode_all(std::slice::from_ref(&record));
-    bytes.truncate(bytes.len() - 4);
-    assert_eq!(decode_all(&bytes), None);
-    bytes[0] = 3;
-    assert_eq!(decode_all(&bytes), Some(vec![record]));
-}
-
-#[test]
 fn invalid_segment_lists_are_rejected() {
     let taken = |segments| {
         let record = MetadataRecord::SegmentsSealed {
@@ -238,9 +193,7 @@ fn corrupt_commits_never_panic_and_accepted_ones_re_encode_identically() {
             continue;
         };
         taken += 1;
-        if bytes[0] == VERSION {
-            assert_eq!(encode_all(&found), bytes, "round {round}");
-        }
+        assert_eq!(encode_all(&found), bytes, "round {round}");
         let mut state = MetadataState::default();
         for record in &found {
             // An inconsistent record is rejected and changes nothing.
@@ -251,4 +204,18 @@ fn corrupt_commits_never_panic_and_accepted_ones_re_encode_identically() {
         }
     }
     assert!(taken > 1_000, "only {taken} decoded");
+}
+
+#[test]
+fn commits_of_other_versions_are_rejected() {
+    let id = TopicId([7; 16]);
+    let mut bytes = encode_all(&[MetadataRecord::TopicDeleted { id }]);
+    for version in 0..=u8::MAX {
+        bytes[0] = version;
+        assert_eq!(
+            decode_all(&bytes).is_some(),
+            version == VERSION,
+            "{version}"
+        );
+    }
 }

@@ -4,14 +4,13 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use highwater_quorum::{Quorum, StartMode, Transport, Truncation};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
+use highwater_runtime::{DiskError, Runtime};
 use highwater_types::BrokerId;
 use thiserror::Error;
 
 use super::{Metadata, Shared};
 use crate::changes::ChangeQueue;
 use crate::codec;
-use crate::old;
 use crate::settings::{Layers, SettingError, StaticSettings, broker_key, topic_key};
 use crate::state::{Limits, MetadataRecord, MetadataState};
 use crate::state_machine::MetadataStateMachine;
@@ -56,9 +55,6 @@ pub enum OpenError {
     /// The quorum's directory is unusable.
     #[error(transparent)]
     Quorum(#[from] highwater_quorum::OpenError),
-    /// The metadata directory of an older version is unusable.
-    #[error(transparent)]
-    Old(#[from] old::RecoverError),
     /// A stored setting is not valid in this version. Run the version that wrote it.
     #[error("{place} has a stored setting that this version rejects: {error}")]
     Setting {
@@ -97,24 +93,14 @@ impl<R: Runtime> Metadata<R> {
         let changes = Arc::new(ChangeQueue::default());
         let ledger = Arc::new(MetadataStateMachine::new(broker, Arc::clone(&changes)));
         let found = Quorum::<R, MetadataStateMachine>::exists(&runtime)?;
-        let older = if found {
-            None
+        let begin = if found {
+            StartMode::Existing
+        } else if options.joins {
+            StartMode::Join
         } else {
-            old::recover(runtime.disk())?
-        };
-        let fresh = !found && older.is_none();
-        let begin = match &older {
-            _ if found => StartMode::Existing,
-            Some(older) => StartMode::Bootstrap {
-                snapshot: codec::encode_all(&older.state.records()).into(),
-            },
-            None if options.joins => StartMode::Join,
-            None => {
-                let id = Arc::from(cluster_id(&runtime));
-                let first = [MetadataRecord::Cluster { id }];
-                StartMode::Bootstrap {
-                    snapshot: codec::encode_all(&first).into(),
-                }
+            let id = Arc::from(cluster_id(&runtime));
+            StartMode::Bootstrap {
+                snapshot: codec::encode_all(&[MetadataRecord::Cluster { id }]).into(),
             }
         };
         let bounds = highwater_quorum::Options {
@@ -124,10 +110,6 @@ impl<R: Runtime> Metadata<R> {
         let opened = Quorum::open(runtime.clone(), broker, begin, post, machine, bounds).await?;
         let (quorum, recovery) = opened;
         check_stored_settings(&ledger.state())?;
-        if found && matches!(runtime.disk().list(old::DIR), Ok(entries) if !entries.is_empty()) {
-            // An earlier startup has durably migrated this directory, so it is no longer needed.
-            let _ = runtime.disk().remove_dir(old::DIR);
-        }
         // Recovered records are already in the state and must not be delivered as changes.
         let mut turn = changes.acquire().await;
         while turn.next_commit().is_some() {}
@@ -142,14 +124,9 @@ impl<R: Runtime> Metadata<R> {
             changes,
             producer_ids: Mutex::new((0, 0)),
         };
-        let cut = older.and_then(|older| older.cut).map(|cut| Truncation {
-            path: cut.path,
-            at: cut.at,
-            bytes: cut.bytes,
-        });
         let recovery = Recovery {
-            fresh,
-            truncation: recovery.truncation.or(cut),
+            fresh: !found,
+            truncation: recovery.truncation,
         };
         Ok((
             Self {
@@ -159,19 +136,12 @@ impl<R: Runtime> Metadata<R> {
         ))
     }
 
-    /// Whether the data directory has metadata of any version.
+    /// Whether the data directory has metadata.
     ///
     /// # Errors
     /// [`DiskError`] if the directory cannot be read.
     pub fn exists(runtime: &R) -> Result<bool, DiskError> {
-        if Quorum::<R, MetadataStateMachine>::exists(runtime)? {
-            return Ok(true);
-        }
-        match runtime.disk().list(old::DIR) {
-            Ok(entries) => Ok(!entries.is_empty()),
-            Err(error) if error.kind == DiskErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+        Quorum::<R, MetadataStateMachine>::exists(runtime)
     }
 }
 

@@ -9,10 +9,10 @@
 use highwater_types::BrokerId;
 
 /// The newest supported peer protocol version.
-pub const PEER_VERSION: u16 = 8;
+pub const PEER_VERSION: u16 = 9;
 
 /// The oldest supported peer protocol version.
-pub const PEER_VERSION_OLDEST: u16 = 7;
+pub const PEER_VERSION_OLDEST: u16 = 9;
 
 /// Size of an encoded [`Hello`] in bytes.
 pub const HELLO_BYTES: usize = 57;
@@ -34,8 +34,7 @@ pub struct Hello {
     pub has_secret: bool,
     /// A fresh nonce, which makes a proof valid on one connection only.
     pub random: [u8; 24],
-    /// A hash of the cluster's id, 0 while the sender has no cluster. From a sender of version 1
-    /// these are random bytes.
+    /// A hash of the cluster's id, 0 while the sender has no cluster.
     pub cluster: u64,
 }
 
@@ -92,11 +91,6 @@ impl Hello {
     /// Whether the sender is known to belong to a cluster other than the one with the hash
     /// `cluster`.
     pub fn is_of_other_cluster(&self, cluster: u64) -> bool {
-        self.has_cluster() && cluster != 0 && self.cluster != cluster
-    }
-
-    /// Whether the sender reports that it belongs to a cluster.
-    pub fn has_cluster(&self) -> bool {
-        self.version >= 2 && self.cluster != 0
+        self.cluster != 0 && cluster != 0 && self.cluster != cluster
     }
 }
