@@ -1,6 +1,5 @@
 //! The produce path: appends batches and acknowledges them once they are committed.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -105,9 +104,9 @@ impl<R: Runtime> Partition<R> {
             Acks::None => Ack::Done,
             Acks::All if alone => Ack::Done,
             Acks::Leader if end_offset <= own => Ack::Done,
-            Acks::Leader => Ack::Wait(wait_for(&mut state.own_acks, end_offset)),
+            Acks::Leader => Ack::Wait(state.delayed_produces.own_acks.wait_for(end_offset)),
             Acks::All if end_offset <= state.offsets.high_watermark => Ack::Done,
-            Acks::All => Ack::Wait(wait_for(&mut state.acks, end_offset)),
+            Acks::All => Ack::Wait(state.delayed_produces.acks.wait_for(end_offset)),
         };
         Ok(Appended {
             base_offset: appended.base,
@@ -161,7 +160,7 @@ impl<R: Runtime> Partition<R> {
         let ack = if end <= state.offsets.high_watermark {
             Ack::Done
         } else {
-            Ack::Wait(wait_for(&mut state.acks, end))
+            Ack::Wait(state.delayed_produces.acks.wait_for(end))
         };
         Ok((before, ack))
     }
@@ -216,11 +215,7 @@ impl<R: Runtime> Partition<R> {
             state.unsynced_recovery_end = None;
             state.delayed_fetches.wake();
         }
-        while state.acks.front().is_some_and(|(end, _)| *end <= to) {
-            let (_, ack) = state.acks.pop_front().expect("the front was just seen");
-            // The receiver is gone if the producer disconnected.
-            let _ = ack.send(Ok(()));
-        }
+        state.delayed_produces.acks.complete_through(to, &Ok(()));
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
         let is_recovered = state.append_sizes.is_empty();
         if let Some(bytes) = state.append_sizes.pop_through(to) {
@@ -270,15 +265,4 @@ impl<R: Runtime> State<R> {
         let in_sync = || leadership.isr_state().in_sync.len();
         leadership.is_under_min_isr(min).then(|| (in_sync(), min))
     }
-}
-
-fn wait_for(
-    acks: &mut VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
-    end: Offset,
-) -> oneshot::Receiver<Result<(), AckError>> {
-    let (sender, receiver) = oneshot::channel();
-    // Appends arrive in offset order; only a duplicate can end before the last entry.
-    let at = acks.partition_point(|(other, _)| *other <= end);
-    acks.insert(at, (end, sender));
-    receiver
 }

@@ -10,6 +10,7 @@
 mod append;
 mod append_sizes;
 mod delayed_fetch;
+mod delayed_produce;
 mod delete_records;
 mod error;
 mod follower;

@@ -13,6 +13,7 @@ use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPa
 
 use crate::append_sizes::AppendSizes;
 use crate::delayed_fetch::DelayedFetches;
+use crate::delayed_produce::DelayedProduces;
 use crate::read_replica::Redirect;
 use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
@@ -82,8 +83,6 @@ pub(crate) struct State<R: Runtime> {
     /// Whether the metadata lists this replica in the ISR.
     pub(crate) is_in_sync: bool,
     pub(crate) offsets: Offsets,
-    /// Delayed produces with acks=all, waiting for the high watermark. Sorted by end offset.
-    pub(crate) acks: VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
     /// The log end offset at the last call of [`Partition::fail_delayed_produces`].
     pub(crate) end_at_last_fail: Offset,
     /// The consumers most recently redirected to a preferred read replica.
@@ -93,8 +92,7 @@ pub(crate) struct State<R: Runtime> {
     /// [`Partition::fail_delayed_produces`] failed the delayed produces below this offset. New acks=all batches
     /// are rejected until the high watermark reaches it.
     pub(crate) abandoned_below: Offset,
-    /// Delayed produces with acks=1, waiting only for the local log.
-    pub(crate) own_acks: VecDeque<(Offset, oneshot::Sender<Result<(), AckError>>)>,
+    pub(crate) delayed_produces: DelayedProduces,
     pub(crate) delayed_fetches: DelayedFetches,
     /// The ready sets to notify whenever this partition changes.
     pub(crate) subscribers: Subscribers,
@@ -173,12 +171,11 @@ impl<R: Runtime> Partition<R> {
             role: Role::Idle,
             is_in_sync: false,
             offsets,
-            acks: VecDeque::new(),
+            delayed_produces: DelayedProduces::default(),
             end_at_last_fail: Offset::ZERO,
             redirects: VecDeque::new(),
             start_advanced_at: Duration::ZERO,
             abandoned_below: Offset::ZERO,
-            own_acks: VecDeque::new(),
             delayed_fetches: DelayedFetches::default(),
             subscribers: Subscribers::default(),
             follower_starts: BTreeMap::new(),
@@ -243,7 +240,7 @@ impl<R: Runtime> Partition<R> {
     /// The number of delayed fetches and delayed produces on this partition.
     pub fn waiter_count(&self) -> usize {
         let state = self.lock();
-        state.delayed_fetches.len() + state.acks.len() + state.own_acks.len()
+        state.delayed_fetches.len() + state.delayed_produces.len()
     }
 
     /// Runs `look` on the log under the partition lock, for example to describe or checkpoint it.
@@ -269,7 +266,7 @@ impl<R: Runtime> Partition<R> {
         let mut state = self.lock();
         state.status = Status::Deleted;
         state.delayed_fetches.wake();
-        state.fail_acks(&AckError::Deleted);
+        state.delayed_produces.fail_all(&AckError::Deleted);
         state.tail.clear();
         state.subscribers.notify(self.key());
     }

@@ -228,7 +228,7 @@ impl<R: Runtime> Partition<R> {
         state.role = Role::Following(wanted.leader);
         state.unsynced_recovery_end = None;
         state.tail.clear();
-        state.fail_acks(&AckError::NotLeader);
+        state.delayed_produces.fail_all(&AckError::NotLeader);
         state.delayed_fetches.wake();
         self.repair_lost_range(state);
         if self.runtime.buggify("bug.truncates-to-high-watermark") {
@@ -250,7 +250,7 @@ impl<R: Runtime> Partition<R> {
                 ask_at,
             };
             // The batches will be committed if the next leader has them. Producers retry there.
-            state.fail_acks(&AckError::NotLeader);
+            state.delayed_produces.fail_all(&AckError::NotLeader);
             state.subscribers.notify(self.key());
         }
     }
@@ -364,12 +364,11 @@ impl<R: Runtime> Partition<R> {
     pub fn fail_delayed_produces(&self) {
         let mut state = self.lock();
         let end = state.log.end();
-        let end_at_let_go = std::mem::replace(&mut state.end_at_last_fail, end);
-        while let Some((end, ack)) = state.acks.pop_front_if(|(end, _)| *end <= end_at_let_go) {
+        let previous_end = std::mem::replace(&mut state.end_at_last_fail, end);
+        let acks = &mut state.delayed_produces.acks;
+        if let Some(end) = acks.complete_through(previous_end, &Err(AckError::Isolated)) {
             self.runtime.mark("produce.delayed-failed");
             state.abandoned_below = state.abandoned_below.max(end);
-            // The receiver is gone if the producer disconnected.
-            let _ = ack.send(Err(AckError::Isolated));
         }
     }
 
@@ -450,7 +449,10 @@ impl<R: Runtime> Partition<R> {
         if self.runtime.buggify("bug.leader-commits-alone") {
             committed = Some(own.counted(by_sync));
         }
-        state.complete_own_acks(own.counted(by_sync));
+        state
+            .delayed_produces
+            .own_acks
+            .complete_through(own.counted(by_sync), &Ok(()));
         if let Some(committed) = committed {
             self.commit_to(state, committed);
         }
@@ -501,22 +503,6 @@ impl<R: Runtime> State<R> {
             start: self.log.start(),
             end: self.log.end(),
             synced: self.log.synced(),
-        }
-    }
-
-    /// Fails all delayed produces with `error`.
-    pub(crate) fn fail_acks(&mut self, error: &AckError) {
-        for (_, ack) in self.acks.drain(..).chain(self.own_acks.drain(..)) {
-            // The receiver is gone if the producer disconnected.
-            let _ = ack.send(Err(error.clone()));
-        }
-    }
-
-    /// Completes the acks=1 delayed produces that end at or below `reached`.
-    fn complete_own_acks(&mut self, reached: Offset) {
-        while let Some((_, ack)) = self.own_acks.pop_front_if(|(end, _)| *end <= reached) {
-            // The receiver is gone if the producer disconnected.
-            let _ = ack.send(Ok(()));
         }
     }
 }

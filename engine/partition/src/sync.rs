@@ -193,7 +193,9 @@ impl<R: Runtime> Partition<R> {
             self.log_failure(state, &why);
         }
         state.status = Status::Offline(why.clone());
-        state.fail_acks(&AckError::Storage(why.clone()));
+        state
+            .delayed_produces
+            .fail_all(&AckError::Storage(why.clone()));
         self.resign(state, Duration::ZERO);
         state.delayed_fetches.wake();
         let partition = Arc::clone(self);

@@ -307,28 +307,12 @@ impl LeaderState {
             return None;
         }
         let stays = |broker: BrokerId| {
-            let in_sync = self.isr_state.in_sync.contains(&broker);
             if broker == self.me {
                 return true;
             }
-            match self.followers.get(&broker) {
-                // `LeaderState::update_follower` and the loop above ensure that a follower at the log end is
-                // caught up.
-                Some(follower) if !follower.is_caught_up(lag_max, now) => false,
-                Some(_) if in_sync => true,
-                Some(follower) => {
-                    let reached = follower.offsets.counted(by_sync);
-                    let has_deleted = follower.offsets.start >= own.start;
-                    let is_complete =
-                        reached >= high_watermark && reached >= self.epoch_start_offset;
-                    let is_moving =
-                        self.isr_state.replicas.len() > self.isr_state.original_replica_count;
-                    let is_durable = |at| follower.offsets.synced >= at;
-                    let is_safe = !is_moving || follower.joins_at.is_some_and(is_durable);
-                    has_deleted && is_complete && is_safe && may_join(broker)
-                }
-                None => in_sync && now.saturating_sub(self.leader_since) <= lag_max,
-            }
+            let is_lagging = self.should_shrink(broker, lag_max, now);
+            let can_join = || self.should_expand(broker, own, high_watermark) && may_join(broker);
+            !is_lagging && (self.isr_state.in_sync.contains(&broker) || can_join())
         };
         let replicas = self.isr_state.replicas.iter().copied();
         let wanted: Vec<BrokerId> = replicas.filter(|broker| stays(*broker)).collect();
@@ -343,6 +327,31 @@ impl LeaderState {
         self.pending_isr = Some(self.with_incarnations(&wanted));
         self.check();
         self.pending_isr.clone()
+    }
+
+    /// ISR shrink: whether `broker` has not been caught up for `lag_max`
+    /// (`replica.lag.time.max.ms`). A follower that has not fetched from this leader yet gets
+    /// `lag_max` from the start of the leadership.
+    fn should_shrink(&self, broker: BrokerId, lag_max: Duration, now: Duration) -> bool {
+        match self.followers.get(&broker) {
+            Some(follower) => !follower.is_caught_up(lag_max, now),
+            None => now.saturating_sub(self.leader_since) > lag_max,
+        }
+    }
+
+    /// ISR expand: whether the log of `broker` qualifies it, as [`Self::propose_isr`] lists.
+    fn should_expand(&self, broker: BrokerId, own: ReplicaOffsets, high_watermark: Offset) -> bool {
+        let Some(follower) = self.followers.get(&broker) else {
+            return false;
+        };
+        let reached = follower.offsets.counted(self.by_sync);
+        let has_deleted = follower.offsets.start >= own.start;
+        let has_committed = reached >= high_watermark && reached >= self.epoch_start_offset;
+        let is_reassigning = self.isr_state.replicas.len() > self.isr_state.original_replica_count;
+        let is_durable = |at| follower.offsets.synced >= at;
+        has_deleted
+            && has_committed
+            && (!is_reassigning || follower.joins_at.is_some_and(is_durable))
     }
 
     /// Handles a rejected AlterIsr request: reverts to the committed ISR, and decides again after a

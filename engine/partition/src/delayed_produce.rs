@@ -1,0 +1,81 @@
+//! Delayed produce: appended batches that wait for their acknowledgement.
+//!
+//! With acks=all a batch waits for the high watermark, with acks=1 only for the leader's own log.
+//! Kafka: DelayedProduce.
+
+use std::collections::VecDeque;
+
+use highwater_runtime::task::oneshot;
+use highwater_types::Offset;
+
+use crate::AckError;
+
+type Outcome = Result<(), AckError>;
+
+/// The delayed produces of one partition.
+#[derive(Default)]
+pub(crate) struct DelayedProduces {
+    /// acks=all: completed by the high watermark.
+    pub(crate) acks: AckQueue,
+    /// acks=1: completed by the local log.
+    pub(crate) own_acks: AckQueue,
+}
+
+impl DelayedProduces {
+    pub(crate) fn len(&self) -> usize {
+        self.acks.0.len() + self.own_acks.0.len()
+    }
+
+    /// Fails every delayed produce with `error`. The batches stay in the log.
+    pub(crate) fn fail_all(&mut self, error: &AckError) {
+        for queue in [&mut self.acks, &mut self.own_acks] {
+            queue.complete_through(Offset::MAX, &Err(error.clone()));
+        }
+    }
+}
+
+/// Waiting batches, sorted by their end offset.
+#[derive(Default)]
+pub(crate) struct AckQueue(VecDeque<(Offset, oneshot::Sender<Outcome>)>);
+
+impl AckQueue {
+    /// Adds a batch that ends at `end`, and returns the channel on which its outcome arrives.
+    pub(crate) fn wait_for(&mut self, end: Offset) -> oneshot::Receiver<Outcome> {
+        let (sender, receiver) = oneshot::channel();
+        // Appends arrive in offset order; only a duplicate can end before the last entry.
+        let at = self.0.partition_point(|(other, _)| *other <= end);
+        self.0.insert(at, (end, sender));
+        receiver
+    }
+
+    /// Sends `outcome` to every batch that ends at or below `reached`. Returns the largest end
+    /// offset among them, or `None` if there was no such batch.
+    pub(crate) fn complete_through(
+        &mut self,
+        reached: Offset,
+        outcome: &Outcome,
+    ) -> Option<Offset> {
+        let mut last = None;
+        while let Some((end, ack)) = self.0.pop_front_if(|(end, _)| *end <= reached) {
+            // The receiver is gone if the producer disconnected.
+            let _ = ack.send(outcome.clone());
+            last = Some(end);
+        }
+        last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duplicate_completes_at_its_own_offset_before_later_batches() {
+        let mut queue = AckQueue::default();
+        let mut later = queue.wait_for(Offset(9));
+        let mut duplicate = queue.wait_for(Offset(4));
+        assert_eq!(queue.complete_through(Offset(8), &Ok(())), Some(Offset(4)));
+        assert!(matches!(duplicate.try_recv(), Ok(Some(Ok(())))));
+        assert!(matches!(later.try_recv(), Ok(None)));
+    }
+}
