@@ -2,178 +2,170 @@
 
 use std::process::ExitCode;
 
+use clap::{Args, Parser};
+
 use crate::mutant::Mutant;
+use crate::output::line;
 use crate::plan::CLUSTER_SEEDS;
-use crate::report::line;
 use crate::run::Options;
 use crate::{doctor, hunt, report, run, swarm};
 
-const HELP: &str = "\
-highwater-sim: deterministic simulation testing of the Highwater broker
-
-  highwater-sim swarm --seeds N [--cluster] [--first S] [--jobs J] [--mutant NAME]
-      Runs N seeds starting at S (default 1, or 1000000 with --cluster), J in parallel (default:
-      one per CPU). Seeds below 1000000 simulate a single-node broker, the others a cluster.
-  highwater-sim replay --seed S [--mutant NAME] [--quiet]
-      Replays one seed and prints every event.
-  highwater-sim run FILE... [--schedule N] [--mutant NAME] [--trace]
-      Runs scenarios under all their schedules, or only schedule N. --trace prints every event.
-  highwater-sim doctor [--seed S]
-      Checks that single-node and cluster runs of this build are deterministic, within one process
-      and across processes. If they are not, prints the first event that differs.
-  highwater-sim mutants [--quick] [--jobs J]
-      Enables each planted bug in turn. A schedule of the bug's scenario must detect it, and must
-      pass without it. --quick skips the second check.
-
+const EXIT_CODES: &str = "\
 Exit codes: 0 success, 1 a property was violated, 2 usage error, 3 a seed is not deterministic,
 5 an expected coverage event never occurred in a large batch or in a scenario.";
 
-/// Runs the command line and returns the exit code. `args` excludes the program name.
-pub fn main(args: Vec<String>) -> ExitCode {
-    match dispatch(&args) {
-        Ok(code) => ExitCode::from(code),
-        Err(usage) => {
-            line(&format!("{usage}\n\n{HELP}"));
-            ExitCode::from(2)
-        }
+/// Deterministic simulation testing of the Highwater broker.
+#[derive(Parser)]
+#[command(name = "highwater-sim", after_help = EXIT_CODES)]
+enum Command {
+    /// Run many seeds. Seeds below 1000000 simulate a single-node broker, the others a cluster.
+    Swarm {
+        /// The number of seeds.
+        #[arg(long, value_name = "N")]
+        seeds: u64,
+        /// Simulate clusters.
+        #[arg(long)]
+        cluster: bool,
+        /// The first seed [default: 1, or 1000000 with --cluster].
+        #[arg(long, value_name = "SEED")]
+        first: Option<u64>,
+        #[command(flatten)]
+        jobs: Jobs,
+        #[command(flatten)]
+        bug: PlantedBug,
+    },
+    /// Replay one seed and print every event.
+    Replay {
+        /// The seed.
+        #[arg(long)]
+        seed: u64,
+        /// Print only the result and the trace fingerprint.
+        #[arg(long)]
+        quiet: bool,
+        #[command(flatten)]
+        bug: PlantedBug,
+    },
+    /// Run scenarios under all their schedules.
+    Run {
+        /// Scenario files.
+        #[arg(required = true, value_name = "FILE.toml")]
+        files: Vec<String>,
+        /// Run only this schedule.
+        #[arg(long, value_name = "N")]
+        schedule: Option<u64>,
+        /// Print every event.
+        #[arg(long)]
+        trace: bool,
+        #[command(flatten)]
+        jobs: Jobs,
+        #[command(flatten)]
+        bug: PlantedBug,
+    },
+    /// Check that this build is deterministic, within one process and across processes.
+    Doctor {
+        /// The seed to check [default: one single-node seed and one cluster seed].
+        #[arg(long)]
+        seed: Option<u64>,
+    },
+    /// Enable each planted bug in turn; its scenario must fail with it and pass without it.
+    Mutants {
+        /// Skip the run without the bug.
+        #[arg(long)]
+        quick: bool,
+        #[command(flatten)]
+        jobs: Jobs,
+    },
+}
+
+#[derive(Args)]
+struct Jobs {
+    /// The number of parallel runs [default: one per CPU].
+    #[arg(long, value_name = "N")]
+    jobs: Option<u64>,
+}
+
+impl Jobs {
+    fn count(&self) -> u64 {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+        self.jobs.unwrap_or(cpus).max(1)
     }
 }
 
-fn dispatch(args: &[String]) -> Result<u8, String> {
-    let (command, rest) = args.split_first().ok_or("No command given.")?;
-    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
-        line(HELP);
-        return Ok(0);
-    }
-    match command.as_str() {
-        "swarm" => {
-            let flags = Flags::parse(rest, &["seeds", "first", "jobs", "mutant", "cluster"])?;
-            let first = match flags.value("cluster") {
-                Some(_) => CLUSTER_SEEDS,
-                None => 1,
-            };
-            let asked = flags.number("first")?.unwrap_or(first);
-            if first == CLUSTER_SEEDS && asked < first {
+#[derive(Args)]
+struct PlantedBug {
+    /// Enable a planted bug (docs/planted-bugs.md).
+    #[arg(long, value_name = "NAME", value_parser = parse_mutant)]
+    mutant: Option<Mutant>,
+}
+
+fn parse_mutant(name: &str) -> Result<Mutant, String> {
+    Mutant::named(name).ok_or_else(|| {
+        let names: Vec<&str> = Mutant::all().map(Mutant::name).collect();
+        format!("known mutants: {}", names.join(", "))
+    })
+}
+
+/// Runs the command line of this process and returns the exit code.
+pub fn main() -> ExitCode {
+    ExitCode::from(execute(Command::parse()).unwrap_or_else(|usage| {
+        line(&usage);
+        2
+    }))
+}
+
+fn execute(command: Command) -> Result<u8, String> {
+    match command {
+        Command::Swarm {
+            seeds,
+            cluster,
+            first,
+            jobs,
+            bug,
+        } => {
+            let first = first.unwrap_or(if cluster { CLUSTER_SEEDS } else { 1 });
+            if cluster && first < CLUSTER_SEEDS {
                 return Err(format!(
-                    "Cluster seeds start at {first}; --first {asked} is a single-node seed."
+                    "Cluster seeds start at {CLUSTER_SEEDS}; --first {first} is a single-node seed."
                 ));
             }
             Ok(swarm::swarm(swarm::Batch {
-                first: asked,
-                seeds: flags.number("seeds")?.ok_or("swarm needs --seeds N")?,
-                jobs: flags.jobs()?,
-                mutant: flags.mutant()?,
+                first,
+                seeds,
+                jobs: jobs.count(),
+                mutant: bug.mutant,
             }))
         }
-        "run" => {
-            let is_file = |arg: &&String| arg.ends_with(".toml");
-            let (files, rest): (Vec<&String>, Vec<&String>) = rest.iter().partition(is_file);
-            let rest: Vec<String> = rest.into_iter().cloned().collect();
-            let flags = Flags::parse(&rest, &["schedule", "trace", "jobs", "mutant"])?;
-            if files.is_empty() {
-                return Err("run needs a scenario file: FILE.toml".to_owned());
-            }
-            let (only, print) = (flags.number("schedule")?, flags.value("trace").is_some());
-            let (jobs, mutant) = (if print { 1 } else { flags.jobs()? }, flags.mutant()?);
-            let mut worst = 0;
-            for file in files {
-                worst = worst.max(swarm::scenario(
-                    file,
-                    only,
-                    Options { print, mutant },
-                    jobs,
-                )?);
-            }
-            Ok(worst)
+        Command::Run {
+            files,
+            schedule,
+            trace,
+            jobs,
+            bug,
+        } => {
+            let jobs = if trace { 1 } else { jobs.count() };
+            files.iter().try_fold(0, |worst, file| {
+                let options = Options {
+                    print: trace,
+                    mutant: bug.mutant,
+                };
+                Ok(swarm::scenario(file, schedule, options, jobs)?.max(worst))
+            })
         }
-        "replay" => {
-            let flags = Flags::parse(rest, &["seed", "mutant", "quiet"])?;
-            let seed = flags.number("seed")?.ok_or("replay needs --seed S")?;
-            let mutant = flags.mutant()?;
-            let print = flags.value("quiet").is_none();
-            let outcome = run::run(seed, Options { print, mutant });
-            report::failure(&outcome, mutant.map(Mutant::name));
-            if outcome.failure.is_none() {
-                line(&format!("seed {seed}: all properties held"));
-            }
-            // Must be the last line: it is used to compare runs of one seed across processes.
-            line(&doctor::fingerprint(&outcome));
-            Ok(u8::from(outcome.failure.is_some()))
-        }
-        "doctor" => {
-            let flags = Flags::parse(rest, &["seed"])?;
-            Ok(doctor::doctor(flags.number("seed")?))
-        }
-        "mutants" => {
-            let flags = Flags::parse(rest, &["quick", "jobs"])?;
-            let quick = flags.value("quick").is_some();
-            Ok(hunt::mutants(quick, flags.jobs()?))
-        }
-        "help" => {
-            line(HELP);
-            Ok(0)
-        }
-        other => Err(format!("Unknown command {other:?}.")),
+        Command::Replay { seed, quiet, bug } => Ok(replay(seed, !quiet, bug.mutant)),
+        Command::Doctor { seed } => Ok(doctor::doctor(seed)),
+        Command::Mutants { quick, jobs } => Ok(hunt::mutants(quick, jobs.count())),
     }
 }
 
-/// `--name value` pairs.
-struct Flags(Vec<(String, String)>);
-
-impl Flags {
-    fn parse(args: &[String], known: &[&str]) -> Result<Self, String> {
-        let mut flags = Vec::new();
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            let name = arg.strip_prefix("--").filter(|name| known.contains(name));
-            let name = name.ok_or_else(|| format!("{arg:?} is not a flag of this command."))?;
-            let value = match name {
-                "quiet" | "cluster" | "trace" | "quick" => String::new(),
-                _ => args
-                    .next()
-                    .ok_or_else(|| format!("--{name} needs a value."))?
-                    .clone(),
-            };
-            flags.push((name.to_owned(), value));
-        }
-        Ok(Self(flags))
+fn replay(seed: u64, print: bool, mutant: Option<Mutant>) -> u8 {
+    let outcome = run::run(seed, Options { print, mutant });
+    report::failure(&outcome, mutant.map(Mutant::name));
+    if outcome.failure.is_none() {
+        line(&format!("seed {seed}: all properties held"));
     }
-
-    fn value(&self, name: &str) -> Option<&str> {
-        self.0
-            .iter()
-            .find(|(flag, _)| flag == name)
-            .map(|(_, value)| value.as_str())
-    }
-
-    fn number(&self, name: &str) -> Result<Option<u64>, String> {
-        let parse = |value: &str| {
-            value
-                .parse()
-                .map_err(|_| format!("--{name} {value:?} is not a number."))
-        };
-        self.value(name).map(parse).transpose()
-    }
-
-    /// The number of parallel runs: `--jobs`, or one per CPU.
-    fn jobs(&self) -> Result<u64, String> {
-        let cpus = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-        Ok(self.number("jobs")?.unwrap_or(cpus).max(1))
-    }
-
-    fn mutant(&self) -> Result<Option<Mutant>, String> {
-        let Some(name) = self.value("mutant") else {
-            return Ok(None);
-        };
-        let names: Vec<&str> = Mutant::all().map(Mutant::name).collect();
-        let known = || {
-            format!(
-                "Unknown mutant {name:?}. Known mutants: {}.",
-                names.join(", ")
-            )
-        };
-        Mutant::named(name).map(Some).ok_or_else(known)
-    }
+    // Must be the last line: it is used to compare runs of one seed across processes.
+    line(&doctor::fingerprint(&outcome));
+    u8::from(outcome.failure.is_some())
 }
 
 #[cfg(test)]
@@ -181,15 +173,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn help_exits_with_zero_in_any_position() {
-        for args in [
-            &["--help"][..],
-            &["help"],
-            &["swarm", "--help"],
-            &["replay", "-h"],
-        ] {
-            let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-            assert_eq!(dispatch(&args), Ok(0), "{args:?}");
-        }
+    fn a_single_node_seed_is_rejected_with_the_cluster_flag() {
+        let args = "highwater-sim swarm --cluster --seeds 1 --first 5".split(' ');
+        let command = Command::try_parse_from(args).expect("the flags are valid");
+        assert!(execute(command).is_err());
     }
 }

@@ -2,8 +2,8 @@
 //! first event that differs.
 
 use crate::mutant::Mutant;
+use crate::output::line;
 use crate::plan::{CLUSTER_SEEDS, Plan};
-use crate::report::line;
 use crate::run::{self, Outcome};
 use crate::swarm;
 use crate::trace::Trace;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::mutant::Mutant;
+use crate::output::line;
 use crate::plan::Plan;
-use crate::report::line;
 use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
 

@@ -21,6 +21,7 @@ pub mod message_fault;
 pub mod mutant;
 mod nemesis;
 mod node;
+mod output;
 mod panic;
 pub mod plan;
 mod process;

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    highwater_sim::cli::main(std::env::args().skip(1).collect())
+    highwater_sim::cli::main()
 }

@@ -1,16 +1,11 @@
 //! The simulator's output: failure reports, batch totals and coverage requirements.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::time::Duration;
 
+use crate::output::line;
 use crate::plan::CLUSTER_SEEDS;
 use crate::run::Outcome;
-
-/// Prints one line to standard output, ignoring errors such as a closed pipe.
-pub fn line(text: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{text}");
-}
 
 /// Prints the property violation of a seed, if there is one.
 pub fn failure(outcome: &Outcome, mutant: Option<&str>) {

@@ -264,9 +264,6 @@ impl Runtime for SimRuntime {
     }
 
     fn buggify(&self, site: &'static str) -> bool {
-        if site.starts_with("bug.") {
-            return self.env().bug == Some(site);
-        }
         let fire = self.env().buggify.fire_permille;
         if fire == 0
             || self
@@ -283,6 +280,10 @@ impl Runtime for SimRuntime {
             chance(&mut rng, 250).then_some(rng)
         });
         rng.as_mut().is_some_and(|rng| chance(rng, fire))
+    }
+
+    fn planted_bug(&self, name: &'static str) -> bool {
+        self.env().bug == Some(name)
     }
 
     fn mark(&self, event: &'static str) {

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::mutant::Mutant;
-use crate::report::{self, Totals, line};
+use crate::output::line;
+use crate::report::{self, Totals};
 use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
 

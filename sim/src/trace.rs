@@ -105,7 +105,7 @@ impl Text {
     fn add(&mut self, line: impl FnOnce() -> String) {
         match self {
             Self::Dropped => {}
-            Self::Printed => crate::report::line(&line()),
+            Self::Printed => crate::output::line(&line()),
             Self::Kept(lines) => lines.push(line()),
         }
     }

@@ -8,6 +8,7 @@
 //! Valid UTF-8 is stored as a string under `key` and `value`; other bytes as base64 under
 //! `key_base64` and `value_base64`. `null` and a missing field both mean null.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use highwater_metadata::settings::nearest;
 use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
@@ -30,8 +31,6 @@ const FIELDS: &[&str] = &[
     "headers",
 ];
 const HEADER_FIELDS: &[&str] = &["key", "key_base64", "value", "value_base64"];
-
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// `record` of `topic` as JSON.
 #[must_use]
@@ -123,7 +122,10 @@ fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&Bytes>) {
     match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
         None => fields.insert(name.to_owned(), Value::Null),
         Some(Ok(text)) => fields.insert(name.to_owned(), json!(text)),
-        Some(Err(bytes)) => fields.insert(format!("{name}_base64"), json!(to_base64(bytes))),
+        Some(Err(bytes)) => fields.insert(
+            format!("{name}_base64"),
+            json!(BASE64_STANDARD.encode(bytes)),
+        ),
     };
 }
 
@@ -133,51 +135,14 @@ fn take(fields: &Map<String, Value>, name: &str) -> Result<Option<Bytes>, String
         (None | Some(Value::Null), None | Some(Value::Null)) => Ok(None),
         (Some(Value::String(text)), None) => Ok(Some(Bytes::from(text.clone()))),
         (None, Some(Value::String(text))) => {
-            let bytes = from_base64(text).ok_or(format!("{encoded} is not valid base64"))?;
+            let bytes = BASE64_STANDARD
+                .decode(text)
+                .map_err(|_| format!("{encoded} is not valid base64"))?;
             Ok(Some(Bytes::from(bytes)))
         }
         (Some(_), Some(_)) => Err(format!("both {name} and {encoded} are set")),
         _ => Err(format!("{name} is not a string")),
     }
-}
-
-/// Source: RFC 4648, section 4.
-fn to_base64(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let mut word = 0u32;
-        for at in 0..3 {
-            word = word << 8 | u32::from(group.get(at).copied().unwrap_or(0));
-        }
-        for at in 0..4 {
-            let letter = ALPHABET[(word >> (18 - 6 * at) & 63) as usize];
-            text.push(if at <= group.len() {
-                letter.into()
-            } else {
-                '='
-            });
-        }
-    }
-    text
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let letters = text.trim_end_matches('=').as_bytes();
-    let padding = text.len() - letters.len();
-    if !text.len().is_multiple_of(4) || padding > 2 {
-        return None;
-    }
-    let mut bytes = Vec::new();
-    for group in letters.chunks(4) {
-        let mut word = 0u32;
-        for letter in group {
-            let digit = ALPHABET.iter().position(|known| known == letter)?;
-            word = word << 6 | u32::try_from(digit).expect("below 64");
-        }
-        word <<= 6 * (4 - group.len());
-        bytes.extend(&word.to_be_bytes()[1..group.len()]);
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]
@@ -204,24 +169,6 @@ mod tests {
         assert_eq!(read(line.as_bytes(), 99), Ok((record, Some(3))));
         let empty = WireRecord::new(99, None, None);
         assert_eq!(read(b"{}", 99), Ok((empty, None)));
-    }
-
-    /// Source: RFC 4648, section 10.
-    #[test]
-    fn base64_matches_the_rfc_test_vectors() {
-        for (bytes, text) in [
-            ("", ""),
-            ("f", "Zg=="),
-            ("fo", "Zm8="),
-            ("foo", "Zm9v"),
-            ("foobar", "Zm9vYmFy"),
-        ] {
-            assert_eq!(to_base64(bytes.as_bytes()), text);
-            assert_eq!(from_base64(text).as_deref(), Some(bytes.as_bytes()));
-        }
-        for bad in ["Z", "Zg=", "Zg", "Zg==Zg==", "Z===", "Zm9-"] {
-            assert_eq!(from_base64(bad), None, "{bad}");
-        }
     }
 
     #[test]

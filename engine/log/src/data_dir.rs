@@ -138,13 +138,13 @@ impl<R: Runtime> DataDir<R> {
         let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
         let has = |name| entries.iter().any(|entry| entry.name == name);
         let clean = has(MARKER);
-        let page_cache_trusted = has(page_cache::FILE) || rt.buggify("bug.page-cache-trusted");
+        let page_cache_trusted = has(page_cache::FILE) || rt.planted_bug("bug.page-cache-trusted");
         let same_boot = page_cache::same_boot(&disk);
         let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
         // A clean shutdown writes the checkpoint before the marker.
         let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
         // Planted bug: the marker survives this startup (KAFKA-10471).
-        if clean && !rt.buggify("bug.clean-marker-kept") {
+        if clean && !rt.planted_bug("bug.clean-marker-kept") {
             remove_durably(&disk, MARKER).await?;
         }
         Ok(Self {

@@ -99,7 +99,7 @@ impl<R: Runtime> Partition<R> {
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed (kafka rule 51).
         let own = state.local_offsets().counted(state.config.fsync);
-        let alone = self.runtime.buggify("bug.ack-before-replicas");
+        let alone = self.runtime.planted_bug("bug.ack-before-replicas");
         let ack = match acks {
             Acks::None => Ack::Done,
             Acks::All if alone => Ack::Done,

@@ -126,7 +126,7 @@ impl<R: Runtime> Partition<R> {
             };
             // Below min ISR, a replica outside the ISR that has not applied the deletion may become
             // the next leader.
-            if lowest >= to && !is_short || self.runtime.buggify("bug.deletes-on-leader-only") {
+            if lowest >= to && !is_short || self.runtime.planted_bug("bug.deletes-on-leader-only") {
                 return Ok(lowest);
             }
             let left = deadline.saturating_sub(self.runtime.mono());

@@ -42,7 +42,7 @@ impl<R: Runtime> Partition<R> {
             return None;
         }
         let mut reached = state.local_offsets();
-        if self.runtime.buggify("bug.unsynced-reported-as-synced") {
+        if self.runtime.planted_bug("bug.unsynced-reported-as-synced") {
             reached.synced = reached.end;
         }
         // If the disk lost the head of this log, the position requests the leader's log start
@@ -74,7 +74,8 @@ impl<R: Runtime> Partition<R> {
     pub fn apply_fetch_result(self: &Arc<Self>, epoch: LeaderEpoch, update: FetchResult) {
         let mut state = self.lock();
         // Planted bug: a response from an earlier leader epoch is applied (KAFKA-18991).
-        let is_current = state.epoch == epoch || self.runtime.buggify("bug.stale-fetch-accepted");
+        let is_current =
+            state.epoch == epoch || self.runtime.planted_bug("bug.stale-fetch-accepted");
         let follows = matches!(state.role, Role::Following(Some(_))) && is_current;
         if !follows || state.status != Status::Online || state.is_closed {
             if state.epoch > epoch {
@@ -222,7 +223,7 @@ impl<R: Runtime> Partition<R> {
                 self.start_sync(state);
             }
         }
-        let high_watermark = match self.runtime.buggify("bug.follower-commits-all") {
+        let high_watermark = match self.runtime.planted_bug("bug.follower-commits-all") {
             true => end,
             false => high_watermark,
         };
@@ -281,7 +282,7 @@ impl<R: Runtime> Partition<R> {
                 self.runtime.mark("replica.restarted");
                 let committed = state.offsets.high_watermark;
                 state.offsets = Offsets::at(start, start);
-                if self.runtime.buggify("bug.restart-keeps-watermark") {
+                if self.runtime.planted_bug("bug.restart-keeps-watermark") {
                     state.offsets.high_watermark = committed;
                 }
                 state.offsets.check();

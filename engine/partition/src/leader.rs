@@ -25,7 +25,7 @@ impl<R: Runtime> Partition<R> {
         let mut state = self.lock();
         let (now, end) = (self.runtime.mono(), state.log.end());
         let agrees =
-            state.agrees_with(position) || self.runtime.buggify("bug.diverged-replica-counted");
+            state.agrees_with(position) || self.runtime.planted_bug("bug.diverged-replica-counted");
         if state.epoch != position.leader_epoch || !agrees || position.requests_log_start() {
             // A diverged log does not count, however long it is (kafka rule 34). Neither does a log
             // that lost its head, until the follower has learned whether the leader still has those
@@ -78,14 +78,15 @@ impl<R: Runtime> Partition<R> {
             return Some(FetchResult::OutOfRange { start, end });
         }
         if let Some(last) = position.last_epoch
-            && !self.runtime.buggify("bug.divergence-ignored")
+            && !self.runtime.planted_bug("bug.divergence-ignored")
         {
             match state.log.end_offset_for(last) {
                 Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
                 // Planted bug: an epoch that this log never had is taken to end at the log end
                 // (KAFKA-6857).
                 Some(ours)
-                    if ours.epoch != last && self.runtime.buggify("bug.unknown-epoch-passes") => {}
+                    if ours.epoch != last
+                        && self.runtime.planted_bug("bug.unknown-epoch-passes") => {}
                 Some(ours) => {
                     return Some(FetchResult::Diverged(ours));
                 }

@@ -167,7 +167,7 @@ impl<R: Runtime> Partition<R> {
             });
         }
         let mut limit = isolation.limit(&offsets);
-        if self.runtime.buggify("bug.reads-uncommitted") {
+        if self.runtime.planted_bug("bug.reads-uncommitted") {
             limit = offsets.end;
         }
         if from >= limit || (max_bytes == 0 && !at_least_one) {

@@ -83,7 +83,7 @@ impl<R: Runtime> Partition<R> {
             return;
         }
         // Planted bug: retention also deletes uncommitted records (KAFKA-5634).
-        let limit = match self.runtime.buggify("bug.uncommitted-expires") {
+        let limit = match self.runtime.planted_bug("bug.uncommitted-expires") {
             true => state.log.end(),
             false => state.offsets.high_watermark,
         };

@@ -15,7 +15,7 @@ use std::time::Duration;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
 use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, TopicId};
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId};
 
 use crate::partition::State;
 use crate::{AckError, Partition, Status};
@@ -116,7 +116,7 @@ impl<R: Runtime> Partition<R> {
         let (epoch, end) = (wanted.leader_epoch, state.log.end());
         let lacks_committed = state.began_uncleanly();
         // Planted bug: the new leader epoch is not recorded in the log (KAFKA-7415).
-        if !self.runtime.buggify("bug.epoch-not-recorded")
+        if !self.runtime.planted_bug("bug.epoch-not-recorded")
             && let Err(error) = state.log.become_leader(epoch)
         {
             // The log has records from a newer epoch than the metadata, so the metadata was
@@ -148,7 +148,7 @@ impl<R: Runtime> Partition<R> {
         state.start_advanced_at = self.runtime.mono();
         let had_resigned = matches!(state.role, Role::Resigned { .. });
         let now = self.runtime.mono();
-        let began_at = match self.runtime.buggify("bug.isr-expands-too-early") {
+        let began_at = match self.runtime.planted_bug("bug.isr-expands-too-early") {
             true => Offset::ZERO,
             false => end,
         };
@@ -231,7 +231,7 @@ impl<R: Runtime> Partition<R> {
         state.delayed_produces.fail_all(&AckError::NotLeader);
         state.delayed_fetches.wake();
         self.repair_lost_range(state);
-        if self.runtime.buggify("bug.truncates-to-high-watermark") {
+        if self.runtime.planted_bug("bug.truncates-to-high-watermark") {
             let to = state.offsets.high_watermark;
             self.truncate(state, to);
         }
@@ -293,7 +293,7 @@ impl<R: Runtime> Partition<R> {
             Role::Leading(leadership) => {
                 let lag = (lag_max, now);
                 let wanted = leadership.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
-                if self.runtime.buggify("bug.pending-isr-ignored") {
+                if self.runtime.planted_bug("bug.pending-isr-ignored") {
                     leadership.on_rejected(now);
                 }
                 (leadership.isr_state().epoch, wanted)
@@ -333,7 +333,7 @@ impl<R: Runtime> Partition<R> {
                 // Planted bug: a missing response is treated as a rejection, although the
                 // controller may have committed the change.
                 AlterIsrOutcome::NoResponse
-                    if self.runtime.buggify("bug.timeout-means-rejected") =>
+                    if self.runtime.planted_bug("bug.timeout-means-rejected") =>
                 {
                     leadership.on_rejected(now);
                 }
@@ -412,7 +412,7 @@ impl<R: Runtime> Partition<R> {
 
     fn isr_state(&self, state: &PartitionState) -> IsrState {
         // Planted bug: hides the ELR, which keeps the leader from committing while non-empty.
-        let eligible = match self.runtime.buggify("bug.min-isr-ignored") {
+        let eligible = match self.runtime.planted_bug("bug.min-isr-ignored") {
             true => Vec::new(),
             false => state.eligible.clone(),
         };
@@ -438,15 +438,15 @@ impl<R: Runtime> Partition<R> {
             false => self.runtime.mono(),
         };
         let mut own = state.local_offsets();
-        if self.runtime.buggify("bug.unsynced-counted") {
+        if self.runtime.planted_bug("bug.unsynced-counted") {
             own.synced = own.end;
         }
-        let min = match self.runtime.buggify("bug.min-isr-ignored") {
+        let min = match self.runtime.planted_bug("bug.min-isr-ignored") {
             true => 1,
             false => min,
         };
         let mut committed = leadership.committed(own, by_sync, min, (state.config.lag_max, now));
-        if self.runtime.buggify("bug.leader-commits-alone") {
+        if self.runtime.planted_bug("bug.leader-commits-alone") {
             committed = Some(own.counted(by_sync));
         }
         state

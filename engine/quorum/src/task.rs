@@ -337,7 +337,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         let mut promises = Vec::new();
         for entry in work.committed {
             // Planted bug: a follower skips an entry that the other nodes apply.
-            if self.runtime.buggify("bug.metadata-change-missed")
+            if self.runtime.planted_bug("bug.metadata-change-missed")
                 && entry.index % 16 == 0
                 && !self.consensus.raft_status().is_leader
             {

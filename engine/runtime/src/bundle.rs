@@ -65,14 +65,18 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         let _ = line;
     }
 
-    /// Whether to take the fault-injection branch named `site`. Always false in production, where
+    /// Whether to take the rare but legal branch named `site`. Always false in production, where
     /// the branch is compiled out.
-    ///
-    /// A `bug.*` site is a planted bug: a deliberate defect that `highwater-sim mutants` enables to
-    /// prove that the checkers detect it (`docs/planted-bugs.md`). Any other site is rare but legal
-    /// behaviour.
     #[inline(always)]
     fn buggify(&self, _site: &'static str) -> bool {
+        false
+    }
+
+    /// Whether to take the deliberately wrong branch named `name`. `highwater-sim mutants` enables
+    /// one at a time to prove that the checkers detect it (`docs/planted-bugs.md`). Always false in
+    /// production, where the branch is compiled out.
+    #[inline(always)]
+    fn planted_bug(&self, _name: &'static str) -> bool {
         false
     }
 

@@ -168,7 +168,7 @@ fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
     let refused = world.block_on(highwater_server::Server::start(world.clone(), config));
     let error = refused.err().expect("the metadata is missing");
     assert!(
-        matches!(&error, StartError::MetadataMissing { dir: dir } if dir == "t-0"),
+        matches!(&error, StartError::MetadataMissing { dir } if dir == "t-0"),
         "{error}"
     );
     assert!(

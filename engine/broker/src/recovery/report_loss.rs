@@ -31,7 +31,7 @@ impl<R: Runtime> Broker<R> {
     /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
     /// once the controller has committed the report, or the report was abandoned.
     pub(crate) async fn report_data_loss(self: &Arc<Self>, report: &StartReport) {
-        if self.cluster.is_single_node() || self.runtime.buggify("bug.lost-head-unreported") {
+        if self.cluster.is_single_node() || self.runtime.planted_bug("bug.lost-head-unreported") {
             // If the file cannot be removed, the next startup removes it.
             let _ = self.data_dir.clear_possible_losses().await;
             return;

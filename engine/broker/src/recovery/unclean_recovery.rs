@@ -22,7 +22,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, Offset};
 
 use crate::Broker;
-use crate::controller::{PROBE_LIMIT, commit_rejection};
+use crate::controller::commit_rejection;
 use crate::membership::registration::RETRY_BACKOFF;
 use crate::peer::Caller;
 
@@ -45,7 +45,7 @@ impl<R: Runtime> Broker<R> {
             .serves_end_offsets
             .store(true, Ordering::Release);
         let is_sure = self.cluster.is_single_node() || self.data_dir.was_fully_synced();
-        if is_sure || self.runtime.buggify("bug.log-ends-not-compared") {
+        if is_sure || self.runtime.planted_bug("bug.log-ends-not-compared") {
             return;
         }
         let mut ends = self.unverified_end_offsets();

@@ -227,7 +227,7 @@ impl<R: Runtime> Broker<R> {
     async fn submit_isr_changes(self: &Arc<Self>, proposals: Vec<(Arc<Partition<R>>, IsrChange)>) {
         let mut changes: Vec<IsrChange> =
             proposals.iter().map(|(_, change)| change.clone()).collect();
-        if self.runtime.buggify("bug.incarnation-read-late") {
+        if self.runtime.planted_bug("bug.incarnation-read-late") {
             // Planted bug: sends each member's current incarnation, not the one in which it caught
             // up (KAFKA-15221).
             let state = self.metadata.state();

@@ -9,7 +9,7 @@ use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_types::{FetchResult, LeaderEpoch, ReplicaPosition, TopicId};
+use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
 use crate::Broker;
 use crate::peer::Caller;

@@ -100,7 +100,7 @@ impl<R: Runtime> Log<R> {
 
         log.pinned_checkpoint = checkpoint;
         let mut recovery = Recovery::new(checkpoint, page_cache_trusted, now_ms, report);
-        recovery.checks = !rt.buggify("bug.recovery-unchecked");
+        recovery.checks = !rt.planted_bug("bug.recovery-unchecked");
         if log.is_clean(clean, checkpoint.as_ref()) {
             recovery.report.clean = true;
             recovery.snapshots_synced = Offset::MAX;

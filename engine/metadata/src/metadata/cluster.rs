@@ -90,7 +90,7 @@ impl<R: Runtime> Metadata<R> {
             // Planted bug: the clean shutdown marker is trusted even in an old copy of the data
             // directory.
             let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known))
-                && !self.shared.runtime.buggify("bug.stale-copy-trusted");
+                && !self.shared.runtime.planted_bug("bug.stale-copy-trusted");
             let may_have_lost = (!registration.clean || is_old_copy) && known.is_some();
             let lost = {
                 let state = draft.state();
@@ -115,7 +115,7 @@ impl<R: Runtime> Metadata<R> {
             let goes_on = self
                 .shared
                 .runtime
-                .buggify("bug.keeps-leadership-after-restart");
+                .planted_bug("bug.keeps-leadership-after-restart");
             registration.broker.fenced &= !goes_on;
             let record = draft.state().register(&registration);
             draft.add(record);
@@ -454,7 +454,7 @@ impl<R: Runtime> Metadata<R> {
             let layers = state.layers(self.broker(), self.statics());
             let settings = layers.topic_settings(&topic.configs);
             let min = usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX);
-            let unclean = self.shared.runtime.buggify("bug.elects-outside-isr");
+            let unclean = self.shared.runtime.planted_bug("bug.elects-outside-isr");
             (min, settings.unclean_leader_election || unclean)
         };
         decide(&ElectionContext {

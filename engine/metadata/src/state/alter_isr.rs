@@ -1,7 +1,7 @@
 //! AlterIsr on the controller: a leader changes its partition's ISR by compare-and-set. Source:
 //! KIP-497, KIP-903.
 
-use highwater_types::{BrokerId, IsrChange, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, IsrChange};
 use thiserror::Error;
 
 use super::MetadataState;

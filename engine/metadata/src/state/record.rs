@@ -165,7 +165,7 @@ pub struct BrokerState {
 }
 
 impl BrokerState {
-    /// A broker as version 1 recorded it; its next registration fills in the rest.
+    /// A fenced broker without addresses or a rack.
     #[must_use]
     pub fn started(id: BrokerId, incarnation: u64) -> Self {
         Self {

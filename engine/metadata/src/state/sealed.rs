@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedReport, SealedSegment, TopicId};
+use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, TopicId};
 
 use super::MetadataState;
 use super::alter_isr::AlterIsrError;

@@ -256,7 +256,7 @@ fn dropping_peers_closes_the_shared_connections() {
     let Pair {
         one,
         peers,
-        service: service,
+        service,
         ..
     } = Pair::new(1);
     let open = peers.call(TWO, ask("never", b""), LONG);

@@ -1,5 +1,6 @@
 //! A leader whose disk failed resigns.
 
+use highwater_types::{LeaderEpoch, TopicId};
 use std::sync::Arc;
 
 use super::*;

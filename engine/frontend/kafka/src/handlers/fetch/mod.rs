@@ -49,7 +49,7 @@ pub(crate) async fn handle<R: Runtime>(
         Err(error) => return reject(broker, context, &request, error),
     };
     if matches!(begin, FetchContext::Incremental { .. })
-        && runtime.buggify("bug.session-forgets-epoch")
+        && runtime.planted_bug("bug.session-forgets-epoch")
     {
         // Planted bug: only the first fetch of a session has its leader epoch checked (KAFKA-9338).
         plan.iter_mut()
