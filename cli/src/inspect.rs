@@ -6,7 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use highwater_record::{Corrupt, SegmentHeader, StoredBatch};
+use highwater_log::stored_crc_seed;
+use highwater_record::{Corrupt, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 use highwater_types::{Offset, Position};
 
@@ -30,6 +31,8 @@ pub struct SegmentFile {
     /// Whether a later segment exists. In a sealed segment, a torn batch before the segment's end
     /// counts as corruption.
     pub is_sealed: bool,
+    /// The CRC seed of the partition: see [`stored_crc_seed`].
+    pub seed: CrcSeed,
 }
 
 /// The logs in an inspected directory.
@@ -148,7 +151,9 @@ fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<Segmen
     }
     numbers.sort();
     let last = numbers.last().map(|(number, _)| *number);
+    let seed = stored_crc_seed(disk, dir)?;
     let segment = |(number, path)| SegmentFile {
+        seed,
         partition: partition.to_owned(),
         path,
         number,
@@ -175,8 +180,8 @@ pub enum Part<'a> {
     Corruption(Corrupt),
 }
 
-/// The parts of a segment's `bytes`, in order.
-pub fn parts(bytes: &[u8]) -> impl Iterator<Item = Part<'_>> {
+/// The parts of a segment's `bytes`, in order. Batches must belong to the partition of `seed`.
+pub fn parts(bytes: &[u8], seed: CrcSeed) -> impl Iterator<Item = Part<'_>> {
     let mut at = 0;
     std::iter::from_fn(move || {
         let rest = bytes.get(at..).filter(|rest| !rest.is_empty())?;
@@ -192,7 +197,7 @@ pub fn parts(bytes: &[u8]) -> impl Iterator<Item = Part<'_>> {
                 Err(corrupt) => (Part::Corruption(corrupt), rest.len()),
             }
         } else {
-            match StoredBatch::parse(rest, here) {
+            match StoredBatch::parse(rest, here, seed) {
                 Ok(Some(batch)) => {
                     let len = batch.head.len();
                     (Part::Batch(batch), len)
@@ -239,7 +244,7 @@ pub fn verify(
         end: start,
         ..Verdict::default()
     };
-    for part in parts(bytes) {
+    for part in parts(bytes, segment.seed) {
         let is_past = |end: Option<Offset>| next.is_some() && end >= next;
         match part {
             Part::Batch(StoredBatch { at, .. })

@@ -12,7 +12,7 @@ use highwater_log::{
     SegmentVerifier, read_checkpoints, stored_start,
 };
 use highwater_metadata::{MetadataState, read_state};
-use highwater_record::SegmentHeader;
+use highwater_record::{CrcSeed, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
 
@@ -155,10 +155,11 @@ impl Sealed {
         let log_start = self.log_starts.of(dir, of)?;
         let synced = self.log_starts.synced(of);
         let own = self.state.sealed(of.0, of.1);
+        let seed = CrcSeed::new(of.0, of.1);
         let mut all = Vec::new();
         for (no, start, end, record) in ranges(&starts, &self.known(of), log_start, synced) {
             let expected = record.filter(|record| own.contains(record));
-            let damage = self.check(dir, no, (start, end), expected).err();
+            let damage = self.check(dir, no, (start, end), expected, seed).err();
             // The log start offset has moved past this segment, so it was deleted on purpose.
             if damage.is_some() && self.log_starts.of(dir, of)? >= Some(end) {
                 continue;
@@ -223,6 +224,7 @@ impl Sealed {
         no: Option<SegmentNo>,
         (start, end): (Offset, Offset),
         record: Option<SealedSegment>,
+        seed: CrcSeed,
     ) -> Result<SegmentDigest, Corruption> {
         let damage = |reason| Corruption {
             from: start,
@@ -238,7 +240,7 @@ impl Sealed {
             .disk
             .open(&format!("{dir}/{no}.msg"))
             .map_err(refused)?;
-        let mut check = SegmentVerifier::new(start, end);
+        let mut check = SegmentVerifier::new(start, end, seed);
         let (mut at, mut piece) = (0, vec![0; PIECE_BYTES]);
         while !check.is_done() {
             let found = file.read_at(at, &mut piece).map_err(refused)?;
@@ -392,7 +394,13 @@ pub async fn copy(
         Err(error) if error.kind != DiskErrorKind::Exists => return Err(error.into()),
         _ => to.sync_dir("").await?,
     }
-    let mut new = Replacement::new(to, &of.directory, (of.topic, of.partition), record)?;
+    let mut new = Replacement::new(
+        to,
+        &of.directory,
+        (of.topic, of.partition),
+        record,
+        CrcSeed::new(of.topic, of.partition),
+    )?;
     let mut piece = vec![0; PIECE_BYTES];
     while !new.is_complete() {
         let found = file.read_at(new.at(), &mut piece)?;

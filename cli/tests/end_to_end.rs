@@ -255,7 +255,7 @@ fn trailing_bytes_that_recovery_left_in_a_sealed_segment_are_not_corruption() {
     let partition = harness::text(&dir.path().join("data/orders-0"));
     let sealed = dir.path().join("data/orders-0/0.msg");
     let whole = std::fs::read(&sealed).expect("it is there");
-    let first_batches = &whole[125..200_000];
+    let first_batches = &whole[highwater_record::SegmentHeader::LEN..200_000];
     for leftover in [&b"torn"[..], &[0; 3000], first_batches] {
         std::fs::write(&sealed, [&whole[..], leftover].concat()).expect("it can be written");
         let verified = stdout_of(&["log", "verify", &partition]);

@@ -209,3 +209,33 @@ fn an_unreachable_broker_has_its_own_exit_code() {
 highwater: cannot connect to ADDR: connection refused. Is a broker running there? Start one with `highwater start`, or specify another with --bootstrap HOST:PORT.
 "#);
 }
+
+#[test]
+fn a_data_directory_of_an_older_release_is_rejected_unchanged() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    // Version 1, node 1, cluster id "c".
+    let mut meta = b"HWDD\x01\0\0\0\x01\0\x01c".to_vec();
+    meta.extend(highwater_record::crc::crc32c(&meta).to_be_bytes());
+    let files = [
+        ("LOCK", &b"4242\n"[..]),
+        ("clean-shutdown", b""),
+        ("highwater.meta", &meta),
+    ];
+    for (name, content) in files {
+        fs::write(dir.path().join(name), content).expect("it can be written");
+    }
+    let data = text(dir.path());
+    let args = ["--kafka", "127.0.0.1:0", "--data-dir", &data];
+    let message = refusal(&args, 1, &[(&data, "DIR")]);
+    insta::assert_snapshot!(message, @r#"
+highwater: data directory DIR has format version 1: an older release wrote it, and this release cannot read it. Nothing was changed. Use the release that wrote it, or start the broker in an empty directory with --data-dir.
+"#);
+    let (code, verify) = failure_of(&["log", "verify", &data]);
+    assert_eq!((code, verify.replace(&data, "DIR")), (Some(1), message));
+    let entries = fs::read_dir(dir.path()).expect("it exists");
+    assert_eq!(entries.count(), files.len());
+    for (name, content) in files {
+        let now = fs::read(dir.path().join(name)).expect("it exists");
+        assert_eq!(now, content, "{name}");
+    }
+}

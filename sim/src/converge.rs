@@ -222,6 +222,7 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
         &disk,
         &dir,
         &segments,
+        partition.with_log(|log| log.crc_seed()),
         &mut cursor,
         offsets.end.0,
         |one, _| {

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use highwater_log::LogCheckpoint;
-use highwater_record::{BatchKind, StoredBatch};
+use highwater_record::{Flags, FrameView, SegmentHeader};
 use highwater_runtime::Disk;
 use highwater_sim_disk::SimDisk;
-use highwater_types::{Position, SegmentNo};
+use highwater_types::{Offset, Position, SegmentNo};
 
 /// A kind of segment corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +19,9 @@ pub enum Corruption {
     /// A misdirected write: a complete batch from another segment, with a valid checksum,
     /// overwrites a batch of this one.
     Misplaced,
+    /// A misdirected write: a complete batch of another partition overwrites the batch that has the
+    /// same offsets and length in this one, so that only the frame CRCs show the difference.
+    OtherPartition,
     /// A sector is unreadable until it is rewritten.
     Unreadable,
     /// The first read of a sector returns its content from before the segment was written.
@@ -92,7 +95,7 @@ pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Op
         let path = format!("{dir}/{no}.msg");
         let mut batches = disk.peek(&path, batches)?.into_iter();
         let synced = (checkpoint.segment.0, checkpoint.position);
-        let (at, len) = batches.find(|(at, _)| (no, *at) >= synced)?;
+        let Extent { at, len, .. } = batches.find(|batch| (no, batch.at) >= synced)?;
         let at = at + len as u64 / 2;
         let what = format!("flipped a bit in {path} at byte {at}");
         disk.corrupt(&path, at, 3).then_some(what)
@@ -135,8 +138,13 @@ impl CorruptionTracker {
             Corruption::Misplaced => {
                 let other = format!("{dir}/{next}.msg");
                 let stray = disk.peek(&other, last_batch)??;
-                let (at, _) =
+                let at =
                     disk.peek(&path, |bytes| misdirected_write_target(bytes, stray.len()))??;
+                disk.misdirect_write(&path, at, &stray);
+                format!("wrote a batch of {other} into {path} at byte {at}")
+            }
+            Corruption::OtherPartition => {
+                let (at, other, stray) = batch_of_other_partition(disk, dir, &path)?;
                 disk.misdirect_write(&path, at, &stray);
                 format!("wrote a batch of {other} into {path} at byte {at}")
             }
@@ -197,31 +205,82 @@ impl CorruptionTracker {
     }
 }
 
-/// The position and length of each record batch in a segment.
-fn batches(bytes: &[u8]) -> Vec<(u64, usize)> {
-    let (mut found, mut at) = (Vec::new(), 0);
+/// The bytes and offsets of a stored batch in its segment.
+#[derive(Clone, Copy, Debug)]
+struct Extent {
+    at: u64,
+    len: usize,
+    base: Offset,
+    record_count: usize,
+}
+
+impl Extent {
+    fn copy_from(self, segment: &[u8]) -> Vec<u8> {
+        segment[self.at as usize..][..self.len].to_vec()
+    }
+}
+
+/// The record batches of a segment, found by their length fields. Checksums are not verified.
+fn batches(bytes: &[u8]) -> Vec<Extent> {
+    let (mut found, mut at) = (Vec::new(), SegmentHeader::LEN);
     while let Some(rest) = bytes.get(at..) {
-        let Ok(Some(stored)) = StoredBatch::parse(rest, Position(at as u64)) else {
+        let Ok(Some(frame)) = FrameView::decode(rest, Position(at as u64)) else {
             break;
         };
-        if stored.head.facts.kind != BatchKind::SegmentHeader {
-            found.push((at as u64, stored.bytes.len()));
+        if frame.flags.has(Flags::FIRST_OF_BATCH) {
+            found.push(Extent {
+                at: at as u64,
+                len: 0,
+                base: frame.offset,
+                record_count: 0,
+            });
         }
-        at += stored.bytes.len();
+        let Some(batch) = found.last_mut() else {
+            break;
+        };
+        batch.len += frame.frame_len;
+        batch.record_count += 1;
+        at += frame.frame_len;
     }
     found
 }
 
 fn last_batch(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (at, len) = *batches(bytes).last()?;
-    Some(bytes[at as usize..at as usize + len].to_vec())
+    Some(batches(bytes).last()?.copy_from(bytes))
 }
 
 /// Chooses the batch that a misdirected write of `len` bytes overwrites, for the most harm: the
-/// first batch of equal length, or else the first one with enough bytes after its start.
-fn misdirected_write_target(bytes: &[u8], len: usize) -> Option<(u64, usize)> {
+/// first batch of equal length, or else the first one with enough bytes after its start. Returns
+/// its position.
+fn misdirected_write_target(bytes: &[u8], len: usize) -> Option<u64> {
     let all = batches(bytes);
-    let fits = |(at, _): &&(u64, usize)| *at as usize + len <= bytes.len();
-    let as_long = all.iter().find(|(_, there)| *there == len);
-    as_long.or_else(|| all.iter().find(fits)).copied()
+    let fits = |batch: &&Extent| batch.at as usize + len <= bytes.len();
+    let as_long = all.iter().find(|batch| batch.len == len);
+    Some(as_long.or_else(|| all.iter().find(fits))?.at)
+}
+
+/// Finds a batch outside `dir` with the same offsets and length as one in the segment `path`.
+/// Returns the position of the latter, and the file and bytes of the former.
+fn batch_of_other_partition(
+    disk: &SimDisk,
+    dir: &str,
+    path: &str,
+) -> Option<(u64, String, Vec<u8>)> {
+    let targets = disk.peek(path, batches)?;
+    let shape = |batch: &Extent| (batch.base, batch.record_count, batch.len);
+    let entries = disk.list("").ok()?.into_iter();
+    let others = entries.filter(|entry| entry.is_dir && entry.name != dir);
+    let mut files = others.flat_map(|entry| {
+        let numbers = segments(disk, &entry.name).into_iter();
+        numbers.map(move |no| format!("{}/{no}.msg", entry.name))
+    });
+    files.find_map(|file| {
+        let (at, stray) = disk.peek(&file, |bytes| {
+            batches(bytes).into_iter().find_map(|stray| {
+                let target = targets.iter().find(|one| shape(one) == shape(&stray))?;
+                Some((target.at, stray.copy_from(bytes)))
+            })
+        })??;
+        Some((at, file, stray))
+    })
 }

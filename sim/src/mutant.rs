@@ -74,6 +74,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.keeps-leadership-after-restart") => "elections/leader-restarts-within-session",
     Mutant::Engine("bug.lost-head-unreported") => "corruption/lost-log-head",
     Mutant::Engine("bug.clean-marker-kept") => "power-loss/after-clean-shutdown",
+    Mutant::Engine("bug.crc-ignores-partition") => "corruption/misdirected-write-across-partitions",
     Mutant::Engine("bug.min-isr-ignored") => "elections/last-replica-standing",
     Mutant::Engine("bug.stale-copy-trusted") => "disk-faults/stale-disk-after-cold-start",
     Mutant::Engine("bug.stale-fetch-accepted") => "replication/stale-fetch-response",

@@ -13,8 +13,8 @@ use bytes::{Bytes, BytesMut};
 use highwater_protocol_kafka::batch::{
     self, Codec, Limits, Scratch, Timestamps, WireBatch, WireHeader, WireRecord,
 };
-use highwater_record::StoredBatch;
-use highwater_types::{LeaderEpoch, Offset, Position};
+use highwater_record::{CrcSeed, StoredBatch};
+use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 /// Bytes of a batch before compression.
 const BATCH_BYTES: usize = 64 << 10;
@@ -163,6 +163,7 @@ impl Decode {
 /// Assigns offsets and the leader epoch to a batch; the broker does this under the partition lock.
 struct Assign {
     staged: highwater_record::StagedBatch,
+    seed: CrcSeed,
     next: u64,
 }
 
@@ -172,19 +173,22 @@ impl Assign {
         let decoded = batch::decode(&wire, &LIMITS, &mut Scratch::new()).expect("accepted");
         Self {
             staged: decoded.batch,
+            seed: CrcSeed::new(TopicId([7; 16]), 0),
             next: 0,
         }
     }
 
     fn run(&mut self) {
         self.next += 1;
-        self.staged.assign(Offset(self.next), LeaderEpoch(1));
+        self.staged
+            .assign(self.seed, Offset(self.next), LeaderEpoch(1));
         black_box(self.staged.bytes());
     }
 }
 
 /// Fetch path: encodes frames into a wire batch, reusing the buffer.
 struct Encode {
+    seed: CrcSeed,
     bytes: BytesMut,
     out: BytesMut,
 }
@@ -194,6 +198,7 @@ impl Encode {
         let mut assign = Assign::new(shape);
         assign.run();
         Self {
+            seed: assign.seed,
             bytes: assign.staged.into_bytes(),
             out: BytesMut::new(),
         }
@@ -201,7 +206,7 @@ impl Encode {
 
     fn run(&mut self) {
         self.out.clear();
-        let stored = StoredBatch::parse(black_box(&self.bytes), Position(0));
+        let stored = StoredBatch::parse(black_box(&self.bytes), Position(0), self.seed);
         let stored = stored.expect("not corrupt").expect("whole");
         batch::encode(&stored, Offset(0), usize::MAX, &mut self.out).expect("not corrupt");
         black_box(&self.out[..]);

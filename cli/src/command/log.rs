@@ -163,7 +163,7 @@ fn dump(args: &DumpArgs) -> Result<(), Failure> {
             let (partition, number, len) = (&segment.partition, segment.number, bytes.len());
             writeln!(out, "{partition}  segment {number}  {state}  {len} bytes")?;
         }
-        for part in inspect::parts(&bytes) {
+        for part in inspect::parts(&bytes, segment.seed) {
             match args.output {
                 DumpOutput::Table => out.write_all(to_text(&part, args.records).as_bytes())?,
                 DumpOutput::Jsonl => writeln!(out, "{}", to_json(segment, &part, args.records))?,

@@ -2,7 +2,7 @@
 //!
 //! The verifier needs no file, so it serves both local reads and bytes from another replica.
 
-use highwater_record::{Corrupt, CorruptReason, SegmentHeader, StoredBatch};
+use highwater_record::{Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::DiskError;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
@@ -58,6 +58,7 @@ pub enum CorruptionKind {
 #[derive(Clone, Debug)]
 pub struct SegmentVerifier {
     end: Offset,
+    seed: CrcSeed,
     header: Option<SegmentHeader>,
     /// The offset that the next batch must start with.
     next: Offset,
@@ -70,10 +71,11 @@ pub struct SegmentVerifier {
 }
 
 impl SegmentVerifier {
-    /// Creates a verifier for the segment with offsets `[start, end)`.
+    /// Creates a verifier for the segment with offsets `[start, end)` in the partition of `seed`.
     #[must_use]
-    pub fn new(start: Offset, end: Offset) -> Self {
+    pub fn new(start: Offset, end: Offset, seed: CrcSeed) -> Self {
         Self {
+            seed,
             end,
             header: None,
             next: start,
@@ -170,7 +172,8 @@ impl SegmentVerifier {
             self.header = Some(header);
             return Ok(Some(SegmentHeader::LEN));
         }
-        let parsed = StoredBatch::parse(bytes, at).map_err(|corrupt| self.corrupt(corrupt))?;
+        let parsed =
+            StoredBatch::parse(bytes, at, self.seed).map_err(|corrupt| self.corrupt(corrupt))?;
         let Some(batch) = parsed else {
             return Ok(None);
         };

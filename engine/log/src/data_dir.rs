@@ -31,6 +31,7 @@ use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::LogCheckpoint;
 
+pub use identity::older_format_version;
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
 use possible_loss::PossibleLosses;
 
@@ -76,6 +77,17 @@ pub enum DataDirError {
     /// A newer release wrote the file. Run that release.
     #[error("file {file:?} has format version {version}, which requires a newer release")]
     Newer {
+        /// The file.
+        file: String,
+        /// Its version.
+        version: u8,
+    },
+    /// An older release wrote the directory. Run that release, or choose an empty directory.
+    #[error(
+        "file {file:?} has format version {version}: an older release wrote this data directory, \
+         and this release cannot read it"
+    )]
+    Older {
         /// The file.
         file: String,
         /// Its version.

@@ -23,18 +23,18 @@ pub enum LogError {
         /// The expected topic id.
         expected: TopicId,
     },
-    /// A segment file of another partition of this topic was moved here. Restore the correct file,
-    /// or replicate the log from another replica.
+    /// A file of another partition of this topic was moved here. Restore the correct file, or
+    /// replicate the log from another replica.
     #[error("file {file:?} belongs to partition {found}: move it back and restore the original")]
     OtherPartition {
-        /// The segment's file.
+        /// The segment file, or `partition.meta`.
         file: String,
-        /// The partition in the segment's header.
+        /// The partition that the file names.
         found: u32,
     },
-    /// A file has a newer format. Run the release that wrote it.
-    #[error("file {file:?} has format version {version}, which requires a newer release")]
-    NewerFormat {
+    /// A file has an older or a newer format. Run the release that wrote it.
+    #[error("file {file:?} has format version {version}, which this release cannot read")]
+    UnsupportedFormat {
         /// The file.
         file: String,
         /// Its version.

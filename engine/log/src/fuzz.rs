@@ -54,6 +54,7 @@ fn mutated_partition_metas_never_panic() {
     }
     let meta = PartitionMeta {
         topic_id: TopicId([7; 16]),
+        partition: 3,
         log_start: Offset(5),
         next_segment: SegmentNo(9),
         epochs,
@@ -64,7 +65,7 @@ fn mutated_partition_metas_never_panic() {
                 assert_eq!(found.encode(), bytes, "round {round}");
                 true
             }
-            MetaRead::Newer(_) | MetaRead::Corrupt => false,
+            MetaRead::OtherVersion(_) | MetaRead::Corrupt => false,
         }
     });
 }

@@ -7,9 +7,9 @@ mod diff;
 
 use std::fmt::Write as _;
 
-use highwater_record::{BatchHead, BatchKind, Corrupt};
+use highwater_record::{BatchHead, BatchKind, Corrupt, CrcSeed};
 use highwater_runtime::{Disk, DiskError, File};
-use highwater_types::Offset;
+use highwater_types::{Offset, TopicId};
 
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
@@ -73,6 +73,30 @@ pub fn verify<D: Disk>(disk: &D, dir: &str) -> Result<Vec<Finding>, DiskError> {
     walk(disk, dir, &mut String::new())
 }
 
+/// Returns the CRC seed of the log in `dir`, for tools that run without the cluster metadata.
+///
+/// The seed comes from `partition.meta`, which exists from the second segment on. Without a valid
+/// one it comes from the first readable segment header. Then misdirected batches are still
+/// detected, but a whole segment of another partition is not.
+///
+/// # Errors
+/// The directory cannot be listed. Files that cannot be read are skipped.
+pub fn stored_crc_seed<D: Disk>(disk: &D, dir: &str) -> Result<CrcSeed, DiskError> {
+    let content = disk.read(&path_in(dir, meta::FILE)).unwrap_or_default();
+    if let MetaRead::Good(meta) = PartitionMeta::decode(&content) {
+        return Ok(CrcSeed::new(meta.topic_id, meta.partition));
+    }
+    let segments = Files::of(&disk.list(dir)?).segments;
+    let header = segments.iter().find_map(|(no, len)| {
+        let file = disk.open(&path_in(dir, &name(*no))).ok()?;
+        read_header(&file, *len).ok()?
+    });
+    // If no file identifies the partition, no batch can be verified.
+    let owner = header.map(|header| (header.topic_id, header.partition));
+    let (topic_id, partition) = owner.unwrap_or((TopicId::NONE, 0));
+    Ok(CrcSeed::new(topic_id, partition))
+}
+
 fn walk<D: Disk>(disk: &D, dir: &str, out: &mut String) -> Result<Vec<Finding>, DiskError> {
     let files = Files::of(&disk.list(dir)?);
     let mut findings = Vec::new();
@@ -80,9 +104,11 @@ fn walk<D: Disk>(disk: &D, dir: &str, out: &mut String) -> Result<Vec<Finding>, 
         meta_line(&disk.read(&path_in(dir, meta::FILE))?, out, &mut findings);
     }
     let segments = files.segments.iter().map(|(no, len)| (name(*no), *len));
+    let seed = stored_crc_seed(disk, dir)?;
     let mut expected = None;
     for (file, len) in segments {
-        expected = segment_lines(disk, dir, &file, len, expected, out, &mut findings)?;
+        let opened = disk.open(&path_in(dir, &file))?;
+        expected = segment_lines(opened, &file, len, seed, expected, out, &mut findings)?;
     }
     for offset in files.snapshots {
         let file = format!("{offset}{}", crate::log::SNAPSHOT_SUFFIX);
@@ -106,7 +132,9 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
             }
             out.push('\n');
         }
-        MetaRead::Newer(version) => line(out, format_args!("{file}: format version {version}")),
+        MetaRead::OtherVersion(version) => {
+            line(out, format_args!("{file}: format version {version}"))
+        }
         MetaRead::Corrupt => {
             line(out, format_args!("{file}: corrupt"));
             findings.push(Finding::Cache {
@@ -117,16 +145,15 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
 }
 
 /// Prints one segment. Returns the expected start offset of the next segment.
-fn segment_lines<D: Disk>(
-    disk: &D,
-    dir: &str,
+fn segment_lines<F: File>(
+    file: F,
     file_name: &str,
     len: u64,
+    seed: CrcSeed,
     expected: Option<Offset>,
     out: &mut String,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Offset>, DiskError> {
-    let file = disk.open(&path_in(dir, file_name))?;
     let corrupt_line = |corrupt: Corrupt, out: &mut String, findings: &mut Vec<Finding>| {
         line(out, format_args!("  {corrupt}"));
         findings.push(Finding::Corrupt {
@@ -172,14 +199,14 @@ fn segment_lines<D: Disk>(
             found: start,
         });
     }
-    let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len);
+    let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, seed);
     let mut end = start;
     loop {
         match hops.next() {
             Ok(Some((at, head))) => {
                 end = head.end_offset();
                 batch_line(at, &head, out);
-                match verify_batch(&file, at, &head) {
+                match verify_batch(&file, at, &head, seed) {
                     Ok(()) => {}
                     Err(ScanError::Disk(error)) => return Err(error),
                     Err(ScanError::Corrupt(corrupt)) => corrupt_line(corrupt, out, findings),

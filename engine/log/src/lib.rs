@@ -31,11 +31,14 @@ pub use checkpoint::LogCheckpoint;
 pub use config::{LogConfig, OpenOptions};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
-    DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust, read_checkpoints,
+    DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
+    older_format_version, read_checkpoints,
 };
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use index::delete_partition_index;
-pub use inspect::{Comparison, Difference, DifferenceKind, Finding, Side, diff, dump, verify};
+pub use inspect::{
+    Comparison, Difference, DifferenceKind, Finding, Side, diff, dump, stored_crc_seed, verify,
+};
 pub use log::{
     Appended, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended, ReplicaSlice,
     RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob, SyncedReplacement,

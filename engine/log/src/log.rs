@@ -35,6 +35,7 @@ mod sync;
 mod tests;
 mod truncate;
 
+use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, KvOp, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
@@ -73,6 +74,8 @@ pub struct Log<R: Runtime> {
     name: TopicPartition,
     dir: String,
     topic_id: TopicId,
+    /// From the topic id and partition in the cluster metadata, never from a segment.
+    crc_seed: CrcSeed,
     config: LogConfig,
     /// Ordered by number and by start offset. Never empty; the last one is active.
     segments: Vec<Segment<FileOf<R>>>,

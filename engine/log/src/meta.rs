@@ -1,7 +1,7 @@
-//! `partition.meta`: a partition's topic id, log start offset and leader epochs.
+//! `partition.meta`: a partition's topic id and index, log start offset and leader epochs.
 //!
 //! ```text
-//! "HWPM" | version u8 (1) | topic_id [16] | log_start u64 | next_segment u64
+//! "HWPM" | version u8 (2) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
 //!   | epoch_count u32 | (epoch u32 | start u64)* | crc u32
 //! ```
 //!
@@ -16,11 +16,12 @@ use crate::epochs::LeaderEpochCache;
 
 pub(crate) const FILE: &str = "partition.meta";
 const MAGIC: [u8; 4] = *b"HWPM";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionMeta {
     pub(crate) topic_id: TopicId,
+    pub(crate) partition: u32,
     pub(crate) log_start: Offset,
     /// The lowest segment number that was unused when the file was written.
     pub(crate) next_segment: SegmentNo,
@@ -31,12 +32,12 @@ pub(crate) struct PartitionMeta {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum MetaRead {
     Good(PartitionMeta),
-    Newer(u8),
+    OtherVersion(u8),
     Corrupt,
 }
 
 /// Decodes the log start offset from the content of `partition.meta`, for tools that read a log
-/// without opening it. Returns `None` if the content is corrupt, has a newer version, or does not
+/// without opening it. Returns `None` if the content is corrupt, has another version, or does not
 /// belong to `topic`.
 #[must_use]
 pub fn stored_start(content: &[u8], topic: TopicId) -> Option<Offset> {
@@ -50,6 +51,7 @@ impl PartitionMeta {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = coding::begin(MAGIC, VERSION);
         out.put_slice(&self.topic_id.0);
+        out.put_u32(self.partition);
         out.put_u64(self.log_start.0);
         out.put_u64(self.next_segment.0);
         self.epochs.encode(&mut out);
@@ -59,7 +61,7 @@ impl PartitionMeta {
     pub(crate) fn decode(content: &[u8]) -> MetaRead {
         match coding::open(MAGIC, VERSION, content) {
             Opened::Body(body) => Self::body(body).map_or(MetaRead::Corrupt, MetaRead::Good),
-            Opened::OtherVersion(version) => MetaRead::Newer(version),
+            Opened::OtherVersion(version) => MetaRead::OtherVersion(version),
             Opened::Corrupt => MetaRead::Corrupt,
         }
     }
@@ -67,12 +69,14 @@ impl PartitionMeta {
     fn body(body: &[u8]) -> Option<Self> {
         let mut take = Decoder(body);
         let topic_id = TopicId(take.id()?);
+        let partition = take.u32()?;
         let log_start = Offset(take.u64()?);
         let next_segment = SegmentNo(take.u64()?);
         let epochs = LeaderEpochCache::decode(&mut take)?;
         take.done()?;
         Some(Self {
             topic_id,
+            partition,
             log_start,
             next_segment,
             epochs,

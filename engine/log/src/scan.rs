@@ -1,7 +1,7 @@
 //! Scans a segment file by batch headers, without reading the records.
 
 use bytes::Bytes;
-use highwater_record::{BatchHead, Corrupt, CorruptReason, FIXED_BYTES, StoredBatch};
+use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, StoredBatch};
 use highwater_runtime::{DiskError, File};
 use highwater_types::{Offset, Position};
 
@@ -30,6 +30,7 @@ impl From<Corrupt> for ScanError {
 /// Iterates over the headers of the batches in `[at, end)` of a file.
 pub(crate) struct BatchScanner<F> {
     file: F,
+    seed: CrcSeed,
     at: u64,
     end: u64,
     window: Bytes,
@@ -44,8 +45,9 @@ pub(crate) struct BatchScanner<F> {
 }
 
 impl<F: File> BatchScanner<F> {
-    pub(crate) fn new(file: &F, at: u64, end: u64) -> Self {
+    pub(crate) fn new(file: &F, at: u64, end: u64, seed: CrcSeed) -> Self {
         Self {
+            seed,
             file: file.clone(),
             at,
             // A file that lost even its header is shorter than where its batches would start.
@@ -96,8 +98,8 @@ impl<F: File> BatchScanner<F> {
         let rest = self.end - self.at;
         let mut want = (BatchHead::PROBE_BYTES as u64).min(rest);
         while want > 0 {
-            let at = self.at;
-            match probe(self.bytes(want)?, at, rest)? {
+            let (at, seed) = (self.at, self.seed);
+            match probe(self.bytes(want)?, at, rest, seed)? {
                 Probe::Batch(head) if !(self.from..self.until).contains(&head.base_offset()) => {
                     return Ok(None);
                 }
@@ -138,8 +140,8 @@ pub(crate) enum Probe {
 }
 
 /// Probes `bytes`, read at position `at`, for a batch header. `rest` bytes remain in the file.
-pub(crate) fn probe(bytes: &[u8], at: u64, rest: u64) -> Result<Probe, Corrupt> {
-    if let Some(head) = BatchHead::parse(bytes, Position(at))? {
+pub(crate) fn probe(bytes: &[u8], at: u64, rest: u64, seed: CrcSeed) -> Result<Probe, Corrupt> {
+    if let Some(head) = BatchHead::parse(bytes, Position(at), seed)? {
         if head.len() < FIXED_BYTES {
             return Err(Corrupt {
                 at: Position(at),
@@ -161,14 +163,19 @@ pub(crate) fn is_zero_tail(bytes: &[u8]) -> bool {
 }
 
 /// Whether a complete batch starts at `at` in a file of `len` bytes.
-pub(crate) fn has_batch_at<F: File>(file: &F, at: u64, len: u64) -> bool {
-    matches!(BatchScanner::new(file, at, len).next(), Ok(Some(_)))
+pub(crate) fn has_batch_at<F: File>(file: &F, at: u64, len: u64, seed: CrcSeed) -> bool {
+    matches!(BatchScanner::new(file, at, len, seed).next(), Ok(Some(_)))
 }
 
 /// Reads the batch `head` at position `at` and verifies all its frames.
-pub(crate) fn verify_batch<F: File>(file: &F, at: u64, head: &BatchHead) -> Result<(), ScanError> {
+pub(crate) fn verify_batch<F: File>(
+    file: &F,
+    at: u64,
+    head: &BatchHead,
+    seed: CrcSeed,
+) -> Result<(), ScanError> {
     let bytes = file.view(at, head.len())?;
-    match StoredBatch::parse(&bytes, Position(at))? {
+    match StoredBatch::parse(&bytes, Position(at), seed)? {
         Some(batch) => Ok(batch.verify()?),
         None => Err(Corrupt {
             at: Position(at),

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use highwater_log::{ReadError, UnverifiedSlice};
+use highwater_record::CrcSeed;
 use highwater_replication::LeaderState;
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{EpochEnd, LeaderEpoch, Offset};
@@ -63,6 +64,8 @@ pub enum Readable {
     Stored {
         /// The bytes in the stored format.
         bytes: Bytes,
+        /// The seed with which `bytes` are parsed and verified.
+        seed: CrcSeed,
         /// The watermarks that limited the read.
         offsets: Offsets,
     },
@@ -170,9 +173,11 @@ impl<R: Runtime> Partition<R> {
         if self.runtime.planted_bug("bug.reads-uncommitted") {
             limit = offsets.end;
         }
+        let seed = state.log.crc_seed();
         if from >= limit || (max_bytes == 0 && !at_least_one) {
             return Ok(Lookup::Done(Readable::Stored {
                 bytes: Bytes::new(),
+                seed,
                 offsets,
             }));
         }
@@ -192,7 +197,11 @@ impl<R: Runtime> Partition<R> {
         drop(state);
         let checked = found.and_then(UnverifiedSlice::verify);
         let bytes = checked.map_err(|error| self.on_read_error(error))?.bytes;
-        Ok(Lookup::Done(Readable::Stored { bytes, offsets }))
+        Ok(Lookup::Done(Readable::Stored {
+            bytes,
+            seed,
+            offsets,
+        }))
     }
 
     /// Like [`Partition::read`], but waits outside the lock for bytes that are not in the page

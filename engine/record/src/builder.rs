@@ -2,11 +2,14 @@
 //! later, under the log's lock.
 
 use bytes::{BufMut, BytesMut};
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId};
 
 use crate::frame::{self, at};
 use crate::new_frame::NewFrame;
-use crate::{BatchFacts, BatchKind, FIXED_BYTES, Flags, Producer, crc};
+use crate::{
+    BatchFacts, BatchKind, CrcSeed, FIXED_BYTES, Flags, Frames, Producer, TransactionMarker, crc,
+    wire_len,
+};
 
 /// One record to be stored, borrowing the producer's bytes.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +30,10 @@ pub struct BatchBuilder {
     frames: BytesMut,
     flags: Flags,
     facts: BatchFacts,
+    /// The timestamp of the first record.
+    base_timestamp: i64,
+    /// The size of the batch so far as a v2 batch.
+    wire_len: usize,
 }
 
 impl BatchBuilder {
@@ -49,6 +56,8 @@ impl BatchBuilder {
             frames: BytesMut::with_capacity(reserve),
             flags: Flags(flags.0 & Flags::OF_BATCH),
             facts,
+            base_timestamp: -1,
+            wire_len: wire_len::BATCH_HEADER_BYTES,
         }
     }
 
@@ -75,8 +84,9 @@ impl BatchBuilder {
         let is_first = self.facts.record_count == 0;
         let facts;
         let protocol_data: &[u8] = if is_first {
-            // Only reserves space: `finish` and `assign` overwrite it with the final batch facts.
-            facts = self.facts.encoded(Offset::ZERO);
+            // Only reserves space: `assign` overwrites it with the final batch facts.
+            facts = self.facts.encoded();
+            self.base_timestamp = record.timestamp;
             &facts
         } else {
             &[]
@@ -93,6 +103,8 @@ impl BatchBuilder {
             value: record.value,
         };
         frame.put(&mut self.frames);
+        let offset_delta = self.facts.record_count.into();
+        self.wire_len += wire_len::of_record(record, self.base_timestamp, offset_delta);
         self.facts.record_count += 1;
         self.facts.max_timestamp = self.facts.max_timestamp.max(record.timestamp);
     }
@@ -119,12 +131,12 @@ impl BatchBuilder {
         self.facts.frames_len =
             u32::try_from(self.frames.len()).expect("validation limits a batch to under 4 GiB");
         self.facts.last_delta = self.facts.record_count - 1;
-        let mut staged = StagedBatch {
+        self.facts.wire_len = wire_len::narrow(self.wire_len);
+        StagedBatch {
             frames: self.frames,
             facts: self.facts,
-        };
-        staged.seal(Offset::ZERO);
-        staged
+            seed: None,
+        }
     }
 }
 
@@ -136,18 +148,22 @@ fn empty_facts(kind: BatchKind) -> BatchFacts {
         last_delta: 0,
         record_count: 0,
         frames_len: 0,
+        wire_len: 0,
         leader_epoch: LeaderEpoch(0),
         attributes: 0,
         max_timestamp: -1,
         producer: None,
         delete_horizon: None,
+        marker: None,
     }
 }
 
-/// A complete batch without offsets; [`StagedBatch::assign`] assigns them.
+/// A complete batch without offsets. Its frames are valid only after [`StagedBatch::assign`].
 pub struct StagedBatch {
     frames: BytesMut,
     facts: BatchFacts,
+    /// The seed of the last `assign`; `None` while the frame CRCs have no location mask.
+    seed: Option<CrcSeed>,
 }
 
 impl std::fmt::Debug for StagedBatch {
@@ -182,6 +198,29 @@ impl StagedBatch {
         )
     }
 
+    /// Creates the control batch that ends the open transaction of a producer. `timestamp` is in ms
+    /// since the Unix epoch. The frame has no key or value: the marker is in the batch facts.
+    #[must_use]
+    pub fn transaction_marker(
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        marker: TransactionMarker,
+        timestamp: i64,
+    ) -> Self {
+        let facts = BatchFacts {
+            attributes: ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL,
+            max_timestamp: timestamp,
+            producer: Some(Producer {
+                id,
+                epoch,
+                base_sequence: -1,
+            }),
+            marker: Some(marker),
+            ..empty_facts(BatchKind::Control)
+        };
+        Self::of_one_frame(facts, &[])
+    }
+
     /// Creates the placeholder that preserves `facts` after all records of their batch are removed.
     #[must_use]
     pub fn placeholder(facts: &BatchFacts) -> Self {
@@ -192,6 +231,7 @@ impl StagedBatch {
             BatchFacts {
                 kind,
                 base_delta,
+                marker: None,
                 ..facts.clone()
             },
             &[],
@@ -201,11 +241,12 @@ impl StagedBatch {
     /// Creates a batch of one frame without key or value; `extra` is the kind-specific data after
     /// the batch facts.
     pub(crate) fn of_one_frame(facts: BatchFacts, extra: &[u8]) -> Self {
-        let mut protocol_data = facts.encoded(Offset::ZERO);
+        let mut protocol_data = facts.encoded();
         protocol_data.put_slice(extra);
+        let transactional = u16::from(facts.marker.is_some()) * Flags::TRANSACTIONAL;
         let frame = NewFrame {
             offset: Offset::ZERO,
-            batch_flags: Flags::FIRST_OF_BATCH | Flags::CONTROL,
+            batch_flags: Flags::FIRST_OF_BATCH | Flags::CONTROL | transactional,
             timestamp: facts.max_timestamp,
             data_crc: crc::crc32c(&[]),
             key: None,
@@ -221,8 +262,12 @@ impl StagedBatch {
             frames_len,
             ..facts
         };
-        let mut staged = Self { frames, facts };
-        staged.seal(Offset::ZERO);
+        let mut staged = Self {
+            frames,
+            facts,
+            seed: None,
+        };
+        staged.facts.wire_len = staged.compute_wire_len();
         staged
     }
 
@@ -249,7 +294,6 @@ impl StagedBatch {
     pub fn stamp_append_time(&mut self, now_ms: i64) {
         self.facts.max_timestamp = now_ms;
         self.facts.attributes |= ATTRIBUTE_APPEND_TIME;
-        let first_offset = self.first_offset();
         let mut start = 0;
         while start < self.frames.len() {
             let frame = &mut self.frames[start..];
@@ -262,19 +306,31 @@ impl StagedBatch {
             frame[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
             start += frame_len;
         }
-        self.seal(first_offset);
+        // All timestamp deltas are now 0.
+        self.facts.wire_len = self.compute_wire_len();
+        if let Some(seed) = self.seed.take() {
+            let base = Offset(offset_of(&self.frames).0 - u64::from(self.facts.base_delta));
+            self.assign(seed, base, self.facts.leader_epoch);
+        }
     }
 
-    /// Assigns offsets starting at `base`, and the leader epoch. May be called again after a failed
-    /// append; the last call wins.
-    pub fn assign(&mut self, base: Offset, epoch: LeaderEpoch) {
-        self.facts.leader_epoch = epoch;
+    /// Assigns offsets starting at `base` and the leader epoch, and binds the frame CRCs to them
+    /// and to the partition of `seed`. May be called again after a failed append; the last call
+    /// wins.
+    pub fn assign(&mut self, seed: CrcSeed, base: Offset, epoch: LeaderEpoch) {
+        let old_seed = self.seed.replace(seed);
+        let old_epoch = std::mem::replace(&mut self.facts.leader_epoch, epoch);
         let first = base.plus(u64::from(self.facts.base_delta));
-        let mut offset = first.0;
-        let mut start = 0;
+        let mut start = self.seal_first_frame(seed, first);
+        let mut offset = first.0 + 1;
         while start < self.frames.len() {
             let frame = &mut self.frames[start..];
+            let mut mask = seed.mask(Offset(offset), Some(epoch));
+            if let Some(old_seed) = old_seed {
+                mask ^= old_seed.mask(offset_of(frame), Some(old_epoch));
+            }
             frame[..at::TOTAL_LEN].copy_from_slice(&offset.to_be_bytes());
+            frame::toggle_mask(frame, mask);
             start += FIXED_BYTES + read_u32(frame, at::TOTAL_LEN) as usize;
             offset += 1;
         }
@@ -283,7 +339,6 @@ impl StagedBatch {
             first.0 + u64::from(self.facts.record_count),
             "one offset per record"
         );
-        self.seal(first);
     }
 
     /// Returns the frames in their on-disk form.
@@ -298,24 +353,40 @@ impl StagedBatch {
         self.frames
     }
 
-    fn first_offset(&self) -> Offset {
-        let field = self.frames.first_chunk().expect("a batch has a frame");
-        Offset(u64::from_be_bytes(*field))
+    /// Computes `wire_len` from the frames, whose offsets need not be assigned yet.
+    fn compute_wire_len(&self) -> u32 {
+        let frames = Frames {
+            rest: &self.frames,
+            at: Position(0),
+        };
+        let frames = frames.zip(0..).map(|(frame, delta)| {
+            let mut frame = frame.expect("this module wrote complete frames");
+            frame.offset = Offset(delta);
+            frame
+        });
+        wire_len::of_batch(&self.facts, Offset::ZERO, frames)
     }
 
-    /// Writes the batch facts into the first frame and recomputes that frame's CRC.
-    fn seal(&mut self, first_offset: Offset) {
-        let facts = self.facts.encoded(first_offset);
+    /// Writes `offset` and the batch facts into the first frame, and recomputes that frame's CRC.
+    /// Returns the frame's length.
+    fn seal_first_frame(&mut self, seed: CrcSeed, offset: Offset) -> usize {
+        self.frames[..at::TOTAL_LEN].copy_from_slice(&offset.0.to_be_bytes());
+        let facts = self.facts.encoded();
         let facts_at = at::METADATA + read_u32(&self.frames, at::METADATA_LEN) as usize + 4;
         self.frames[facts_at..facts_at + facts.len()].copy_from_slice(&facts);
-        let (_, data_at) = frame_lens(&self.frames);
-        let frame_crc = frame::frame_crc(&self.frames[..data_at]);
+        let (frame_len, data_at) = frame_lens(&self.frames);
+        let frame_crc = frame::frame_crc(&self.frames[..data_at]) ^ seed.mask(offset, None);
         self.frames[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
+        frame_len
     }
 }
 
 /// The timestamp type bit in Kafka's batch attributes; set for `LogAppendTime`.
 const ATTRIBUTE_APPEND_TIME: u16 = 1 << 3;
+/// The attribute bit of a batch that is part of a transaction.
+const ATTRIBUTE_TRANSACTIONAL: u16 = 1 << 4;
+/// The attribute bit of a control batch.
+const ATTRIBUTE_CONTROL: u16 = 1 << 5;
 
 /// Returns the length of the first frame in `frames`, with and without its data. This module wrote
 /// the frame, so its length fields are trusted.
@@ -324,6 +395,13 @@ fn frame_lens(frames: &[u8]) -> (usize, usize) {
     let protocol_data_at = at::METADATA + read_u32(frames, at::METADATA_LEN) as usize;
     let protocol_data_len = read_u32(frames, protocol_data_at) as usize;
     (frame_len, protocol_data_at + 4 + protocol_data_len + 4)
+}
+
+fn offset_of(frame: &[u8]) -> Offset {
+    let field = frame
+        .first_chunk()
+        .expect("this module wrote complete frames");
+    Offset(u64::from_be_bytes(*field))
 }
 
 fn read_u32(bytes: &[u8], at: usize) -> u32 {

@@ -25,7 +25,8 @@ pub enum CorruptReason {
     /// This build does not support the version of the frame metadata or of the batch facts.
     #[error("unknown format version {0}")]
     Version(u8),
-    /// The frame CRC does not match.
+    /// The frame CRC does not match: the frame was modified, or it was written for another
+    /// partition, offset or leader epoch.
     #[error("frame CRC mismatch")]
     FrameCrc,
     /// The data CRC does not match.

@@ -61,6 +61,18 @@ pub(crate) fn of_words_and_word([a, b, c]: [u64; 3], half: u32, last: u64) -> u3
     of_words_soft([a, b, c], half, &last.to_be_bytes())
 }
 
+/// Extends the CRC-32C `crc` with `word` and then `half`, both in big-endian order.
+#[inline]
+#[must_use]
+pub(crate) fn append_word_and_half(crc: u32, word: u64, half: u32) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    if std::arch::is_x86_feature_detected!("sse4.2") {
+        // SAFETY: the processor has SSE 4.2.
+        return unsafe { x86::append_word_and_half(crc, word, half) };
+    }
+    append(append(crc, &word.to_be_bytes()), &half.to_be_bytes())
+}
+
 fn of_words_soft(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
     let mut bytes = [0; 31];
     let (chunks, tail) = bytes.as_chunks_mut::<8>();

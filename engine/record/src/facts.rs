@@ -1,14 +1,14 @@
 //! Batch facts: the batch header fields, stored in the protocol data of a batch's first frame.
 //!
 //! ```text
-//! kind u8 | version u8 (1) | present u8 | first_offset u64 | base_delta u32 | last_delta u32
-//!   | record_count u32 | frames_len u32 | leader_epoch u32 | attributes u16 | max_timestamp i64
+//! kind u8 | version u8 (2) | present u8 | base_delta u32 | last_delta u32 | record_count u32
+//!   | frames_len u32 | wire_len u32 | leader_epoch u32 | attributes u16 | max_timestamp i64
 //!   | producer_id i64, producer_epoch i16, base_sequence i32   (if bit 0 of present)
 //!   | delete_horizon i64                                       (if bit 1 of present)
+//!   | outcome u8, coordinator_epoch i32                        (if bit 2 of present)
 //!   | kind-specific data
 //! ```
 //!
-//! `first_offset` repeats the frame's own offset, which the frame's CRCs do not cover.
 //! Specified in `docs/format/record.md`; a change here must update that page and the version.
 
 use bytes::{BufMut, BytesMut};
@@ -17,18 +17,20 @@ use highwater_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::CorruptReason;
 
 /// The version of the batch facts that this build writes and reads.
-pub(crate) const FACTS_VERSION: u8 = 1;
+pub(crate) const FACTS_VERSION: u8 = 2;
 
 /// The size of the mandatory fields, in bytes.
-pub(crate) const FACTS_FIXED_BYTES: usize = 41;
+pub(crate) const FACTS_FIXED_BYTES: usize = 37;
 
-/// The size with both a producer and a delete horizon, in bytes.
-const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8;
+/// The size with all optional fields, in bytes.
+const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8 + 5;
 
 /// Bit of `present`: a producer follows.
 const HAS_PRODUCER: u8 = 1 << 0;
 /// Bit of `present`: a delete horizon follows.
 const HAS_DELETE_HORIZON: u8 = 1 << 1;
+/// Bit of `present`: a transaction marker follows.
+const HAS_MARKER: u8 = 1 << 2;
 
 /// The header fields of one stored batch. They survive compaction: the first remaining frame
 /// carries them.
@@ -44,6 +46,9 @@ pub struct BatchFacts {
     pub record_count: u32,
     /// The size in bytes of all frames of this batch, including the first; the next batch follows.
     pub frames_len: u32,
+    /// The size in bytes of this batch as one uncompressed Kafka v2 batch, including the batch
+    /// header; 0 for a segment header. Gives the size of a Fetch response without reading records.
+    pub wire_len: u32,
     /// The epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
     /// Kafka's batch attributes as sent by the producer (codec, timestamp type, transactional,
@@ -55,6 +60,40 @@ pub struct BatchFacts {
     pub producer: Option<Producer>,
     /// When this batch's tombstones and markers may be removed, in ms (set by compaction).
     pub delete_horizon: Option<i64>,
+    /// Set if the batch is a transaction marker: a control batch with a producer and one frame.
+    pub marker: Option<TransactionMarker>,
+}
+
+/// The end of a transaction in one partition. Kafka: `EndTransactionMarker`.
+///
+/// It is part of the batch facts, so that a scan of batch headers can rebuild transaction state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionMarker {
+    /// Whether the transaction was committed or aborted.
+    pub outcome: TransactionOutcome,
+    /// The epoch of the transaction coordinator that wrote the marker, as in WriteTxnMarkers.
+    pub coordinator_epoch: i32,
+}
+
+/// How a transaction ended. The values are the on-disk codes and Kafka's control record types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionOutcome {
+    /// `read_committed` consumers skip the transaction's records.
+    Abort = 0,
+    /// The transaction's records are visible to all consumers.
+    Commit = 1,
+}
+
+impl TransactionMarker {
+    /// Returns the key (`version i16 | type i16`) and the value (`version i16 | coordinator_epoch
+    /// i32`) of the marker's control record in a v2 batch. Both versions are 0.
+    ///
+    /// Source: KIP-98, "Control Messages".
+    #[must_use]
+    pub fn key_and_value(self) -> ([u8; 4], [u8; 6]) {
+        let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
+        ([0, 0, 0, self.outcome as u8], [0, 0, a, b, c, d])
+    }
 }
 
 /// The kind of a stored batch. Only `Records` holds application data.
@@ -83,7 +122,7 @@ pub struct Producer {
 }
 
 impl BatchKind {
-    /// Returns the on-disk code. Codes from 16 up tag the protocol data of non-first frames.
+    /// Returns the on-disk code.
     fn code(self) -> u8 {
         match self {
             Self::Records => 1,
@@ -118,8 +157,8 @@ impl BatchFacts {
         Some((sum % (i64::from(i32::MAX) + 1)) as i32)
     }
 
-    /// Encodes the batch facts for a batch whose first stored frame has `first_offset`.
-    pub(crate) fn encoded(&self, first_offset: Offset) -> BytesMut {
+    /// Encodes the batch facts.
+    pub(crate) fn encoded(&self) -> BytesMut {
         let mut out = BytesMut::with_capacity(FACTS_BYTES_MAX);
         let mut present = 0;
         if self.producer.is_some() {
@@ -128,12 +167,15 @@ impl BatchFacts {
         if self.delete_horizon.is_some() {
             present |= HAS_DELETE_HORIZON;
         }
+        if self.marker.is_some() {
+            present |= HAS_MARKER;
+        }
         out.put_slice(&[self.kind.code(), FACTS_VERSION, present]);
-        out.put_u64(first_offset.0);
         out.put_u32(self.base_delta);
         out.put_u32(self.last_delta);
         out.put_u32(self.record_count);
         out.put_u32(self.frames_len);
+        out.put_u32(self.wire_len);
         out.put_u32(self.leader_epoch.0);
         out.put_u16(self.attributes);
         out.put_i64(self.max_timestamp);
@@ -144,6 +186,10 @@ impl BatchFacts {
         }
         if let Some(horizon) = self.delete_horizon {
             out.put_i64(horizon);
+        }
+        if let Some(marker) = self.marker {
+            out.put_u8(marker.outcome as u8);
+            out.put_i32(marker.coordinator_epoch);
         }
         assert!(out.len() <= FACTS_BYTES_MAX);
         out
@@ -161,9 +207,7 @@ impl BatchFacts {
             return Err(CorruptReason::Version(version));
         }
         let kind = BatchKind::from_code(kind).ok_or(CorruptReason::Facts)?;
-        if present & !(HAS_PRODUCER | HAS_DELETE_HORIZON) != 0
-            || u64::from_be_bytes(take(&mut rest)?) != first_offset.0
-        {
+        if present & !(HAS_PRODUCER | HAS_DELETE_HORIZON | HAS_MARKER) != 0 {
             return Err(CorruptReason::Facts);
         }
         let mut facts = Self {
@@ -172,11 +216,13 @@ impl BatchFacts {
             last_delta: u32::from_be_bytes(take(&mut rest)?),
             record_count: u32::from_be_bytes(take(&mut rest)?),
             frames_len: u32::from_be_bytes(take(&mut rest)?),
+            wire_len: u32::from_be_bytes(take(&mut rest)?),
             leader_epoch: LeaderEpoch(u32::from_be_bytes(take(&mut rest)?)),
             attributes: u16::from_be_bytes(take(&mut rest)?),
             max_timestamp: i64::from_be_bytes(take(&mut rest)?),
             producer: None,
             delete_horizon: None,
+            marker: None,
         };
         if present & HAS_PRODUCER != 0 {
             facts.producer = Some(Producer {
@@ -188,6 +234,17 @@ impl BatchFacts {
         if present & HAS_DELETE_HORIZON != 0 {
             facts.delete_horizon = Some(i64::from_be_bytes(take(&mut rest)?));
         }
+        if present & HAS_MARKER != 0 {
+            let outcome = match take(&mut rest)? {
+                [0] => TransactionOutcome::Abort,
+                [1] => TransactionOutcome::Commit,
+                _ => return Err(CorruptReason::Facts),
+            };
+            facts.marker = Some(TransactionMarker {
+                outcome,
+                coordinator_epoch: i32::from_be_bytes(take(&mut rest)?),
+            });
+        }
         facts.check(first_offset)?;
         Ok((facts, rest))
     }
@@ -198,12 +255,15 @@ impl BatchFacts {
             .0
             .checked_sub(u64::from(self.base_delta))
             .and_then(|base| base.checked_add(u64::from(self.last_delta)));
+        let may_be_marker =
+            self.kind == BatchKind::Control && self.producer.is_some() && self.last_delta == 0;
         let holds = last_offset.is_some_and(|last| last < Offset::MAX.0)
             && self.base_delta <= self.last_delta
             && self.last_delta <= i32::MAX as u32
             && self.record_count > 0
             && self.record_count - 1 <= self.last_delta - self.base_delta
-            && self.leader_epoch.0 <= i32::MAX as u32;
+            && self.leader_epoch.0 <= i32::MAX as u32
+            && (self.marker.is_none() || may_be_marker);
         if holds {
             Ok(())
         } else {
@@ -211,23 +271,10 @@ impl BatchFacts {
         }
     }
 
-    /// Whether compaction removed offsets from the batch. If so, each non-first frame stores its
-    /// offset delta.
+    /// Whether compaction removed offsets from the batch.
     #[must_use]
     pub fn has_gaps(&self) -> bool {
         u64::from(self.record_count) != u64::from(self.last_delta) + 1
-    }
-}
-
-/// The tag that starts the protocol data of a non-first frame in a batch with gaps. It is followed
-/// by `offset_delta u32`, the frame's offset minus the batch's base offset.
-pub(crate) const OFFSET_DELTA: u8 = 16;
-
-/// Returns the offset delta stored in the protocol data of a non-first frame, if any.
-pub(crate) fn offset_delta(protocol_data: &[u8]) -> Option<u32> {
-    match protocol_data.split_first()? {
-        (&OFFSET_DELTA, rest) => rest.first_chunk().map(|delta| u32::from_be_bytes(*delta)),
-        _ => None,
     }
 }
 

@@ -4,19 +4,19 @@
 //! offset u64 | total_len u32 | metadata_len u32      | metadata
 //!                            | protocol_data_len u32 | protocol_data
 //!                            | data_len u32          | data
-//! metadata: version u8 (1) | flags u16 | timestamp i64 | data_crc u32 | frame_crc u32
+//! metadata: version u8 (2) | flags u16 | timestamp i64 | data_crc u32 | frame_crc u32
 //!           | key_len u32 | key | headers (Kafka v2 encoding, present if flagged)
 //! ```
 //!
 //! `total_len` counts the three sections and none of the 24 fixed bytes. `data_crc` is the CRC-32C
 //! of data. `frame_crc` is the CRC-32C of everything from `total_len` to the end of protocol_data
-//! plus `data_len`, with its own four bytes as zero. It excludes `offset`, so that offsets can be
-//! assigned late, and `data`, which has its own CRC.
+//! plus `data_len`, with its own four bytes as zero, XORed with the CRC of the frame's location
+//! (see [`CrcSeed`]). The location includes `offset`; `data` has its own CRC.
 //! Specified in `docs/format/record.md`; a change here must update that page and the version.
 
-use highwater_types::{Offset, Position};
+use highwater_types::{LeaderEpoch, Offset, Position};
 
-use crate::{Corrupt, CorruptReason, crc};
+use crate::{Corrupt, CorruptReason, CrcSeed, crc};
 
 /// The size of a frame excluding its three sections, in bytes.
 pub const FIXED_BYTES: usize = 24;
@@ -25,7 +25,7 @@ pub const FIXED_BYTES: usize = 24;
 pub const SECTIONS_BYTES_MAX: usize = 1 << 30;
 
 /// The version of the metadata that this build writes and reads.
-pub(crate) const METADATA_VERSION: u8 = 1;
+pub(crate) const METADATA_VERSION: u8 = 2;
 
 /// The size of the metadata excluding key and headers, in bytes.
 pub(crate) const METADATA_FIXED_BYTES: usize = 23;
@@ -93,8 +93,8 @@ impl Flags {
 pub enum Check {
     /// Validates the length fields, and the fields that must be consistent with them.
     Lengths,
-    /// Also verifies the frame CRC, which covers everything except offset and data, including the
-    /// stored data CRC.
+    /// Also verifies the frame CRC, which covers the frame's location and everything except the
+    /// data, including the stored data CRC.
     Head,
     /// Also verifies the data CRC.
     All,
@@ -125,7 +125,7 @@ pub struct FrameView<'a> {
 
 impl<'a> FrameView<'a> {
     /// Decodes the frame at the start of `input`; `at` is the position of `input` in its segment.
-    /// Always validates lengths, and verifies CRCs according to `check`.
+    /// Validates lengths but no CRC; [`crate::StoredBatch::verified_frames`] verifies those.
     ///
     /// Returns `Ok(None)` at the end of the log: `input` ends inside the frame, or starts with
     /// zeros.
@@ -133,14 +133,26 @@ impl<'a> FrameView<'a> {
     /// # Errors
     /// [`Corrupt`]: the segment must not be served from `at` onwards.
     #[inline(always)]
-    pub fn decode(input: &'a [u8], at: Position, check: Check) -> Result<Option<Self>, Corrupt> {
-        let Some(head) = Head::decode(input, at, check != Check::Lengths)? else {
+    pub fn decode(input: &'a [u8], at: Position) -> Result<Option<Self>, Corrupt> {
+        Self::decode_with(input, at, None, false)
+    }
+
+    /// Like [`FrameView::decode`], but verifies the frame CRC if `expected` is given, and the data
+    /// CRC if `verify_data` is set.
+    #[inline(always)]
+    pub(crate) fn decode_with(
+        input: &'a [u8],
+        at: Position,
+        expected: Option<Expected>,
+        verify_data: bool,
+    ) -> Result<Option<Self>, Corrupt> {
+        let Some(head) = Head::decode(input, at, expected)? else {
             return Ok(None);
         };
         let Some(data) = input.get(head.data_at..head.data_at + head.data_len) else {
             return Ok(None);
         };
-        if check == Check::All && crc::crc32c(data) != head.data_crc {
+        if verify_data && crc::crc32c(data) != head.data_crc {
             return Err(Corrupt {
                 at,
                 reason: CorruptReason::DataCrc,
@@ -161,6 +173,14 @@ impl<'a> FrameView<'a> {
     }
 }
 
+/// The partition and leader epoch for which a frame must have been written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expected {
+    pub(crate) seed: CrcSeed,
+    /// The batch's leader epoch; `None` for the first frame of a batch.
+    pub(crate) epoch: Option<LeaderEpoch>,
+}
+
 /// A decoded frame without its data, which need not be present in the input.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head<'a> {
@@ -178,12 +198,12 @@ pub(crate) struct Head<'a> {
 }
 
 impl<'a> Head<'a> {
-    /// Like [`FrameView::decode`], but neither reads the data nor verifies the data CRC.
+    /// Like [`FrameView::decode_with`], but neither reads the data nor verifies the data CRC.
     #[inline(always)]
     pub(crate) fn decode(
         input: &'a [u8],
         at: Position,
-        verify: bool,
+        expected: Option<Expected>,
     ) -> Result<Option<Self>, Corrupt> {
         let corrupt = |reason| Err(Corrupt { at, reason });
         let Some(fixed) = input.first_chunk::<{ at::METADATA }>() else {
@@ -229,11 +249,18 @@ impl<'a> Head<'a> {
         if metadata_len + protocol_data_len + data_len as usize != total_len {
             return corrupt(CorruptReason::Lengths);
         }
-        if verify && frame_crc(&input[..data_at]) != u32_at(input, at::FRAME_CRC) {
-            return corrupt(CorruptReason::FrameCrc);
+        let flags = Flags(u16::from_be_bytes([input[at::FLAGS], input[at::FLAGS + 1]]));
+        if let Some(Expected { seed, epoch }) = expected {
+            // Checked first, because the two kinds of frame have different CRC masks.
+            if flags.has(Flags::FIRST_OF_BATCH) != epoch.is_none() {
+                return corrupt(CorruptReason::BatchStart);
+            }
+            let computed = frame_crc(&input[..data_at]) ^ seed.mask(Offset(offset), epoch);
+            if computed != u32_at(input, at::FRAME_CRC) {
+                return corrupt(CorruptReason::FrameCrc);
+            }
         }
 
-        let flags = Flags(u16::from_be_bytes([input[at::FLAGS], input[at::FLAGS + 1]]));
         let key_len = u32_at(input, at::KEY_LEN) as usize;
         let Some(headers_len) = (metadata_len - METADATA_FIXED_BYTES).checked_sub(key_len) else {
             return corrupt(CorruptReason::Metadata);
@@ -261,8 +288,8 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Computes the frame CRC; `head` is the frame up to its data. The current value of the CRC field
-/// is ignored.
+/// Computes the frame CRC without its location mask; `head` is the frame up to its data. The
+/// current value of the CRC field is ignored.
 #[inline(always)]
 pub(crate) fn frame_crc(head: &[u8]) -> u32 {
     let word = |at: usize| i64_at(head, at) as u64;
@@ -294,4 +321,11 @@ fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
         .get(at..)?
         .first_chunk()
         .map(|field| u32::from_be_bytes(*field))
+}
+
+/// XORs `mask` into the CRC field of the frame at the start of `frame`. Doing so twice undoes it.
+#[inline(always)]
+pub(crate) fn toggle_mask(frame: &mut [u8], mask: u32) {
+    let masked = u32_at(frame, at::FRAME_CRC) ^ mask;
+    frame[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&masked.to_be_bytes());
 }

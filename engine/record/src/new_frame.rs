@@ -26,8 +26,8 @@ pub(crate) struct NewFrame<'a> {
 }
 
 impl NewFrame<'_> {
-    /// Appends the frame, including its CRC, to `out`. Writes whole words into uninitialized
-    /// memory; [`NewFrame::put_reference`] is the safe reference implementation.
+    /// Appends the frame to `out`, with a CRC that lacks the location mask. Writes whole words into
+    /// uninitialized memory; [`NewFrame::put_reference`] is the safe reference implementation.
     ///
     /// # Panics
     /// If the sections are larger than [`SECTIONS_BYTES_MAX`].

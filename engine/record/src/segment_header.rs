@@ -3,21 +3,28 @@
 //!
 //! It is a batch of kind `SegmentHeader` with one frame, which carries the segment's start offset
 //! but does not occupy an offset in the log. After the batch facts, its protocol data holds
-//! `header_version u8 (1) | topic_id 16 bytes | partition u32 | segment_no u64 | created_ms i64`.
+//!
+//! ```text
+//! header_version u8 (2) | topic_id [16] | partition u32 | segment_no u64 | created_ms i64
+//!   | generation u32 | last_no u64
+//! ```
+//!
 //! Specified in `docs/format/record.md`.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, TopicId};
 
 use crate::facts::FACTS_FIXED_BYTES;
 use crate::frame::{METADATA_FIXED_BYTES, METADATA_VERSION, at};
-use crate::{BatchFacts, BatchHead, BatchKind, Corrupt, CorruptReason, FIXED_BYTES, StagedBatch};
+use crate::{
+    BatchFacts, BatchHead, BatchKind, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, StagedBatch,
+};
 
 /// The version of the header that this build writes and reads.
-const HEADER_VERSION: u8 = 1;
+const HEADER_VERSION: u8 = 2;
 
 /// The size of the header fields that follow the batch facts, in bytes.
-const EXTRA_BYTES: usize = 37;
+const EXTRA_BYTES: usize = 49;
 
 /// The decoded header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +39,11 @@ pub struct SegmentHeader {
     pub start_offset: Offset,
     /// When the segment was created, in wall-clock ms.
     pub created_ms: i64,
+    /// How often the file of this segment number was rewritten; 0 for a file written by appends.
+    pub generation: u32,
+    /// The file replaces the segments from `segment_no` to `last_no`, inclusive. Equal to
+    /// `segment_no` unless segments were merged, and never lower.
+    pub last_no: SegmentNo,
 }
 
 impl SegmentHeader {
@@ -47,20 +59,24 @@ impl SegmentHeader {
         extra.put_u32(self.partition);
         extra.put_u64(self.segment_no.0);
         extra.put_i64(self.created_ms);
+        extra.put_u32(self.generation);
+        extra.put_u64(self.last_no.0);
         let facts = BatchFacts {
             kind: BatchKind::SegmentHeader,
             base_delta: 0,
             last_delta: 0,
             record_count: 1,
             frames_len: Self::LEN as u32,
+            wire_len: 0,
             leader_epoch: LeaderEpoch(0),
             attributes: 0,
             max_timestamp: self.created_ms,
             producer: None,
             delete_horizon: None,
+            marker: None,
         };
         let mut staged = StagedBatch::of_one_frame(facts, &extra);
-        staged.assign(self.start_offset, LeaderEpoch(0));
+        staged.assign(CrcSeed::SEGMENT_HEADER, self.start_offset, LeaderEpoch(0));
         assert_eq!(staged.len(), Self::LEN);
         staged.into_bytes()
     }
@@ -75,7 +91,8 @@ impl SegmentHeader {
     pub fn decode(input: &[u8]) -> Result<Option<Self>, Corrupt> {
         let at = Position(0);
         let corrupt = |reason| Err(Corrupt { at, reason });
-        let Some((head, extra)) = BatchHead::parse_with_extra(input, at)? else {
+        let Some((head, extra)) = BatchHead::parse_with_extra(input, at, CrcSeed::SEGMENT_HEADER)?
+        else {
             return Ok(None);
         };
         if head.facts.kind != BatchKind::SegmentHeader {
@@ -86,25 +103,25 @@ impl SegmentHeader {
             Some(version) => return corrupt(CorruptReason::Version(*version)),
             None => return corrupt(CorruptReason::Facts),
         }
-        let Some((topic_id, rest)) = extra[1..].split_first_chunk() else {
+        if extra.len() != EXTRA_BYTES {
             return corrupt(CorruptReason::Facts);
-        };
-        let Some((partition, rest)) = rest.split_first_chunk() else {
-            return corrupt(CorruptReason::Facts);
-        };
-        let Some((segment_no, rest)) = rest.split_first_chunk() else {
-            return corrupt(CorruptReason::Facts);
-        };
-        let Ok(created_ms) = rest.try_into() else {
-            return corrupt(CorruptReason::Facts);
-        };
-        Ok(Some(Self {
-            topic_id: TopicId(*topic_id),
-            partition: u32::from_be_bytes(*partition),
-            segment_no: SegmentNo(u64::from_be_bytes(*segment_no)),
+        }
+        let mut rest = &extra[1..];
+        let mut topic_id = TopicId::NONE;
+        rest.copy_to_slice(&mut topic_id.0);
+        let header = Self {
+            topic_id,
+            partition: rest.get_u32(),
+            segment_no: SegmentNo(rest.get_u64()),
             start_offset: head.first_offset,
-            created_ms: i64::from_be_bytes(created_ms),
-        }))
+            created_ms: rest.get_i64(),
+            generation: rest.get_u32(),
+            last_no: SegmentNo(rest.get_u64()),
+        };
+        if header.last_no < header.segment_no {
+            return corrupt(CorruptReason::Facts);
+        }
+        Ok(Some(header))
     }
 
     /// Recovers a header that [`SegmentHeader::decode`] rejects for its version, if only the

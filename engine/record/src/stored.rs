@@ -1,10 +1,9 @@
 //! Decoding and verification of stored batches.
 
-use highwater_types::{Offset, Position};
+use highwater_types::{LeaderEpoch, Offset, Position};
 
-use crate::facts::offset_delta;
-use crate::frame::Head;
-use crate::{BatchFacts, BatchKind, Check, Corrupt, CorruptReason, Flags, FrameView};
+use crate::frame::{Expected, Head};
+use crate::{BatchFacts, BatchKind, Check, Corrupt, CorruptReason, CrcSeed, Flags, FrameView};
 
 /// The header of a stored batch, read from its first frame. Sufficient to skip to the next batch
 /// without reading the records.
@@ -21,30 +20,29 @@ impl BatchHead {
     /// or large headers. In that case `parse` returns `Ok(None)` and needs more input.
     pub const PROBE_BYTES: usize = 512;
 
-    /// Parses the batch header at the start of `input` and verifies the first frame's `frame_crc`.
-    /// `input` need not contain the whole batch, nor the data of the first frame.
+    /// Parses the batch header at the start of `input` and verifies the first frame's `frame_crc`
+    /// for the partition of `seed`. `input` need not contain the whole batch, nor the data of the
+    /// first frame.
     ///
     /// Returns `Ok(None)` if `input` ends inside the header or starts with zeros.
     ///
     /// # Errors
-    /// [`Corrupt`]: no batch starts at `at`.
+    /// [`Corrupt`]: no batch of this partition starts at `at`.
     #[inline]
-    pub fn parse(input: &[u8], at: Position) -> Result<Option<Self>, Corrupt> {
-        Ok(Self::parse_with_extra(input, at)?.map(|(head, _)| head))
+    pub fn parse(input: &[u8], at: Position, seed: CrcSeed) -> Result<Option<Self>, Corrupt> {
+        Ok(Self::parse_with_extra(input, at, seed)?.map(|(head, _)| head))
     }
 
     /// Like [`BatchHead::parse`], but also returns the kind-specific data after the batch facts.
     pub(crate) fn parse_with_extra(
         input: &[u8],
         at: Position,
+        seed: CrcSeed,
     ) -> Result<Option<(Self, &[u8])>, Corrupt> {
         let corrupt = |reason| Corrupt { at, reason };
-        let Some(frame) = Head::decode(input, at, true)? else {
+        let Some(frame) = Head::decode(input, at, Some(Expected { seed, epoch: None }))? else {
             return Ok(None);
         };
-        if !frame.flags.has(Flags::FIRST_OF_BATCH) {
-            return Err(corrupt(CorruptReason::BatchStart));
-        }
         let (facts, extra) =
             BatchFacts::decode(frame.protocol_data, frame.offset).map_err(corrupt)?;
         let is_data = facts.kind == BatchKind::Records;
@@ -119,24 +117,32 @@ pub struct StoredBatch<'a> {
     pub bytes: &'a [u8],
     /// The position of the batch in its segment.
     pub at: Position,
+    /// The seed of the partition that every frame must belong to.
+    pub seed: CrcSeed,
 }
 
 impl<'a> StoredBatch<'a> {
     /// Parses the batch at the start of `input`; `at` is the position of `input` in its segment.
-    /// Verifies only the first frame's CRC; [`StoredBatch::verify`] checks the rest.
+    /// Verifies only the first frame's CRC, for the partition of `seed`; [`StoredBatch::verify`]
+    /// checks the rest.
     ///
     /// Returns `Ok(None)` if `input` ends inside the batch (a torn tail) or starts with zeros.
     ///
     /// # Errors
-    /// [`Corrupt`]: no batch starts at `at`.
-    pub fn parse(input: &'a [u8], at: Position) -> Result<Option<Self>, Corrupt> {
-        let Some(head) = BatchHead::parse(input, at)? else {
+    /// [`Corrupt`]: no batch of this partition starts at `at`.
+    pub fn parse(input: &'a [u8], at: Position, seed: CrcSeed) -> Result<Option<Self>, Corrupt> {
+        let Some(head) = BatchHead::parse(input, at, seed)? else {
             return Ok(None);
         };
         let Some(bytes) = input.get(..head.len()) else {
             return Ok(None);
         };
-        Ok(Some(Self { head, bytes, at }))
+        Ok(Some(Self {
+            head,
+            bytes,
+            at,
+            seed,
+        }))
     }
 
     /// Verifies every frame: lengths, both CRCs, increasing offsets, and consistency with the batch
@@ -166,7 +172,8 @@ impl<'a> StoredBatch<'a> {
         VerifiedFrames {
             rest: self.bytes,
             at: self.at,
-            base: self.head.base_offset(),
+            seed: self.seed,
+            epoch: facts.leader_epoch,
             last: self.head.last_offset(),
             from: self.head.first_offset,
             has_gaps: facts.has_gaps(),
@@ -199,8 +206,7 @@ impl<'a> Iterator for Frames<'a> {
             at: self.at,
             reason: CorruptReason::Lengths,
         };
-        let frame =
-            FrameView::decode(self.rest, self.at, Check::Lengths).and_then(|f| f.ok_or(lengths));
+        let frame = FrameView::decode(self.rest, self.at).and_then(|f| f.ok_or(lengths));
         match &frame {
             Ok(frame) => {
                 self.rest = &self.rest[frame.frame_len..];
@@ -217,7 +223,8 @@ impl<'a> Iterator for Frames<'a> {
 pub struct VerifiedFrames<'a> {
     rest: &'a [u8],
     at: Position,
-    base: Offset,
+    seed: CrcSeed,
+    epoch: LeaderEpoch,
     last: Offset,
     /// The smallest offset that the next frame may have.
     from: Offset,
@@ -233,6 +240,7 @@ pub struct VerifiedFrames<'a> {
 impl<'a> VerifiedFrames<'a> {
     /// Returns the next frame, validated according to `check`. A reader that skips the frame needs
     /// no CRC check, and one that forwards the data together with its CRC need not verify the data.
+    /// In a batch with gaps, only the frame CRC proves the frame's offset.
     #[inline(always)]
     pub fn step(&mut self, check: Check) -> Option<Result<FrameView<'a>, Corrupt>> {
         if self.rest.is_empty() {
@@ -259,8 +267,12 @@ impl<'a> VerifiedFrames<'a> {
 
     #[inline(always)]
     fn check(&mut self, check: Check) -> Result<FrameView<'a>, CorruptReason> {
+        let expected = (check != Check::Lengths).then_some(Expected {
+            seed: self.seed,
+            epoch: (!self.is_first).then_some(self.epoch),
+        });
         // The batch is complete, so a frame that extends past its end has a corrupt length.
-        let frame = FrameView::decode(self.rest, self.at, check)
+        let frame = FrameView::decode_with(self.rest, self.at, expected, check == Check::All)
             .map_err(|corrupt| corrupt.reason)?
             .ok_or(CorruptReason::Lengths)?;
         if frame.flags.has(Flags::FIRST_OF_BATCH) != self.is_first {
@@ -268,7 +280,6 @@ impl<'a> VerifiedFrames<'a> {
         }
         let is_in_place = if self.has_gaps {
             (self.from..=self.last).contains(&frame.offset)
-                && (self.is_first || self.has_matching_offset_delta(&frame))
         } else {
             frame.offset == self.from
         };
@@ -288,11 +299,6 @@ impl<'a> VerifiedFrames<'a> {
             return Err(CorruptReason::Facts);
         }
         Ok(frame)
-    }
-
-    fn has_matching_offset_delta(&self, frame: &FrameView<'_>) -> bool {
-        let stated = offset_delta(frame.protocol_data);
-        stated.is_some_and(|delta| self.base.0 + u64::from(delta) == frame.offset.0)
     }
 }
 

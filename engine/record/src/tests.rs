@@ -9,7 +9,14 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::*;
 
+mod location;
+
 const AT: Position = Position(0);
+const TOPIC: TopicId = TopicId(*b"0123456789abcdef");
+
+fn crc_seed() -> CrcSeed {
+    CrcSeed::new(TOPIC, 3)
+}
 
 /// One record that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,12 +89,12 @@ fn any_batch(random: &mut ChaCha8Rng) -> (Vec<Owned>, BytesMut) {
     let records: Vec<_> = (0..count).map(|_| any_record(random)).collect();
     let flags = [0, Flags::TRANSACTIONAL, Flags::CONTROL][random.next_u32() as usize % 3];
     let mut batch = staged(&records, flags, any_producer(random));
-    batch.assign(Offset(random.next_u32().into()), LeaderEpoch(7));
+    batch.assign(crc_seed(), Offset(random.next_u32().into()), LeaderEpoch(7));
     (records, batch.into_bytes())
 }
 
 fn parsed(bytes: &[u8]) -> StoredBatch<'_> {
-    let batch = StoredBatch::parse(bytes, AT)
+    let batch = StoredBatch::parse(bytes, AT, crc_seed())
         .expect("not corrupt")
         .expect("complete");
     batch.verify().expect("verified");
@@ -136,36 +143,36 @@ fn a_batch_of_two_records_has_its_golden_bytes() {
         base_sequence: 0x1122,
     };
     let mut batch = staged(&records, Flags::TRANSACTIONAL, Some(producer));
-    batch.assign(Offset(0x1000), LeaderEpoch(5));
+    batch.assign(crc_seed(), Offset(0x1000), LeaderEpoch(5));
     let golden = hex(GOLDEN_BATCH);
     assert_eq!(batch.bytes(), golden, "{:02x?}", batch.bytes());
 }
 
 const GOLDEN_BATCH: &str = "\
     0000000000001000
-    00000058
+    00000054
     0000001c
-    01
+    02
     001c
     0000010203040506
     e1e00363
-    eaa4e489
+    f65b95d8
     00000001
     6b
     02026800
-    00000037
-    01010100000000000010000000000000000001000000020000009f0000000500
-    0000000102030405060000000000000009000300001122
+    00000033
+    0102010000000000000001000000020000009b000000590000000500000000010203040506
+    0000000000000009000300001122
     00000005
     76616c7565
     0000000000001001
     00000017
     00000017
-    01
+    02
     0013
     ffffffffffffffff
     00000000
-    934d2235
+    da4d356e
     00000000
     00000000
     00000000
@@ -186,41 +193,84 @@ fn a_segment_header_has_its_golden_bytes() {
 
 fn golden_header() -> SegmentHeader {
     SegmentHeader {
-        topic_id: TopicId(*b"0123456789abcdef"),
+        topic_id: TOPIC,
         partition: 3,
         segment_no: SegmentNo(17),
         start_offset: Offset(0x2000),
         created_ms: 0x0102_0304_0506,
+        generation: 2,
+        last_no: SegmentNo(19),
     }
 }
 
 const GOLDEN_HEADER: &str = "\
     0000000000002000
-    00000065
+    0000006d
     00000017
-    01
+    02
     002b
     0000010203040506
     00000000
-    a77011b3
+    c550fe4e
     00000000
-    0000004e
-    04010000000000000020000000000000000000000000010000007d0000000000
-    0000000102030405060130313233343536373839616263646566000000030000
-    0000000000110000010203040506
+    00000056
+    04020000000000000000000000000100000085000000000000000000000000010203040506
+    0230313233343536373839616263646566
+    0000000300000000000000110000010203040506000000020000000000000013
     00000000
 ";
+
+#[test]
+fn a_segment_header_that_ends_before_its_own_number_is_rejected() {
+    let header = SegmentHeader {
+        last_no: SegmentNo(16),
+        ..golden_header()
+    };
+    let got = SegmentHeader::decode(&header.encode());
+    assert_eq!(
+        got.map_err(|corrupt| corrupt.reason),
+        Err(CorruptReason::Facts)
+    );
+}
+
+#[test]
+fn a_transaction_marker_is_readable_from_the_batch_header() {
+    for (outcome, code) in [
+        (TransactionOutcome::Abort, 0),
+        (TransactionOutcome::Commit, 1),
+    ] {
+        let marker = TransactionMarker {
+            outcome,
+            coordinator_epoch: 0x0102_0304,
+        };
+        let mut staged =
+            StagedBatch::transaction_marker(ProducerId(9), ProducerEpoch(3), marker, 5);
+        staged.assign(crc_seed(), Offset(8), LeaderEpoch(1));
+        // The marker is followed by `data_len`.
+        assert!(staged.bytes().ends_with(&[code, 1, 2, 3, 4, 0, 0, 0, 0]));
+        let batch = parsed(staged.bytes());
+        let facts = &batch.head.facts;
+        assert_eq!(
+            (facts.kind, facts.marker),
+            (BatchKind::Control, Some(marker))
+        );
+        assert_eq!(facts.wire_len, 78);
+        let removed = batch.retain(None, |_| false).expect("verified");
+        let facts = parsed(&removed).head.facts;
+        assert_eq!((facts.marker, facts.wire_len), (None, 61));
+    }
+}
 
 #[test]
 fn zeros_are_the_end_of_the_log_and_never_a_record() {
     for len in 0..200 {
         let zeros = vec![0; len];
+        assert_eq!(FrameView::decode(&zeros, AT), Ok(None), "{len} zeros");
         assert_eq!(
-            FrameView::decode(&zeros, AT, Check::All),
+            BatchHead::parse(&zeros, AT, crc_seed()),
             Ok(None),
             "{len} zeros"
         );
-        assert_eq!(BatchHead::parse(&zeros, AT), Ok(None), "{len} zeros");
         assert_eq!(SegmentHeader::decode(&zeros), Ok(None), "{len} zeros");
     }
 }
@@ -275,7 +325,7 @@ fn every_strict_prefix_is_a_torn_tail() {
     for seed in 0..100 {
         let (_, bytes) = any_batch(&mut ChaCha8Rng::seed_from_u64(seed));
         for cut in 0..bytes.len() {
-            let got = StoredBatch::parse(&bytes[..cut], AT);
+            let got = StoredBatch::parse(&bytes[..cut], AT, crc_seed());
             assert!(
                 matches!(got, Ok(None)),
                 "seed {seed}, truncated at byte {cut}: {got:?}"
@@ -295,13 +345,17 @@ fn every_strict_prefix_is_a_torn_tail() {
 #[test]
 fn every_strict_prefix_of_a_frame_is_a_torn_tail() {
     let (_, bytes) = any_batch(&mut ChaCha8Rng::seed_from_u64(3));
-    let frame = FrameView::decode(&bytes, AT, Check::All)
+    let frame = FrameView::decode(&bytes, AT)
         .expect("not corrupt")
         .expect("complete");
     for cut in 0..frame.frame_len {
-        for check in [Check::Lengths, Check::Head, Check::All] {
+        let expected = Some(crate::frame::Expected {
+            seed: crc_seed(),
+            epoch: None,
+        });
+        for (expected, data) in [(None, false), (expected, false), (expected, true)] {
             assert_eq!(
-                FrameView::decode(&bytes[..cut], AT, check),
+                FrameView::decode_with(&bytes[..cut], AT, expected, data),
                 Ok(None),
                 "truncated at {cut}"
             );
@@ -325,7 +379,7 @@ fn every_flipped_bit_is_detected() {
         }
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
-            let seen = match StoredBatch::parse(&bytes, AT) {
+            let seen = match StoredBatch::parse(&bytes, AT, crc_seed()) {
                 // `Ok(None)`: a length now points past the end; the log knows that more was
                 // written.
                 Ok(None) | Err(_) => true,
@@ -362,11 +416,11 @@ fn a_non_first_frame_is_rejected_as_a_batch_start() {
         headers: Vec::new(),
     };
     let mut batch = staged(&[record.clone(), record], 0, None);
-    batch.assign(Offset(4), LeaderEpoch(0));
-    let first = FrameView::decode(batch.bytes(), AT, Check::All)
+    batch.assign(crc_seed(), Offset(4), LeaderEpoch(0));
+    let first = FrameView::decode(batch.bytes(), AT)
         .expect("not corrupt")
         .expect("complete");
-    let got = BatchHead::parse(&batch.bytes()[first.frame_len..], Position(77));
+    let got = BatchHead::parse(&batch.bytes()[first.frame_len..], Position(77), crc_seed());
     assert_eq!(
         got,
         Err(Corrupt {
@@ -385,15 +439,15 @@ fn swapped_frames_in_a_batch_are_detected() {
         headers: Vec::new(),
     };
     let mut batch = staged(&[record.clone(), record.clone(), record], 0, None);
-    batch.assign(Offset(4), LeaderEpoch(0));
+    batch.assign(crc_seed(), Offset(4), LeaderEpoch(0));
     let mut bytes = batch.into_bytes();
-    let first_len = FrameView::decode(&bytes, AT, Check::All)
+    let first_len = FrameView::decode(&bytes, AT)
         .expect("ok")
         .expect("complete")
         .frame_len;
     let (middle, last) = bytes[first_len..].split_at_mut(FIXED_BYTES + 23);
     middle.swap_with_slice(last);
-    let batch = StoredBatch::parse(&bytes, AT)
+    let batch = StoredBatch::parse(&bytes, AT, crc_seed())
         .expect("the header is intact")
         .expect("complete");
     assert_eq!(
@@ -403,12 +457,12 @@ fn swapped_frames_in_a_batch_are_detected() {
 }
 
 #[test]
-fn a_second_assign_replaces_offsets_and_epoch() {
-    let (_, bytes) = any_batch(&mut ChaCha8Rng::seed_from_u64(11));
-    let records = records_of(&parsed(&bytes));
+fn a_second_assign_replaces_partition_offsets_and_epoch() {
+    let mut random = ChaCha8Rng::seed_from_u64(11);
+    let records: Vec<_> = (0..3).map(|_| any_record(&mut random)).collect();
     let mut batch = staged(&records, 0, None);
-    batch.assign(Offset(10), LeaderEpoch(1));
-    batch.assign(Offset(1 << 40), LeaderEpoch(2));
+    batch.assign(CrcSeed::new(TOPIC, 9), Offset(10), LeaderEpoch(1));
+    batch.assign(crc_seed(), Offset(1 << 40), LeaderEpoch(2));
     let batch = parsed(batch.bytes());
     assert_eq!(batch.head.base_offset(), Offset(1 << 40));
     assert_eq!(batch.head.facts.leader_epoch, LeaderEpoch(2));
@@ -428,8 +482,13 @@ fn append_time_replaces_every_timestamp_and_nothing_else() {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let records: Vec<_> = (0..3).map(|_| any_record(&mut random)).collect();
         let mut batch = staged(&records, 0, any_producer(&mut random));
-        batch.stamp_append_time(4_242);
-        batch.assign(Offset(1), LeaderEpoch(1));
+        if seed % 2 == 0 {
+            batch.stamp_append_time(4_242);
+        }
+        batch.assign(crc_seed(), Offset(1), LeaderEpoch(1));
+        if seed % 2 == 1 {
+            batch.stamp_append_time(4_242);
+        }
         let batch = parsed(batch.bytes());
         assert_eq!(batch.head.facts.max_timestamp, 4_242);
         assert_eq!(batch.head.facts.attributes, 1 << 3);

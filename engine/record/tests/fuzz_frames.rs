@@ -4,17 +4,24 @@
 
 use bytes::BytesMut;
 use highwater_record::{
-    BatchBuilder, Check, Flags, FrameView, NewRecord, Producer, SegmentHeader, StoredBatch, crc,
+    BatchBuilder, CrcSeed, Flags, FrameView, NewRecord, Producer, SegmentHeader, StoredBatch, crc,
 };
-use highwater_types::{LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId};
+use highwater_types::{LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, TopicId};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 const ROUNDS: u64 = 300_000;
 
-/// The position of the frame CRC, and the number of leading bytes that it does not cover.
+/// The position of the frame CRC, and the size of the offset, which is part of the location.
 const FRAME_CRC: std::ops::Range<usize> = 31..35;
 const OFFSET_BYTES: usize = 8;
+
+const TOPIC: TopicId = TopicId([7; 16]);
+const PARTITION: u32 = 3;
+
+fn seed() -> CrcSeed {
+    CrcSeed::new(TOPIC, PARTITION)
+}
 
 fn batch(random: &mut ChaCha8Rng) -> BytesMut {
     let producer = (random.next_u32() % 2 == 0).then_some(Producer {
@@ -34,12 +41,12 @@ fn batch(random: &mut ChaCha8Rng) -> BytesMut {
         });
     }
     let mut staged = builder.finish();
-    staged.assign(Offset(random.next_u32().into()), LeaderEpoch(2));
+    staged.assign(seed(), Offset(random.next_u32().into()), LeaderEpoch(2));
     let bytes = staged.into_bytes();
     if random.next_u32() % 3 != 0 {
         return bytes;
     }
-    let batch = StoredBatch::parse(&bytes, Position(0))
+    let batch = StoredBatch::parse(&bytes, Position(0), seed())
         .expect("a valid batch")
         .expect("complete");
     let mut bits = random.next_u32();
@@ -72,13 +79,20 @@ fn mutate(bytes: &mut BytesMut, random: &mut ChaCha8Rng) {
 
 /// Recomputes the first frame's CRC, so that the checks after the CRC check are exercised.
 fn reseal(bytes: &mut BytesMut) {
-    let Ok(Some(frame)) = FrameView::decode(bytes, Position(0), Check::Lengths) else {
+    let Ok(Some(frame)) = FrameView::decode(bytes, Position(0)) else {
         return;
     };
     let data_at = frame.frame_len - frame.value.map_or(0, <[u8]>::len);
     let mut head = bytes[OFFSET_BYTES..data_at].to_vec();
     head[FRAME_CRC.start - OFFSET_BYTES..FRAME_CRC.end - OFFSET_BYTES].fill(0);
-    bytes[FRAME_CRC].copy_from_slice(&crc::crc32c(&head).to_be_bytes());
+    let location = [
+        &TOPIC.0[..],
+        &PARTITION.to_be_bytes(),
+        &bytes[..OFFSET_BYTES],
+    ]
+    .concat();
+    let frame_crc = crc::crc32c(&head) ^ crc::crc32c(&location);
+    bytes[FRAME_CRC].copy_from_slice(&frame_crc.to_be_bytes());
 }
 
 #[test]
@@ -94,7 +108,7 @@ fn corrupt_batches_are_rejected_or_unchanged() {
             reseal(&mut bytes);
         }
         let _ = SegmentHeader::decode(&bytes);
-        let Ok(Some(batch)) = StoredBatch::parse(&bytes, Position(0)) else {
+        let Ok(Some(batch)) = StoredBatch::parse(&bytes, Position(0), seed()) else {
             continue;
         };
         let frames = batch.frames().take_while(Result::is_ok).count();
@@ -113,7 +127,7 @@ fn corrupt_batches_are_rejected_or_unchanged() {
             "round {round}"
         );
         let rewritten = batch.retain(None, |_| true).expect("verified");
-        let again = StoredBatch::parse(&rewritten, Position(0))
+        let again = StoredBatch::parse(&rewritten, Position(0), seed())
             .expect("a valid batch")
             .expect("complete");
         assert_eq!(again.verify(), Ok(()), "round {round}");

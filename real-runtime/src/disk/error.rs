@@ -32,6 +32,16 @@ pub enum OpenError {
         /// The path.
         path: PathBuf,
     },
+    /// An older release wrote the directory.
+    #[error("data directory {} has format version {version}: an older release wrote it, and this \
+        release cannot read it. Nothing was changed. Use the release that wrote it, or start the \
+        broker in an empty directory with --data-dir.", directory.display())]
+    OlderFormat {
+        /// The data directory.
+        directory: PathBuf,
+        /// The version in its `highwater.meta`.
+        version: u8,
+    },
     /// This process has too many files open.
     #[error("data directory {} cannot be opened: {}.", directory.display(), DiskErrorKind::FileLimit)]
     FileLimit {

@@ -73,6 +73,7 @@ impl RealDisk {
     /// # Errors
     /// [`OpenError::Locked`] with the pid of the lock holder. Other errors need operator action.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
+        reject_older_format(root)?;
         let lock = DirectoryLock::take(root)?;
         Ok(Self::over(root, Some(lock)))
     }
@@ -81,9 +82,10 @@ impl RealDisk {
     /// on it. Every modification fails with `ReadOnly`.
     ///
     /// # Errors
-    /// If the directory does not exist or is not readable.
+    /// If the directory does not exist, is not readable, or has an older format.
     pub fn open_read_only(root: &Path) -> Result<Self, OpenError> {
         fs::read_dir(root).map_err(|error| OpenError::new(root, &error))?;
+        reject_older_format(root)?;
         Ok(Self::over(root, None))
     }
 
@@ -354,6 +356,19 @@ impl Disk for RealDisk {
             .take(16)
             .collect();
         u64::from_str_radix(&digits, 16).ok()
+    }
+}
+
+/// Rejects a data directory of an older release. Runs before the lock is taken, because locking
+/// writes to the lock file. Any other problem with `highwater.meta` is left to the engine.
+fn reject_older_format(root: &Path) -> Result<(), OpenError> {
+    let content = fs::read(root.join(META_FILE)).unwrap_or_default();
+    match highwater_log::older_format_version(&content) {
+        Some(version) => Err(OpenError::OlderFormat {
+            directory: root.to_owned(),
+            version,
+        }),
+        None => Ok(()),
     }
 }
 

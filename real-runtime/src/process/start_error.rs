@@ -122,6 +122,10 @@ pub(super) fn startup_failed(error: &StartError, dir: &str) -> ProcessError {
             ProcessErrorKind::Failed,
             "Start the newer release that wrote it, or choose another directory with --data-dir",
         ),
+        StartError::DataDir(DataDirError::Older { .. }) => (
+            ProcessErrorKind::Failed,
+            "Start the older release that wrote it, or choose another directory with --data-dir",
+        ),
         StartError::DataDir(DataDirError::Corrupt { .. }) => (
             ProcessErrorKind::Corrupt,
             "Restore the file from a backup; the logs are untouched. A cluster member can instead \

@@ -212,7 +212,7 @@ impl Fault {
                 ..
             } => "bit-rot",
             Self::CorruptSegment {
-                how: Corruption::Misplaced,
+                how: Corruption::Misplaced | Corruption::OtherPartition,
                 ..
             } => "misdirected-write",
             Self::CorruptSegment {

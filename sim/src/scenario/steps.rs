@@ -222,7 +222,10 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             Fault::CorruptSegment {
                 how: match deed {
                     "bit-rot" => Corruption::Bit,
-                    "misdirect-write" => Corruption::Misplaced,
+                    "misdirect-write" => match fields.flag("other_partition")? {
+                        Some(true) => Corruption::OtherPartition,
+                        _ => Corruption::Misplaced,
+                    },
                     "stale-read" => Corruption::Stale,
                     _ => Corruption::Unreadable,
                 },

@@ -35,14 +35,23 @@ impl Replica {
         let (synced, end) = partition.with_log(|log| (log.synced(), log.end().0));
         let (disk, dir) = (machine.disk(), partition.name().to_string());
         let (cursor, mut records) = (&mut Cursor::default(), Vec::new());
-        read_batches(&disk, &dir, &segments, cursor, end, |batch, stored| {
-            let frames = stored.frames().map_while(Result::ok);
-            records.extend(frames.map(|frame| Record {
-                offset: frame.offset,
-                epoch: batch.epoch,
-                value: String::from_utf8_lossy(frame.value.unwrap_or_default()).into_owned(),
-            }));
-        });
+        let seed = partition.with_log(|log| log.crc_seed());
+        read_batches(
+            &disk,
+            &dir,
+            &segments,
+            seed,
+            cursor,
+            end,
+            |batch, stored| {
+                let frames = stored.frames().map_while(Result::ok);
+                records.extend(frames.map(|frame| Record {
+                    offset: frame.offset,
+                    epoch: batch.epoch,
+                    value: String::from_utf8_lossy(frame.value.unwrap_or_default()).into_owned(),
+                }));
+            },
+        );
         Some(Self {
             offsets: partition.offsets(),
             synced,

@@ -44,7 +44,8 @@ impl Commits {
         let (disk, dir) = (replica.node.disk(), replica.partition.name().to_string());
         let to = replica.offsets.high_watermark;
         let mut batches = Vec::new();
-        read_batches(&disk, &dir, &segments, cursor, to, |batch, _| {
+        let seed = replica.partition.with_log(|log| log.crc_seed());
+        read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, _| {
             batches.push(batch);
             // The first known batch that ends after this one starts must be the same batch.
             let other = known.range(batch.base + 1..).next();

@@ -1,7 +1,7 @@
 //! Incremental reading of a replica's batches directly from its simulated disk.
 
 use highwater_log::SegmentInfo;
-use highwater_record::{BatchKind, SegmentHeader, StoredBatch};
+use highwater_record::{BatchKind, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_sim_disk::SimDisk;
 use highwater_types::Position;
 
@@ -38,11 +38,13 @@ pub struct Batch {
 }
 
 /// Calls `take` for every complete batch from `cursor` on that ends at or below `to`. Stops before
-/// an unreadable batch; the next call resumes there.
+/// an unreadable batch; the next call resumes there. `seed` is the one that the broker uses, so
+/// `take` sees exactly the batches that the broker would serve.
 pub fn read_batches(
     disk: &SimDisk,
     dir: &str,
     segments: &[SegmentInfo],
+    seed: CrcSeed,
     cursor: &mut Cursor,
     to: u64,
     mut take: impl FnMut(Batch, &StoredBatch<'_>),
@@ -63,7 +65,9 @@ pub fn read_batches(
         let path = format!("{dir}/{}.msg", segment.no);
         // A file may be longer than its segment if the log was truncated.
         let to = to.min(segment.end.0);
-        disk.peek(&path, |bytes| read_segment(bytes, cursor, to, &mut take));
+        disk.peek(&path, |bytes| {
+            read_segment(bytes, seed, cursor, to, &mut take)
+        });
         if cursor.offset == before {
             return;
         }
@@ -72,13 +76,14 @@ pub fn read_batches(
 
 fn read_segment(
     bytes: &[u8],
+    seed: CrcSeed,
     cursor: &mut Cursor,
     to: u64,
     take: &mut impl FnMut(Batch, &StoredBatch<'_>),
 ) {
     loop {
         let rest = bytes.get(cursor.position as usize..).unwrap_or_default();
-        let Ok(Some(stored)) = StoredBatch::parse(rest, Position(cursor.position)) else {
+        let Ok(Some(stored)) = StoredBatch::parse(rest, Position(cursor.position), seed) else {
             return;
         };
         // Brokers do not serve a corrupt batch either. It is read after its repair.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use highwater_log::{SegmentDigest, SegmentVerifier, SyncedReplacement};
 use highwater_partition::Partition;
 use highwater_protocol_peer::Call;
-use highwater_record::{BatchFacts, BatchHead, BatchKind, StagedBatch};
+use highwater_record::{BatchFacts, BatchHead, BatchKind, CrcSeed, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
 
@@ -57,7 +57,7 @@ impl<R: Runtime> Source<'_, R> {
     pub(crate) async fn compute_checksum(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
         let range = self.partition.sealed_range(no);
         let (start, end) = range.ok_or(CopyError::Absent)?;
-        let mut check = SegmentVerifier::new(start, end);
+        let mut check = SegmentVerifier::new(start, end, self.crc_seed());
         check.add(&self.header(no, end)?)?;
         while !check.is_done() {
             check.add(&self.records(check.next()).await?)?;
@@ -84,6 +84,10 @@ impl<R: Runtime> Source<'_, R> {
             new.add(&self.records(new.next()).await?)?;
         }
         Ok(new.finish().await?)
+    }
+
+    fn crc_seed(&self) -> CrcSeed {
+        self.partition.with_log(|log| log.crc_seed())
     }
 
     /// The header of this replica's segment `no`, which holds committed records up to `end`.
@@ -125,7 +129,7 @@ impl<R: Runtime> Source<'_, R> {
         match self.read_remote(from).await {
             Err(CopyError::Rejected(_)) if self.prefix == DeletedPrefix::Optional => {
                 let next = self.read_remote(start).await?;
-                placeholder(from, &next).ok_or(CopyError::Absent)
+                placeholder(from, &next, self.crc_seed()).ok_or(CopyError::Absent)
             }
             found => found,
         }
@@ -144,8 +148,8 @@ impl<R: Runtime> Source<'_, R> {
 }
 
 /// Builds an empty batch that covers the offsets from `from` up to the first batch in `next`.
-fn placeholder(from: Offset, next: &[u8]) -> Option<Bytes> {
-    let next = BatchHead::parse(next, Position(0)).ok().flatten()?;
+fn placeholder(from: Offset, next: &[u8], seed: CrcSeed) -> Option<Bytes> {
+    let next = BatchHead::parse(next, Position(0), seed).ok().flatten()?;
     let offsets = next.base_offset().0.checked_sub(from.0)?;
     let mut batch = StagedBatch::placeholder(&BatchFacts {
         kind: BatchKind::Placeholder,
@@ -153,37 +157,40 @@ fn placeholder(from: Offset, next: &[u8]) -> Option<Bytes> {
         last_delta: u32::try_from(offsets.checked_sub(1)?).ok()?,
         record_count: 1,
         frames_len: 0,
+        wire_len: 0,
         leader_epoch: next.facts.leader_epoch,
         attributes: 0,
         max_timestamp: next.facts.max_timestamp,
         producer: None,
         delete_horizon: None,
+        marker: None,
     });
-    batch.assign(from, next.facts.leader_epoch);
+    batch.assign(seed, from, next.facts.leader_epoch);
     Some(batch.into_bytes().freeze())
 }
 
 #[cfg(test)]
 mod tests {
     use highwater_record::StoredBatch;
-    use highwater_types::LeaderEpoch;
+    use highwater_types::{LeaderEpoch, TopicId};
 
     use super::*;
 
     #[test]
     fn a_placeholder_covers_exactly_the_offsets_up_to_the_next_batch() {
+        let seed = CrcSeed::new(TopicId([7; 16]), 0);
         let mut next = StagedBatch::marker(BatchKind::Placeholder, 7);
-        next.assign(Offset(110), LeaderEpoch(3));
-        let bytes = placeholder(Offset(98), next.bytes()).expect("twelve offsets");
-        let batch = StoredBatch::parse(&bytes, Position(0)).expect("valid");
+        next.assign(seed, Offset(110), LeaderEpoch(3));
+        let bytes = placeholder(Offset(98), next.bytes(), seed).expect("twelve offsets");
+        let batch = StoredBatch::parse(&bytes, Position(0), seed).expect("valid");
         let batch = batch.expect("whole");
         batch.verify().expect("the batch passes verification");
         let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
         assert_eq!((base, end), (Offset(98), Offset(110)));
         assert_eq!(batch.head.facts.leader_epoch, LeaderEpoch(3));
         for from in [110, 111] {
-            assert_eq!(placeholder(Offset(from), next.bytes()), None);
+            assert_eq!(placeholder(Offset(from), next.bytes(), seed), None);
         }
-        assert_eq!(placeholder(Offset(98), &[]), None);
+        assert_eq!(placeholder(Offset(98), &[], seed), None);
     }
 }

@@ -7,6 +7,10 @@ use super::*;
 
 const START: Offset = Offset(10);
 
+fn seed() -> CrcSeed {
+    CrcSeed::new(TopicId([7; 16]), 3)
+}
+
 /// A segment of three batches with two records each, and its end.
 fn segment() -> (Vec<u8>, Offset) {
     let header = SegmentHeader {
@@ -15,6 +19,8 @@ fn segment() -> (Vec<u8>, Offset) {
         segment_no: SegmentNo(4),
         start_offset: START,
         created_ms: 5,
+        generation: 0,
+        last_no: SegmentNo(4),
     };
     let (mut bytes, mut next) = (header.encode().to_vec(), START);
     for text in ["one", "two", "three"] {
@@ -28,7 +34,7 @@ fn segment() -> (Vec<u8>, Offset) {
             });
         }
         let mut batch = builder.finish();
-        batch.assign(next, LeaderEpoch(1));
+        batch.assign(seed(), next, LeaderEpoch(1));
         next = next.plus(2);
         bytes.extend_from_slice(&batch.into_bytes());
     }
@@ -36,7 +42,7 @@ fn segment() -> (Vec<u8>, Offset) {
 }
 
 fn check(bytes: &[u8], end: Offset, piece: usize) -> Result<SegmentDigest, Corruption> {
-    let mut check = SegmentVerifier::new(START, end);
+    let mut check = SegmentVerifier::new(START, end, seed());
     for piece in bytes.chunks(piece) {
         check.add(piece)?;
     }

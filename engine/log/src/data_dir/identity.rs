@@ -1,7 +1,7 @@
 //! `highwater.meta`: the node id and cluster id of a data directory. Kafka: `meta.properties`.
 //!
 //! ```text
-//! "HWDD" | version u8 (1) | node_id u32 | cluster_len u16 | cluster_id | crc u32
+//! "HWDD" | version u8 (2) | node_id u32 | cluster_len u16 | cluster_id | crc u32
 //! ```
 
 use bytes::{BufMut, Bytes};
@@ -12,7 +12,8 @@ use super::{DataDirError, DataDirOptions, META};
 use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWDD";
-const VERSION: u8 = 1;
+/// The format version of the whole directory. No other version is read.
+const VERSION: u8 = 2;
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +57,16 @@ pub(super) async fn load_or_create<R: Runtime>(
     Ok((identity, true))
 }
 
+/// Returns the format version in `content`, a `highwater.meta`, if an older release wrote it.
+/// Allows rejecting such a directory before its lock file is written.
+#[must_use]
+pub fn older_format_version(content: &[u8]) -> Option<u8> {
+    match decode(content) {
+        Err(DataDirError::Older { version, .. }) => Some(version),
+        _ => None,
+    }
+}
+
 fn check(identity: Identity, options: &DataDirOptions) -> Result<Identity, DataDirError> {
     if identity.node_id != options.node_id {
         return Err(DataDirError::OtherNode {
@@ -96,6 +107,10 @@ pub(super) fn decode(content: &[u8]) -> Result<Identity, DataDirError> {
     let file = || META.to_owned();
     match coding::open(MAGIC, VERSION, content) {
         Opened::Body(body) => body_of(body).ok_or(DataDirError::Corrupt { file: file() }),
+        Opened::OtherVersion(version) if version < VERSION => Err(DataDirError::Older {
+            file: file(),
+            version,
+        }),
         Opened::OtherVersion(version) => Err(DataDirError::Newer {
             file: file(),
             version,

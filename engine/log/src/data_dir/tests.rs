@@ -114,6 +114,23 @@ fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_nam
     );
 }
 
+#[test]
+fn a_directory_of_an_older_format_is_rejected_unchanged() {
+    let rt = TestRuntime::new(1);
+    let files = [(MARKER, Bytes::new()), (META, coding_of(1))];
+    for (name, content) in files.clone() {
+        rt.block_on(rt.disk().publish(name, content))
+            .expect("space");
+    }
+    let before = rt.disk().list("");
+    let (file, version) = (META.to_owned(), 1);
+    assert_eq!(open(&rt).err(), Some(DataDirError::Older { file, version }));
+    assert_eq!(rt.disk().list(""), before);
+    for (name, content) in files {
+        assert_eq!(rt.disk().read(name), Ok(content), "{name}");
+    }
+}
+
 fn coding_of(version: u8) -> Bytes {
     crate::coding::finish(crate::coding::begin(*b"HWDD", version))
 }

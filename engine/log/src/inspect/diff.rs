@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use highwater_record::{FrameView, StoredBatch};
+use highwater_record::{CrcSeed, FrameView, StoredBatch};
 use highwater_runtime::{Disk, DiskError, File};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use super::path_in;
+use super::{path_in, stored_crc_seed};
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
 use crate::scan::{BatchScanner, ScanError};
@@ -117,6 +117,7 @@ fn boundaries(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset,
 
 /// The live segments of one log.
 struct Replica<F> {
+    seed: CrcSeed,
     start: Offset,
     end: Offset,
     segments: Vec<Part<F>>,
@@ -132,6 +133,7 @@ struct Part<F> {
 impl<F: File> Replica<F> {
     fn open<D: Disk<File = F>>(disk: &D, dir: &str) -> Result<Self, DiskError> {
         let files = Files::of(&disk.list(dir)?);
+        let seed = stored_crc_seed(disk, dir)?;
         let mut segments: Vec<Part<F>> = Vec::new();
         for (no, len) in &files.segments {
             let file = disk.open(&path_in(dir, &name(*no)))?;
@@ -159,10 +161,11 @@ impl<F: File> Replica<F> {
             start = start.max(meta.log_start);
         }
         let end = match segments.last() {
-            Some(last) => end_of(last)?.max(start),
+            Some(last) => end_of(last, seed)?.max(start),
             None => start,
         };
         Ok(Self {
+            seed,
             start,
             end,
             segments,
@@ -178,6 +181,7 @@ impl<F: File> Replica<F> {
         let segments = self.segments.into_iter();
         let segments = segments.filter(|segment| segment.end > start && segment.start < end);
         Records {
+            seed: self.seed,
             start,
             end,
             segments: segments.collect::<Vec<_>>().into_iter(),
@@ -188,8 +192,8 @@ impl<F: File> Replica<F> {
 }
 
 /// The end offset of the last complete batch in `segment`.
-fn end_of<F: File>(segment: &Part<F>) -> Result<Offset, DiskError> {
-    let mut hops = BatchScanner::new(&segment.file, FIRST_BATCH_AT, segment.file.len());
+fn end_of<F: File>(segment: &Part<F>, seed: CrcSeed) -> Result<Offset, DiskError> {
+    let mut hops = BatchScanner::new(&segment.file, FIRST_BATCH_AT, segment.file.len(), seed);
     let mut end = segment.start;
     loop {
         match hops.next() {
@@ -210,6 +214,7 @@ struct Record {
 
 /// Iterates in order over the records in `[start, end)`, skipping corrupt ones.
 struct Records<F> {
+    seed: CrcSeed,
     start: Offset,
     end: Offset,
     segments: std::vec::IntoIter<Part<F>>,
@@ -227,8 +232,9 @@ impl<F: File> Records<F> {
                 let Some(Part { file, end, .. }) = self.segments.next() else {
                     return Ok(None);
                 };
-                self.scanner =
-                    Some(BatchScanner::new(&file, FIRST_BATCH_AT, file.len()).until(end));
+                self.scanner = Some(
+                    BatchScanner::new(&file, FIRST_BATCH_AT, file.len(), self.seed).until(end),
+                );
                 continue;
             };
             match hops.next() {
@@ -246,7 +252,9 @@ impl<F: File> Records<F> {
 
     fn frames_of(&self, bytes: &Bytes, epoch: LeaderEpoch) -> Vec<Record> {
         let mut records = Vec::new();
-        let batch = StoredBatch::parse(bytes, Position(0)).ok().flatten();
+        let batch = StoredBatch::parse(bytes, Position(0), self.seed)
+            .ok()
+            .flatten();
         let mut at = 0;
         for frame in batch.iter().flat_map(StoredBatch::verified_frames) {
             let Ok(FrameView {

@@ -75,7 +75,7 @@ impl<R: Runtime> Log<R> {
                 .map_err(|error| self.on_append_error(error))?;
         }
         let base = self.end();
-        batch.assign(base, epoch);
+        batch.assign(self.crc_seed, base, epoch);
         let file = self.last_mut().cache_mut().file.clone();
         let file = file.expect("the active segment keeps its file open");
         let position = file

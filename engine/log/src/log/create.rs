@@ -1,6 +1,6 @@
 //! Creation of a new partition's directory, and of segments.
 
-use highwater_record::SegmentHeader;
+use highwater_record::{CrcSeed, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
@@ -68,7 +68,13 @@ impl<R: Runtime> Log<R> {
         topic_id: TopicId,
         config: LogConfig,
     ) -> Self {
+        // Planted bug: all partitions of a topic accept each other's batches.
+        let partition = match rt.buggify("bug.crc-ignores-partition") {
+            true => 0,
+            false => name.partition,
+        };
         Self {
+            crc_seed: CrcSeed::new(topic_id, partition),
             disk: rt.disk().clone(),
             kv: kv.cloned(),
             kv_index: KvIndex {
@@ -170,6 +176,8 @@ impl<R: Runtime> Log<R> {
             segment_no,
             start_offset,
             created_ms,
+            generation: 0,
+            last_no: segment_no,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Accessors for a log's size, segments and producers.
 
+use highwater_record::CrcSeed;
 use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{Offset, ProducerId, SegmentNo, TopicId, TopicPartition};
 
@@ -38,6 +39,12 @@ impl<R: Runtime> Log<R> {
     #[must_use]
     pub fn topic_id(&self) -> TopicId {
         self.topic_id
+    }
+
+    /// The seed with which this log's batches are parsed and verified.
+    #[must_use]
+    pub fn crc_seed(&self) -> CrcSeed {
+        self.crc_seed
     }
 
     /// Lets producers with ids up to `newest` continue at any sequence number if this log has no

@@ -137,7 +137,7 @@ impl<R: Runtime> Log<R> {
             return Ok(None);
         }
         let bytes = file.view(at, head.len())?;
-        let parsed = StoredBatch::parse(&bytes, Position(at));
+        let parsed = StoredBatch::parse(&bytes, Position(at), self.crc_seed);
         let Some(batch) = parsed.map_err(|corrupt| self.corrupt(segment, corrupt))? else {
             return Err(self.missing(segment, at, head.base_offset()));
         };
@@ -250,7 +250,7 @@ impl<R: Runtime> Log<R> {
         head: &BatchHead,
     ) -> Result<i64, ReadError> {
         let bytes = file.view(at, head.len())?;
-        let parsed = StoredBatch::parse(&bytes, Position(at));
+        let parsed = StoredBatch::parse(&bytes, Position(at), self.crc_seed);
         let batch = parsed.map_err(|corrupt| self.corrupt(segment, corrupt))?;
         let mut max = -1;
         for frame in batch.iter().flat_map(StoredBatch::frames) {

@@ -181,9 +181,15 @@ impl<R: Runtime> Log<R> {
             read => read?,
         };
         match PartitionMeta::decode(&content) {
-            MetaRead::Good(meta) if meta.topic_id == self.topic_id => Ok(Some(meta)),
-            MetaRead::Good(meta) => Err(self.other_topic(meta.topic_id)),
-            MetaRead::Newer(version) => Err(LogError::NewerFormat {
+            MetaRead::Good(meta) if meta.topic_id != self.topic_id => {
+                Err(self.other_topic(meta.topic_id))
+            }
+            MetaRead::Good(meta) if meta.partition != self.name.partition => {
+                let (file, found) = (path, meta.partition);
+                Err(LogError::OtherPartition { file, found })
+            }
+            MetaRead::Good(meta) => Ok(Some(meta)),
+            MetaRead::OtherVersion(version) => Err(LogError::UnsupportedFormat {
                 file: path,
                 version,
             }),
@@ -285,7 +291,7 @@ impl<R: Runtime> Log<R> {
                     kind: LeftoverKind::Segment {
                         path: old.path(&self.dir),
                     },
-                    has_records: has_batch_at(&file, FIRST_BATCH_AT, old.len),
+                    has_records: has_batch_at(&file, FIRST_BATCH_AT, old.len, self.crc_seed),
                 });
             }
             self.segments.push(segment);
@@ -334,13 +340,13 @@ impl<R: Runtime> Log<R> {
             Ok(Some(header)) => header,
             Ok(None) => return corrupt(CorruptReason::Lengths),
             Err(ScanError::Disk(error)) => return Err(error.into()),
-            // A newer release would have written the last segment. In any other segment an unknown
+            // Another release would have written the last segment. In any other segment an unknown
             // version is corruption.
             Err(ScanError::Corrupt(Corrupt {
                 reason: CorruptReason::Version(version),
                 ..
             })) if version > 0 && is_last => {
-                return Err(LogError::NewerFormat {
+                return Err(LogError::UnsupportedFormat {
                     file: path,
                     version,
                 });
@@ -350,7 +356,7 @@ impl<R: Runtime> Log<R> {
         if header.topic_id != self.topic_id {
             return Err(self.other_topic(header.topic_id));
         }
-        // Do not treat this as header corruption: the batches are valid, and their offsets may fit.
+        // Do not treat this as header corruption: recovery would truncate another partition's log.
         if header.partition != self.name.partition {
             let (file, found) = (path, header.partition);
             return Err(LogError::OtherPartition { file, found });
@@ -377,13 +383,13 @@ impl<R: Runtime> Log<R> {
         epochs: Option<&LeaderEpochCache>,
     ) -> Result<Segment<FileOf<R>>, LogError> {
         let file = self.disk.open(&crate::segment::path(&self.dir, no))?;
-        let first = BatchScanner::new(&file, FIRST_BATCH_AT, len).next();
+        let first = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).next();
         let first = first.ok().flatten().map(|(_, head)| head.base_offset());
         // The first segment may start before the log start.
         let mut start = first.map_or(self.start, |first| first.min(self.start));
         if let Some(before) = self.segments.last() {
             let file = before.file(&self.disk, &self.dir)?;
-            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, before.len);
+            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, before.len, self.crc_seed);
             start = before.start;
             while let Ok(Some((_, head))) = hops.next() {
                 // The file may still hold records that were truncated after an unclean election,

@@ -4,7 +4,7 @@
 use std::future::Future;
 
 use bytes::Bytes;
-use highwater_record::StoredBatch;
+use highwater_record::{CrcSeed, StoredBatch};
 use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::{Offset, Position, SegmentNo};
 
@@ -34,6 +34,7 @@ pub struct UnverifiedSlice {
 #[derive(Debug)]
 struct Unchecked {
     path: String,
+    seed: CrcSeed,
     verified: VerifiedRanges,
 }
 
@@ -146,6 +147,7 @@ impl<R: Runtime> Log<R> {
         let is_trusted = segment.no == self.last().no && verified.covers(at, end_at);
         let unchecked = (!is_trusted).then(|| Unchecked {
             path: segment.path(&self.dir),
+            seed: self.crc_seed,
             verified,
         });
         Ok(UnverifiedSlice { slice, unchecked })
@@ -206,7 +208,8 @@ impl<R: Runtime> Log<R> {
                 segment.start.plus(entry.offset_delta.into()),
             );
         }
-        let mut hops = BatchScanner::new(&first.file, fits.0, segment.len).until(segment.end);
+        let mut hops =
+            BatchScanner::new(&first.file, fits.0, segment.len, self.crc_seed).until(segment.end);
         // Corruption ends the slice here. The next read starts at it and reports it.
         while let Ok(Some((at, head))) = hops.next() {
             let end_at = at + head.len() as u64;
@@ -227,10 +230,16 @@ impl UnverifiedSlice {
     }
 
     /// Makes [`UnverifiedSlice::verify`] verify all bytes, even those already verified in `segment`.
-    pub(super) fn force_verification<F: File>(mut self, segment: &Segment<F>, dir: &str) -> Self {
+    pub(super) fn force_verification<F: File>(
+        mut self,
+        segment: &Segment<F>,
+        dir: &str,
+        seed: CrcSeed,
+    ) -> Self {
         if !self.slice.bytes.is_empty() {
             self.unchecked = Some(Unchecked {
                 path: segment.path(dir),
+                seed,
                 verified: segment.cache().verified.clone(),
             });
         }
@@ -247,7 +256,12 @@ impl UnverifiedSlice {
             mut slice,
             unchecked,
         } = self;
-        let Some(Unchecked { path, verified }) = unchecked else {
+        let Some(Unchecked {
+            path,
+            seed,
+            verified,
+        }) = unchecked
+        else {
             return Ok(slice);
         };
         let at = slice.position.0;
@@ -255,7 +269,7 @@ impl UnverifiedSlice {
         let mut end = slice.base;
         while good < slice.bytes.len() {
             let batch_at = Position(at + good as u64);
-            let checked = match StoredBatch::parse(&slice.bytes[good..], batch_at) {
+            let checked = match StoredBatch::parse(&slice.bytes[good..], batch_at, seed) {
                 Ok(Some(batch)) => batch.verify().map(|()| Some(batch.head)),
                 other => other.map(|_| None),
             };

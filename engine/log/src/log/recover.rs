@@ -356,7 +356,7 @@ impl<R: Runtime> Log<R> {
                         no: segment.no,
                         len: good,
                     },
-                    has_records: has_batch_at(&file, good, file_len),
+                    has_records: has_batch_at(&file, good, file_len, self.crc_seed),
                 });
             }
             self.segments[at].cache_mut().max_timestamp = Some(active.max_timestamp);
@@ -386,7 +386,8 @@ impl<R: Runtime> Log<R> {
         }
         let file = segment.file(&self.disk, &self.dir)?;
         let (writes, checks) = (!recovery.page_cache_trusted, recovery.checks);
-        let mut rewriter = Rewriter::new(&file, position, segment.len, writes, checks);
+        let mut rewriter =
+            Rewriter::new(&file, position, segment.len, self.crc_seed, writes, checks);
         let mut epoch = LeaderEpoch(0);
         let damage = loop {
             let batch_at = rewriter.at();

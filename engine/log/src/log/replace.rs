@@ -7,6 +7,7 @@
 //! startup removes an unfinished file. Readers that have the old file open or mapped can keep using
 //! it.
 
+use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
@@ -68,7 +69,8 @@ struct TempFile<D: Disk> {
 }
 
 impl<D: Disk> Replacement<D> {
-    /// Creates a temporary file in the partition's directory for the segment `wanted`.
+    /// Creates a temporary file in the partition's directory for the segment `wanted`. Its batches
+    /// are verified with `seed`.
     ///
     /// # Errors
     /// An I/O error.
@@ -77,6 +79,7 @@ impl<D: Disk> Replacement<D> {
         dir: &str,
         (topic_id, partition): (TopicId, u32),
         wanted: SealedSegment,
+        seed: CrcSeed,
     ) -> Result<Self, DiskError> {
         let mut temporary = TempFile {
             disk: disk.clone(),
@@ -95,7 +98,7 @@ impl<D: Disk> Replacement<D> {
             topic_id,
             partition,
             expected: wanted,
-            verifier: SegmentVerifier::new(wanted.start, wanted.end),
+            verifier: SegmentVerifier::new(wanted.start, wanted.end, seed),
             temporary,
             file,
         })
@@ -196,7 +199,13 @@ impl<R: Runtime> Log<R> {
             return Err(ReplaceError::Changed(wanted.no));
         }
         let of = (self.topic_id, self.name.partition);
-        Ok(Replacement::new(&self.disk, &self.dir, of, wanted)?)
+        Ok(Replacement::new(
+            &self.disk,
+            &self.dir,
+            of,
+            wanted,
+            self.crc_seed,
+        )?)
     }
 
     /// Replaces the corrupt segment file with `new`. Readers that have the old file open keep it;
@@ -238,7 +247,7 @@ impl<R: Runtime> Log<R> {
     fn epochs_of(&self, no: SegmentNo, len: u64, end: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
         if let Ok(file) = self.disk.open(&path(&self.dir, no)) {
-            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len).until(end);
+            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).until(end);
             while let Ok(Some((_, head))) = hops.next() {
                 let epoch = head.facts.leader_epoch;
                 if epochs.last().is_none_or(|(last, _)| *last != epoch) {

@@ -189,7 +189,8 @@ impl<R: Runtime> Log<R> {
                 // The file ends before this offset, or is corrupt.
                 Err(_) => segment.len,
             };
-            let mut hops = BatchScanner::new(&file, start, segment.len).until(segment.end);
+            let mut hops =
+                BatchScanner::new(&file, start, segment.len, self.crc_seed).until(segment.end);
             loop {
                 let head = match hops.next() {
                     Ok(Some((_, head))) => head,

@@ -2,7 +2,7 @@
 //! start offsets and headers.
 
 use bytes::Bytes;
-use highwater_record::{BatchHead, BatchKind, Corrupt, CorruptReason, StoredBatch};
+use highwater_record::{BatchHead, BatchKind, Corrupt, CorruptReason, CrcSeed, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentBoundary, SegmentNo};
 
@@ -56,7 +56,7 @@ impl<R: Runtime> Log<R> {
         if segment.no != self.last().no {
             // A lagging follower reads bytes that were evicted from the page cache since they were
             // written or verified.
-            found = found.force_verification(segment, &self.dir);
+            found = found.force_verification(segment, &self.dir, self.crc_seed);
         }
         let slice = found.verify()?;
         Ok(ReplicaSlice {
@@ -76,7 +76,9 @@ impl<R: Runtime> Log<R> {
         let first = self.segments[0].start;
         let found = self.find_from(first, from, self.end(), max_bytes, true)?;
         let segment = &self.segments[self.segment_at(from)];
-        let found = found.copied().force_verification(segment, &self.dir);
+        let found = found
+            .copied()
+            .force_verification(segment, &self.dir, self.crc_seed);
         Ok(found.verify()?.bytes)
     }
 
@@ -118,7 +120,7 @@ impl<R: Runtime> Log<R> {
         if self.awaits_sync {
             return Err(ReplicaError::Unsynced);
         }
-        let heads = check_batches(bytes, epoch_max)?;
+        let heads = check_batches(bytes, epoch_max, self.crc_seed)?;
         let start = self.start;
         let rolled = self.prepare_segment(segment, &heads, bytes.len(), now_ms)?;
         if let Some(last) = heads.last() {
@@ -283,12 +285,16 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Verifies every frame of the batches in `bytes`, and returns their headers.
-fn check_batches(bytes: &[u8], epoch_max: LeaderEpoch) -> Result<Vec<BatchHead>, ReplicaError> {
+fn check_batches(
+    bytes: &[u8],
+    epoch_max: LeaderEpoch,
+    seed: CrcSeed,
+) -> Result<Vec<BatchHead>, ReplicaError> {
     let mut heads: Vec<BatchHead> = Vec::new();
     let mut rest = bytes;
     while !rest.is_empty() {
         let at = Position((bytes.len() - rest.len()) as u64);
-        let Some(batch) = StoredBatch::parse(rest, at)? else {
+        let Some(batch) = StoredBatch::parse(rest, at, seed)? else {
             return Err(ReplicaError::Torn { at });
         };
         batch.verify()?;

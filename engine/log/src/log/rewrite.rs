@@ -11,7 +11,7 @@
 //!
 //! Overwriting bytes with identical bytes is safe even if a power loss tears the write.
 
-use highwater_record::{BatchHead, Corrupt, CorruptReason, SegmentHeader, StoredBatch};
+use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind, File};
 use highwater_types::Position;
 
@@ -24,6 +24,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub(super) struct Rewriter<'a, F> {
     file: &'a F,
     end: u64,
+    seed: CrcSeed,
     /// The file's bytes from `chunk_at` on.
     chunk: Vec<u8>,
     chunk_at: u64,
@@ -40,10 +41,18 @@ pub(super) struct Rewriter<'a, F> {
 }
 
 impl<'a, F: File> Rewriter<'a, F> {
-    pub(super) fn new(file: &'a F, at: u64, end: u64, writes: bool, checks: bool) -> Self {
+    pub(super) fn new(
+        file: &'a F,
+        at: u64,
+        end: u64,
+        seed: CrcSeed,
+        writes: bool,
+        checks: bool,
+    ) -> Self {
         Self {
             file,
             end,
+            seed,
             chunk: Vec::new(),
             chunk_at: at,
             at,
@@ -65,12 +74,12 @@ impl<'a, F: File> Rewriter<'a, F> {
         let rest = self.end - self.at;
         let mut want = (BatchHead::PROBE_BYTES as u64).min(rest);
         while want > 0 {
-            let at = self.at;
+            let (at, seed) = (self.at, self.seed);
             let bytes = self.bytes(want)?;
             if (bytes.len() as u64) < want {
                 return Ok(None);
             }
-            match probe(bytes, at, rest)? {
+            match probe(bytes, at, rest, seed)? {
                 Probe::Batch(head) => return Ok(Some(head)),
                 Probe::End => return Ok(None),
                 Probe::More => want = (want * 8).min(rest),
@@ -82,7 +91,8 @@ impl<'a, F: File> Rewriter<'a, F> {
     /// Verifies every frame of the batch that [`Rewriter::next`] returned, and advances past it.
     pub(super) fn accept(&mut self, head: &BatchHead) -> Result<(), ScanError> {
         let (at, len, checks) = (self.at, head.len() as u64, self.checks);
-        match StoredBatch::parse(self.bytes(len)?, Position(at))? {
+        let seed = self.seed;
+        match StoredBatch::parse(self.bytes(len)?, Position(at), seed)? {
             Some(batch) if checks => batch.verify()?,
             Some(_) => {}
             None => {

@@ -37,7 +37,7 @@ impl<R: Runtime> Log<R> {
             len: segment.len.min(file.len()),
             file,
             at: 0,
-            verifier: SegmentVerifier::new(segment.start, segment.end),
+            verifier: SegmentVerifier::new(segment.start, segment.end, self.crc_seed),
             chunk: Vec::new(),
         }))
     }

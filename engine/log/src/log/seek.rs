@@ -1,6 +1,6 @@
 //! Finds the batch that contains an offset: a floor lookup in the index, then a short scan.
 
-use highwater_record::{BatchHead, Corrupt};
+use highwater_record::{BatchHead, Corrupt, CrcSeed};
 use highwater_runtime::{DiskError, File, Kv, Runtime};
 use highwater_types::Offset;
 
@@ -71,7 +71,7 @@ impl<R: Runtime> Log<R> {
             self.build_index(segment, &file, PositionIndex::default())?;
             picked = segment.cache().index.as_ref().and_then(&pick);
         }
-        Ok((walk(segment, &file, picked), picked))
+        Ok((walk(segment, &file, picked, self.crc_seed), picked))
     }
 
     /// Returns the segment's file, or an error if its header is corrupt.
@@ -101,7 +101,7 @@ impl<R: Runtime> Log<R> {
             return Ok(false);
         }
         let expected = segment.start.0 + u64::from(entry.offset_delta);
-        match BatchScanner::new(file, position, segment.len).next() {
+        match BatchScanner::new(file, position, segment.len, self.crc_seed).next() {
             Ok(Some((_, head))) => Ok(head.base_offset().0 == expected),
             Ok(None) | Err(ScanError::Corrupt(_)) => Ok(false),
             Err(ScanError::Disk(error)) => Err(error),
@@ -154,7 +154,7 @@ impl<R: Runtime> Log<R> {
         };
         let last = index.last();
         let mut max = last.map_or(i64::MIN, |entry| entry.max_before);
-        let mut hops = walk(segment, file, last);
+        let mut hops = walk(segment, file, last, self.crc_seed);
         let mut failed = None;
         loop {
             let (at, head) = match hops.next() {
@@ -265,11 +265,16 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Returns a scanner of `segment` that starts at the batch of `entry`, or at the first batch.
-fn walk<F: File>(segment: &Segment<F>, file: &F, entry: Option<IndexEntry>) -> BatchScanner<F> {
+fn walk<F: File>(
+    segment: &Segment<F>,
+    file: &F,
+    entry: Option<IndexEntry>,
+    seed: CrcSeed,
+) -> BatchScanner<F> {
     let Some(entry) = entry else {
-        return BatchScanner::new(file, FIRST_BATCH_AT, segment.len).until(segment.end);
+        return BatchScanner::new(file, FIRST_BATCH_AT, segment.len, seed).until(segment.end);
     };
     let offset = segment.start.plus(entry.offset_delta.into());
-    let hops = BatchScanner::new(file, u64::from(entry.position), segment.len);
+    let hops = BatchScanner::new(file, u64::from(entry.position), segment.len, seed);
     hops.until(segment.end).starting(offset)
 }

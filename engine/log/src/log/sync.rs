@@ -160,6 +160,7 @@ impl<R: Runtime> Log<R> {
             let log_start = self.start_before_loss.unwrap_or(self.start);
             let meta = PartitionMeta {
                 topic_id: self.topic_id,
+                partition: self.name.partition,
                 log_start,
                 next_segment: self.next_segment,
                 epochs: self.epochs.clone(),

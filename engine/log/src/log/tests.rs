@@ -8,6 +8,7 @@ mod diffs;
 mod dumps;
 mod faults;
 mod lookups;
+mod misdirected;
 mod model;
 mod random_ops;
 mod random_truncation;
@@ -18,7 +19,9 @@ mod retention;
 mod rolling;
 mod truncation;
 
-use highwater_record::{BatchBuilder, Flags, NewRecord, Producer, StagedBatch, StoredBatch};
+use highwater_record::{
+    BatchBuilder, CrcSeed, Flags, NewRecord, Producer, StagedBatch, StoredBatch,
+};
 use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
 use highwater_types::{
@@ -31,6 +34,10 @@ pub(super) type TestLog = Log<TestRuntime>;
 
 pub(super) const TOPIC: TopicId = TopicId([7; 16]);
 pub(super) const NOW_MS: i64 = 1_000_000;
+
+pub(super) fn crc_seed() -> CrcSeed {
+    CrcSeed::new(TOPIC, name().partition)
+}
 
 pub(super) fn name() -> TopicPartition {
     TopicPartition {
@@ -180,7 +187,7 @@ pub(super) fn records(log: &TestLog) -> Vec<(u64, String)> {
 pub(super) fn records_of(mut bytes: &[u8], from: Offset) -> Vec<(u64, String)> {
     let mut out = Vec::new();
     while !bytes.is_empty() {
-        let batch = StoredBatch::parse(bytes, Position(0))
+        let batch = StoredBatch::parse(bytes, Position(0), crc_seed())
             .expect("good")
             .expect("whole");
         for frame in batch.frames() {

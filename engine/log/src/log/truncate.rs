@@ -326,7 +326,7 @@ impl<R: Runtime> Log<R> {
         let Ok((mut hops, entry)) = found else {
             return unknown;
         };
-        let first = BatchScanner::new(hops.file(), FIRST_BATCH_AT, position).next();
+        let first = BatchScanner::new(hops.file(), FIRST_BATCH_AT, position, self.crc_seed).next();
         let mut stamps = Timestamps {
             max: entry.map_or(-1, |entry| entry.max_before.max(-1)),
             first: match first {

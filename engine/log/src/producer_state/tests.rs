@@ -14,6 +14,7 @@ fn head(id: i64, epoch: i16, sequence: i32, base: u64, count: u32) -> BatchHead 
         last_delta: count - 1,
         record_count: count,
         frames_len: 100,
+        wire_len: 80,
         leader_epoch: LeaderEpoch(0),
         attributes: 0,
         max_timestamp: base as i64,
@@ -23,6 +24,7 @@ fn head(id: i64, epoch: i16, sequence: i32, base: u64, count: u32) -> BatchHead 
             base_sequence: sequence,
         }),
         delete_horizon: None,
+        marker: None,
     };
     BatchHead {
         first_offset: Offset(base),

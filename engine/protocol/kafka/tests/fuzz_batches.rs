@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::BytesMut;
 use highwater_protocol_kafka::batch::{self, Codec, HEADER_BYTES, Limits, Scratch, Timestamps};
-use highwater_record::{StoredBatch, crc};
-use highwater_types::{LeaderEpoch, Offset, Position};
+use highwater_record::{CrcSeed, StoredBatch, crc};
+use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -142,13 +142,15 @@ fn decode(wire: &[u8], scratch: &mut Scratch, context: &str) -> bool {
     };
     let (codec, wire_len) = (decoded.codec, decoded.wire_len);
     let mut staged = decoded.batch;
-    staged.assign(Offset(0), LeaderEpoch(0));
-    let stored = StoredBatch::parse(staged.bytes(), Position(0))
+    let seed = CrcSeed::new(TopicId([7; 16]), 0);
+    staged.assign(seed, Offset(0), LeaderEpoch(0));
+    let stored = StoredBatch::parse(staged.bytes(), Position(0), seed)
         .expect("ours")
         .expect("whole");
     assert_eq!(stored.verify(), Ok(()), "{context}");
     let mut out = BytesMut::new();
     batch::encode(&stored, Offset(0), usize::MAX, &mut out).expect("verified");
+    assert_eq!(stored.head.facts.wire_len as usize, out.len(), "{context}");
     let served = batch::read(&out).unwrap_or_else(|error| panic!("{context}: {error}"));
     let sent = batch::read(&wire[..wire_len]).unwrap_or_else(|error| panic!("{context}: {error}"));
     let served: Vec<_> = served.into_iter().flat_map(|batch| batch.records).collect();

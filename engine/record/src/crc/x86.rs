@@ -27,6 +27,14 @@ pub(super) fn of_words_and_word(a: u64, b: u64, c: u64, half: u32, last: u64) ->
     !(_mm_crc32_u64(head([a, b, c], half).into(), last.swap_bytes()) as u32)
 }
 
+/// [`super::append_word_and_half`].
+#[inline]
+#[target_feature(enable = "sse4.2")]
+pub(super) fn append_word_and_half(crc: u32, word: u64, half: u32) -> u32 {
+    let register = _mm_crc32_u64(u64::from(!crc), word.swap_bytes());
+    !_mm_crc32_u32(register as u32, half.swap_bytes())
+}
+
 /// Returns the CRC register after the fixed-size head of a frame.
 #[inline]
 #[target_feature(enable = "sse4.2")]

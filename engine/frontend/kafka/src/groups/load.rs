@@ -8,7 +8,7 @@ use bytes::Bytes;
 use highwater_coordinator::{Event, RecordError, Replay};
 use highwater_log::ReadError;
 use highwater_partition::{Isolation, OffsetError, ReadBudget, Readable, Status};
-use highwater_record::{BatchKind, Corrupt, StoredBatch};
+use highwater_record::{BatchKind, Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, TopicId};
 
@@ -164,12 +164,17 @@ impl<R: Runtime> GroupShard<R> {
                 }
                 Ok(readable) => readable,
             };
-            let Readable::Stored { bytes, offsets } = readable else {
+            let Readable::Stored {
+                bytes,
+                seed,
+                offsets,
+            } = readable
+            else {
                 continue;
             };
             if !bytes.is_empty() {
                 read_bytes += bytes.len();
-                match apply(&mut replay, &bytes) {
+                match apply(&mut replay, &bytes, seed) {
                     Ok(end) => from = end.max(from),
                     Err(LoadError::Corrupt(error)) if self.partition.has_other_replicas() => {
                         // Some of these records may have been applied already, so start over.
@@ -197,9 +202,9 @@ impl<R: Runtime> GroupShard<R> {
 }
 
 /// Applies the records of the `stored` batches to `replay`. Returns the offset after the last one.
-fn apply(replay: &mut Replay, stored: &Bytes) -> Result<Offset, LoadError> {
+fn apply(replay: &mut Replay, stored: &Bytes, seed: CrcSeed) -> Result<Offset, LoadError> {
     let (mut at, mut end) = (0, Offset::ZERO);
-    while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64))? {
+    while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64), seed)? {
         at += batch.bytes.len();
         end = batch.head.end_offset();
         if batch.head.facts.kind != BatchKind::Records {

@@ -143,7 +143,7 @@ fn check_timestamp_lookups(first: i64) {
     let rt = rt.kill();
     let stray = rt.disk().read("orders-0/1.msg").expect("the file exists");
     let at = crate::segment::FIRST_BATCH_AT as usize;
-    let batch = BatchHead::parse(&stray[at..], Position(0)).expect("whole");
+    let batch = BatchHead::parse(&stray[at..], Position(0), crc_seed()).expect("whole");
     let stray = &stray[at..at + batch.expect("a batch").len()];
     assert!(
         rt.disk()
@@ -253,7 +253,7 @@ fn a_corrupt_version_in_the_newest_segment_is_not_a_newer_format() {
 fn a_partition_meta_of_a_newer_release_is_rejected() {
     let rt = TestRuntime::new(1);
     drop(create(&rt));
-    let mut out = crate::coding::begin(*b"HWPM", 2);
+    let mut out = crate::coding::begin(*b"HWPM", 3);
     out.extend_from_slice(b"whatever");
     let file = rt
         .disk()
@@ -264,7 +264,7 @@ fn a_partition_meta_of_a_newer_release_is_rejected() {
     let file = "orders-0/partition.meta".to_owned();
     assert_eq!(
         error,
-        Some(crate::LogError::NewerFormat { file, version: 2 })
+        Some(crate::LogError::UnsupportedFormat { file, version: 3 })
     );
 }
 
@@ -563,7 +563,7 @@ fn a_lost_active_segment_after_a_corrupt_header_does_not_panic() {
     rt.disk()
         .remove(&format!("orders-0/{last}"))
         .expect("the file exists");
-    for len in [0, 60, 125, 300] {
+    for len in [0, 60, crate::segment::FIRST_BATCH_AT, 300] {
         let file = rt.disk().open(&before).expect("the file exists");
         let content = rt.disk().read(&before).expect("the file exists");
         drop(file);

@@ -16,7 +16,7 @@ impl Run {
         let mut base = end.0;
         for _ in 0..self.below(4) {
             let (mut staged, batch) = self.next_batch(base);
-            staged.assign(Offset(base), LeaderEpoch(self.epoch));
+            staged.assign(crc_seed(), Offset(base), LeaderEpoch(self.epoch));
             if let Some((id, epoch, first)) = batch.producer {
                 let next = first + batch.values.len() as i32;
                 self.sequences[id as usize] = (epoch, next);

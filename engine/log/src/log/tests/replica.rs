@@ -180,7 +180,7 @@ fn corrupt_or_incomplete_bytes_append_nothing() {
 }
 
 fn batch_len(bytes: &[u8]) -> usize {
-    let batch = StoredBatch::parse(bytes, Position(0)).expect("good");
+    let batch = StoredBatch::parse(bytes, Position(0), crc_seed()).expect("good");
     batch.expect("whole").head.len()
 }
 

@@ -2,7 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 use highwater_record::{
-    BatchFacts, BatchKind, Check, Corrupt, FrameView, Producer, StoredBatch, VerifiedFrames, crc,
+    BatchFacts, BatchKind, Check, Corrupt, FrameView, Producer, StoredBatch, TransactionMarker,
+    VerifiedFrames, crc,
 };
 use highwater_types::Offset;
 
@@ -75,6 +76,10 @@ fn encode_pieces(
             .seal(batch.head.last_offset(), Some(facts.max_timestamp), out);
             return Ok(whole);
         }
+        BatchKind::Control if let Some(marker) = facts.marker => {
+            write_marker(batch, marker, out)?;
+            return Ok(whole);
+        }
         BatchKind::Records | BatchKind::Control => {}
     }
 
@@ -108,6 +113,30 @@ fn encode_pieces(
     }
 }
 
+/// Writes a transaction marker. The key and value of its control record come from the batch facts.
+fn write_marker(
+    batch: &StoredBatch<'_>,
+    marker: TransactionMarker,
+    out: &mut BytesMut,
+) -> Result<(), Corrupt> {
+    let stored = batch
+        .verified_frames()
+        .next()
+        .expect("a batch has a frame")?;
+    let (key, value) = marker.key_and_value();
+    let frame = FrameView {
+        key: Some(&key),
+        value: Some(&value),
+        data_crc: crc::crc32c(&value),
+        ..stored
+    };
+    let (facts, base) = (&batch.head.facts, batch.head.base_offset());
+    let mut piece = Piece::start(facts, base, base, Some(&frame), out);
+    piece.push(&frame, out);
+    piece.seal(base, Some(facts.max_timestamp), out);
+    Ok(())
+}
+
 /// Which frames of a stored batch become one v2 batch.
 struct Extent {
     frame_count: usize,
@@ -131,6 +160,8 @@ fn next_extent(frames: &mut VerifiedFrames<'_>, batch_end: Offset) -> Result<Ext
         };
         frames_len += frame.frame_len;
         if frame_count > 0 && frames_len > PIECE_BYTES_MAX {
+            // This frame's offset becomes the end of the piece, and only its CRC proves the offset.
+            before.clone().step(Check::Head).transpose()?;
             *frames = before;
             return Ok(Extent {
                 frame_count,

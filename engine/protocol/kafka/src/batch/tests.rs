@@ -1,8 +1,8 @@
 //! Tests of batches: round trips, rejections, truncation, bit flips and limits.
 
 use bytes::{Bytes, BytesMut};
-use highwater_record::{BatchKind, StoredBatch, crc};
-use highwater_types::{LeaderEpoch, Offset, Position};
+use highwater_record::{BatchKind, CrcSeed, StoredBatch, crc};
+use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -21,6 +21,10 @@ const LIMITS: Limits = Limits {
     },
     zstd: true,
 };
+
+fn crc_seed() -> CrcSeed {
+    CrcSeed::new(TopicId([7; 16]), 0)
+}
 
 fn decoded(wire: &[u8]) -> Result<Decoded, BatchError> {
     decode(wire, &LIMITS, &mut Scratch::new())
@@ -87,24 +91,29 @@ fn any_batch(random: &mut ChaCha8Rng) -> WireBatch {
 /// The frames of `decoded` at `base`, as the log would hold them.
 fn stored(decoded: Decoded, base: u64) -> BytesMut {
     let mut batch = decoded.batch;
-    batch.assign(Offset(base), LeaderEpoch(6));
+    batch.assign(crc_seed(), Offset(base), LeaderEpoch(6));
     batch.into_bytes()
 }
 
 fn parsed(bytes: &[u8]) -> StoredBatch<'_> {
-    let batch = StoredBatch::parse(bytes, Position(0))
+    let batch = StoredBatch::parse(bytes, Position(0), crc_seed())
         .expect("not corrupt")
         .expect("whole");
     batch.verify().expect("verified");
     batch
 }
 
-/// Returns the v2 batches served for the stored batch `bytes` to a consumer at offset 0.
+/// Returns the v2 batches served for the stored batch `bytes` to a consumer at offset 0. Checks
+/// the stored `wire_len` unless the batch is split.
 fn served(bytes: &[u8]) -> Vec<WireBatch> {
     let mut out = BytesMut::new();
     let encoded = encode(&parsed(bytes), Offset(0), usize::MAX, &mut out).expect("not corrupt");
     assert!(encoded.is_whole);
-    read(&out).expect("encoded batches are readable")
+    let batches = read(&out).expect("encoded batches are readable");
+    if batches.len() == 1 {
+        assert_eq!(parsed(bytes).head.facts.wire_len as usize, out.len());
+    }
+    batches
 }
 
 /// Returns the records that a consumer should get for `batch` appended at offset `base`.

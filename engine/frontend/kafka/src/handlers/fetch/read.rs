@@ -209,7 +209,7 @@ impl<R: Runtime> Fetch<'_, R> {
             },
             Ok(Lookup::Done(readable)) => {
                 let (offsets, len) = match &readable {
-                    Readable::Stored { bytes, offsets } => (*offsets, bytes.len()),
+                    Readable::Stored { bytes, offsets, .. } => (*offsets, bytes.len()),
                     Readable::Tail { batches, offsets } => {
                         (*offsets, batches.iter().map(|batch| batch.wire.len()).sum())
                     }

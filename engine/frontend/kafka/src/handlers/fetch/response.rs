@@ -8,7 +8,7 @@ use highwater_protocol_kafka::message::messages::fetch_response::{
     FetchableTopicResponse, PartitionData,
 };
 use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, TopicName};
-use highwater_record::{Corrupt, StoredBatch};
+use highwater_record::{Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position};
 
@@ -126,13 +126,13 @@ impl<R: Runtime> Fetch<'_, R> {
     ) -> Result<Vec<Bytes>, Corrupt> {
         match readable {
             Readable::Stored { bytes, .. } if bytes.is_empty() => Ok(Vec::new()),
-            Readable::Stored { bytes, .. } => {
+            Readable::Stored { bytes, seed, .. } => {
                 // If the first batch exceeds the response size limit, only part of it is sent.
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(0);
                 let max_bytes = max_bytes.min(self.broker.response_memory().room());
                 let len = bytes.len().min(max_bytes + batch::PIECE_BYTES_MAX);
                 let mut out = self.frontend.buffers.take(len);
-                reframe(&bytes, from, max_bytes, &mut out)?;
+                reframe(&bytes, seed, from, max_bytes, &mut out)?;
                 Ok(vec![out.freeze()])
             }
             Readable::Tail { batches, .. } => Ok(batches.iter().flat_map(original_parts).collect()),
@@ -143,12 +143,13 @@ impl<R: Runtime> Fetch<'_, R> {
 /// Encodes stored batches as v2 batches until `max_bytes` are written. Writes at least one batch.
 fn reframe(
     stored: &[u8],
+    seed: CrcSeed,
     from: Offset,
     max_bytes: usize,
     out: &mut BytesMut,
 ) -> Result<(), Corrupt> {
     let mut at = 0;
-    while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64))? {
+    while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64), seed)? {
         let left = max_bytes.saturating_sub(out.len());
         if left == 0 && !out.is_empty() {
             break;

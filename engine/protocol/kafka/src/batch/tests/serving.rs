@@ -1,6 +1,7 @@
 //! Tests of serving stored batches: splitting, gaps, LogAppendTime, original batches, corruption.
 
-use highwater_record::StagedBatch;
+use highwater_record::{StagedBatch, TransactionMarker, TransactionOutcome};
+use highwater_types::{ProducerEpoch, ProducerId};
 
 use super::*;
 
@@ -83,7 +84,7 @@ fn consumers_see_the_log_append_time() {
     assert!(original::copy_patched(&wire, &decoded, Offset(3), LeaderEpoch(6)).is_none());
     let mut staged = decoded.batch;
     staged.stamp_append_time(123_456);
-    staged.assign(Offset(3), LeaderEpoch(6));
+    staged.assign(crc_seed(), Offset(3), LeaderEpoch(6));
     let got = &served(staged.bytes())[0];
     assert_eq!(got.header.max_timestamp, 123_456);
     assert_eq!(
@@ -144,11 +145,53 @@ fn a_compacted_batch_keeps_its_ends_and_gaps() {
 #[test]
 fn a_placeholder_is_served_as_a_batch_without_records() {
     let mut staged = StagedBatch::marker(BatchKind::Placeholder, 5);
-    staged.assign(Offset(8), LeaderEpoch(1));
+    staged.assign(crc_seed(), Offset(8), LeaderEpoch(1));
     let got = &served(staged.bytes())[0];
     assert_eq!(
         (got.header.base_offset, got.end_offset(), got.records.len()),
         (8, 9, 0)
+    );
+}
+
+#[test]
+fn a_transaction_marker_is_served_as_a_control_record() {
+    let marker = TransactionMarker {
+        outcome: TransactionOutcome::Commit,
+        coordinator_epoch: 0x0102,
+    };
+    let mut staged = StagedBatch::transaction_marker(ProducerId(9), ProducerEpoch(3), marker, 5);
+    staged.assign(crc_seed(), Offset(8), LeaderEpoch(1));
+    let compacted = parsed(staged.bytes()).retain(Some(1 << 40), |_| true);
+    for bytes in [staged.bytes(), &compacted.expect("verified")] {
+        let got = &served(bytes)[0];
+        let bits = header::attribute::CONTROL | header::attribute::TRANSACTIONAL;
+        assert_eq!(got.header.attributes & bits, bits);
+        assert_eq!((got.header.producer_id, got.end_offset()), (9, 9));
+        assert_eq!(got.records[0].key.as_deref(), Some(&[0, 0, 0, 1][..]));
+        assert_eq!(
+            got.records[0].value.as_deref(),
+            Some(&[0, 0, 0, 0, 1, 2][..])
+        );
+    }
+}
+
+#[test]
+fn a_corrupt_offset_never_becomes_the_end_of_a_piece() {
+    let (bytes, _) = large();
+    let even = parsed(&bytes).retain(None, |frame| frame.offset.0 % 2 == 0);
+    let mut bytes = even.expect("verified");
+    let first_piece = served(&bytes)[0].records.len();
+    let frames = parsed(&bytes).frames().take(first_piece);
+    let next: usize = frames.map(|frame| frame.expect("valid").frame_len).sum();
+    // The offset of the next piece's first record grows by one, and still fits between its
+    // neighbours. A consumer would skip that record.
+    bytes[next + 7] ^= 1;
+    let batch = StoredBatch::parse(&bytes, Position(0), crc_seed());
+    let batch = batch.expect("the first frame is intact").expect("whole");
+    let got = encode(&batch, Offset(5_000), 1, &mut BytesMut::new());
+    assert_eq!(
+        got.map_err(|corrupt| corrupt.at),
+        Err(Position(next as u64))
     );
 }
 
@@ -164,7 +207,7 @@ fn no_corrupt_byte_gets_a_valid_crc() {
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        let Ok(Some(batch)) = StoredBatch::parse(&flipped, Position(0)) else {
+        let Ok(Some(batch)) = StoredBatch::parse(&flipped, Position(0), crc_seed()) else {
             continue;
         };
         let mut out = BytesMut::new();
