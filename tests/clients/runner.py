@@ -8,7 +8,7 @@ import sys
 import time
 import traceback
 
-from cases import admin, byhand, console, external, groups, hostile, kcat, records  # noqa: F401 - they register cases
+from cases import admin, byhand, console, external, framing, groups, hostile, kcat, records  # noqa: F401 - they register cases
 from cases.model import CASES
 
 

@@ -7,8 +7,8 @@ use highwater_types::{ProducerEpoch, ProducerId};
 use super::header::{at, attribute};
 use super::inflate::Inflate;
 use super::record::{RECORD_BYTES_MIN, RawRecord};
-use super::varint;
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, RecordError, RecordReason, Scratch};
+use super::{framing, varint};
 
 /// A topic's limits on produced batches.
 #[derive(Clone, Copy, Debug)]
@@ -78,9 +78,12 @@ pub struct Decoded {
     pub codec: Codec,
     /// Size of the batch on the wire, in bytes. Trailing bytes are ignored, as in Kafka.
     pub wire_len: usize,
-    /// Whether the producer's original bytes have the same content as the frames, and so can be
-    /// served once [`super::original::patch`] has set their offset. `false` if the maximum
-    /// timestamp had to be corrected, or with LogAppendTime.
+    /// Whether the producer's original bytes can be served once [`super::original::patch`] has set
+    /// their offset.
+    ///
+    /// `false` if their content differs from the frames: the maximum timestamp had to be corrected,
+    /// or the topic uses LogAppendTime. Also `false` if some client may be unable to read them: they
+    /// have undefined attribute bits, a non-canonical record or an unusual compression framing.
     pub is_original: bool,
 }
 
@@ -130,7 +133,12 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
     let mut records = Records::new(&header, limits, reserve(&header, payload.len(), codec));
     match codec {
         Codec::None => records.push_all(payload)?,
-        _ => records.inflate_all(scratch.inflate(codec, payload, limits.inflated_bytes_max))?,
+        _ => {
+            let mut inflate = scratch.inflate(codec, payload, limits.inflated_bytes_max);
+            records.inflate_all(&mut inflate)?;
+            records.is_portable &=
+                inflate.is_single_stream() && framing::is_portable(codec, payload);
+        }
     }
     records.finish(&header, codec, wire_len)
 }
@@ -258,6 +266,8 @@ struct Records {
     count: u32,
     index: u32,
     bad_timestamps: Vec<RecordError>,
+    /// Whether every client can read the producer's bytes, as far as they have been decoded.
+    is_portable: bool,
 }
 
 impl Records {
@@ -274,13 +284,15 @@ impl Records {
             epoch: ProducerEpoch(header.producer_epoch),
             base_sequence: header.base_sequence,
         });
+        let attributes = header.attributes & attribute::DEFINED;
         Self {
-            builder: BatchBuilder::new(flags, header.attributes, producer, reserve),
+            builder: BatchBuilder::new(flags, attributes, producer, reserve),
             base_timestamp: header.base_timestamp,
             timestamps: limits.timestamps,
             count: header.record_count as u32,
             index: 0,
             bad_timestamps: Vec::new(),
+            is_portable: attributes == header.attributes,
         }
     }
 
@@ -318,8 +330,9 @@ impl Records {
         if let Some(record) = self.take_fast(bytes) {
             return Ok(record);
         }
+        let start = *bytes;
         let body = self.next_body(bytes)?;
-        self.parse(body)
+        self.parse(start, body)
     }
 
     /// Like [`RawRecord::take_fast`], but also returns `None` if the offset delta is wrong.
@@ -334,8 +347,10 @@ impl Records {
         Some(record)
     }
 
-    fn parse<'a>(&self, body: &'a [u8]) -> Result<RawRecord<'a>, BatchError> {
-        let record = RawRecord::parse(body).map_err(|why| self.reject(why))?;
+    /// Parses the record that begins at `start`; `body` is the part after its length.
+    fn parse<'a>(&self, mut start: &[u8], body: &'a [u8]) -> Result<RawRecord<'a>, BatchError> {
+        let mut record = RawRecord::parse(body).map_err(|why| self.reject(why))?;
+        record.is_canonical &= varint::take_canonical(&mut start) == Some(body.len() as i64);
         if record.offset_delta != self.index as i32 {
             return Err(self.reject(RecordReason::OffsetDelta(record.offset_delta)));
         }
@@ -351,11 +366,26 @@ impl Records {
             self.bad_timestamp(timestamp);
         }
         self.index += 1;
+        if !record.is_canonical {
+            return self.push_non_canonical(record, timestamp);
+        }
         self.builder.push(&NewRecord {
             timestamp,
             key: record.key,
             value: record.value,
             headers: record.headers,
+        })
+    }
+
+    /// Headers are served as they are stored, so they are stored in canonical form.
+    #[cold]
+    fn push_non_canonical(&mut self, record: &RawRecord<'_>, timestamp: i64) -> u32 {
+        self.is_portable = false;
+        self.builder.push(&NewRecord {
+            timestamp,
+            key: record.key,
+            value: record.value,
+            headers: &record.canonical_headers(),
         })
     }
 
@@ -389,14 +419,14 @@ impl Records {
         Ok(())
     }
 
-    fn inflate_all(&mut self, mut inflate: Inflate<'_>) -> Result<(), BatchError> {
+    fn inflate_all(&mut self, inflate: &mut Inflate<'_>) -> Result<(), BatchError> {
         while self.has_remaining() {
             let window = inflate.window();
             let mut rest = window;
             let record = match self.take_fast(&mut rest) {
                 Some(record) => record,
                 None => match self.next_body(&mut rest) {
-                    Ok(body) => self.parse(body)?,
+                    Ok(body) => self.parse(window, body)?,
                     // The record ends after the window.
                     Err(BatchError::Record(error)) if error.reason == RecordReason::Truncated => {
                         if !inflate.fill()? {
@@ -434,7 +464,7 @@ impl Records {
         }
         let batch = self.builder.finish();
         let has_true_max = batch.facts().max_timestamp == header.max_timestamp;
-        let is_original = has_true_max && self.timestamps != Timestamps::Append;
+        let is_original = self.is_portable && has_true_max && self.timestamps != Timestamps::Append;
         Ok(Decoded {
             batch,
             codec,

@@ -35,6 +35,8 @@ pub(super) mod attribute {
     pub(in super::super) const CONTROL: u16 = 1 << 5;
     /// The base timestamp is a delete horizon.
     pub(in super::super) const DELETE_HORIZON: u16 = 1 << 6;
+    /// All bits that Kafka defines.
+    pub(in super::super) const DEFINED: u16 = (1 << 7) - 1;
 }
 
 /// The header of a v2 record batch, as on the wire.

@@ -3,7 +3,7 @@
 
 use std::io::{self, Read};
 
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::{GzDecoder, MultiGzDecoder};
 use lz4_flex::frame::FrameDecoder;
 use zstd::zstd_safe::DCtx;
 
@@ -57,7 +57,7 @@ impl Scratch {
         }
         let source = match codec {
             Codec::None => Source::Raw(compressed),
-            Codec::Gzip => Source::Gzip(Box::new(MultiGzDecoder::new(compressed))),
+            Codec::Gzip => Source::Gzip(Box::new(GzDecoder::new(compressed))),
             Codec::Snappy => Source::Snappy(Snappy::new(compressed)),
             Codec::Lz4 => Source::Lz4(Box::new(FrameDecoder::new(compressed))),
             Codec::Zstd => {
@@ -84,7 +84,10 @@ impl Scratch {
 
 enum Source<'a> {
     Raw(&'a [u8]),
-    Gzip(Box<MultiGzDecoder<&'a [u8]>>),
+    /// The first gzip member.
+    Gzip(Box<GzDecoder<&'a [u8]>>),
+    /// The gzip members after the first.
+    GzipRest(Box<MultiGzDecoder<&'a [u8]>>),
     Snappy(Snappy<'a>),
     Lz4(Box<FrameDecoder<&'a [u8]>>),
     Zstd(zstd::stream::read::Decoder<'a, &'a [u8]>),
@@ -112,6 +115,17 @@ impl Inflate<'_> {
     #[inline]
     pub(super) fn window(&self) -> &[u8] {
         &self.buffer[self.start..self.end]
+    }
+
+    /// Whether the input was one gzip member, or was consumed entirely by the LZ4 decoder, which
+    /// stops at the first end mark or empty block. Always `true` for the other codecs. Valid once
+    /// [`Inflate::fill`] has returned `false`.
+    pub(super) fn is_single_stream(&self) -> bool {
+        match &self.source {
+            Source::GzipRest(_) => false,
+            Source::Lz4(source) => source.get_ref().is_empty(),
+            Source::Raw(_) | Source::Gzip(_) | Source::Snappy(_) | Source::Zstd(_) => true,
+        }
     }
 
     /// Drops the first `len` bytes of the window.
@@ -158,7 +172,14 @@ impl Inflate<'_> {
         let room = &mut self.buffer[self.end..];
         let read = match &mut self.source {
             Source::Raw(source) => source.read(room),
-            Source::Gzip(source) => source.read(room),
+            Source::Gzip(source) => match (source.read(room), *source.get_ref()) {
+                (Ok(0), rest @ [_, ..]) => {
+                    self.source = Source::GzipRest(Box::new(MultiGzDecoder::new(rest)));
+                    return self.fill();
+                }
+                (read, _) => read,
+            },
+            Source::GzipRest(source) => source.read(room),
             Source::Lz4(source) => source.read(room),
             Source::Zstd(source) => source.read(room),
             Source::Snappy(_) => unreachable!("handled above"),

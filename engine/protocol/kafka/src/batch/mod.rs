@@ -3,7 +3,8 @@
 //! A Produce request carries one batch per partition. [`decode`] validates it and converts it to a
 //! staged batch of protocol-neutral frames in one pass, without per-record allocations. For a Fetch
 //! response, [`encode`] converts stored batches back to v2 batches. If the producer's original
-//! batch is still in memory and has the same content, [`original`] patches and serves that instead.
+//! batch is still in memory, has the same content and is in a form that every client can read,
+//! [`original`] patches and serves that instead.
 //!
 //! ```text
 //! base_offset i64 | batch_len i32 | leader_epoch i32 | magic i8 (2) | crc u32
@@ -19,6 +20,7 @@ mod codec;
 mod decode;
 mod encode;
 mod error;
+mod framing;
 mod header;
 mod inflate;
 pub mod original;

@@ -6,10 +6,10 @@
 //! compression.
 //!
 //! A batch qualifies if [`super::Decoded::is_original`] holds: the log keeps the producer's
-//! timestamps, the batch's maximum timestamp was correct, and no attribute was changed. A consumer
-//! that does not support the batch's codec (zstd before Fetch version 10) must get the re-encoded
-//! batch. So must one whose range starts or ends inside a larger stored batch, because batches are
-//! cached whole.
+//! timestamps, the batch's maximum timestamp was correct, and every client can read the batch. A
+//! consumer that does not support the batch's codec (zstd before Fetch version 10) must get the
+//! re-encoded batch. So must one whose range starts or ends inside a larger stored batch, because
+//! batches are cached whole.
 
 use bytes::{Bytes, BytesMut};
 use highwater_types::{LeaderEpoch, Offset};

@@ -7,7 +7,13 @@
 //! ```
 //!
 //! A negative key or value length means null. Kafka writes -1 and accepts any negative length.
+//!
+//! A record is *canonical* if its attributes are 0, null is -1, and each varint has its shortest
+//! encoding. Clients write only canonical records, and differ in how they read others.
 
+use bytes::BytesMut;
+
+use super::encode::put_bytes;
 use super::{RecordReason, varint};
 
 /// Minimum size of a record: its length, attributes and five one-byte varints.
@@ -24,12 +30,15 @@ pub(super) struct RawRecord<'a> {
     pub(super) tail_len: usize,
     /// The header count and entries; empty if the count is 0.
     pub(super) headers: &'a [u8],
+    /// Whether the record is canonical.
+    pub(super) is_canonical: bool,
 }
 
 impl<'a> RawRecord<'a> {
-    /// Fast path: consumes a record, including its length, from `bytes` if all its varints take one
-    /// or two bytes. This covers nearly every record and avoids per-byte bounds checks. `None` does
-    /// not mean that the record is invalid: fall back to [`RawRecord::parse`].
+    /// Fast path: consumes a record, including its length, from `bytes` if it is canonical and its
+    /// leading varints take one or two bytes. This covers nearly every record and avoids per-byte
+    /// bounds checks. `None` does not mean that the record is invalid: fall back to
+    /// [`RawRecord::parse`].
     #[inline(always)]
     pub(super) fn take_fast(bytes: &mut &'a [u8]) -> Option<Self> {
         let start: &[u8; START_BYTES] = bytes.first_chunk()?;
@@ -38,7 +47,7 @@ impl<'a> RawRecord<'a> {
         let body_at = numbers.len;
         let end = body_at + usize::try_from(body_len).ok()?;
         let record = bytes.get(..end)?;
-        // Attributes are unused and may be anything.
+        let attributes = start[body_at];
         let mut numbers = ShortVarints::new(start, body_at + 1);
         let timestamp_delta = numbers.next()?;
         let offset_delta = numbers.next()? as i32;
@@ -53,15 +62,18 @@ impl<'a> RawRecord<'a> {
             let key_end = key_at + key_len as usize;
             key = Some(record.get(key_at..key_end)?);
             let mut rest = &record[key_end..];
-            value_len = varint::take_i32(&mut rest).ok()?;
+            value_len = i32::try_from(varint::take_canonical(&mut rest)?).ok()?;
             value_at = end - rest.len();
+        }
+        if attributes != 0 || key_len < -1 || value_len < -1 {
+            return None;
         }
         let value_end = value_at + value_len.max(0) as usize;
         let value = record.get(value_at..value_end)?;
         let tail = &record[value_end..];
         let headers = match tail {
             [0] => &[],
-            _ => headers(tail).ok()?,
+            _ => check_canonical_headers(tail).map(|()| tail)?,
         };
         *bytes = &bytes[end..];
         Some(Self {
@@ -71,6 +83,7 @@ impl<'a> RawRecord<'a> {
             value: (value_len >= 0).then_some(value),
             tail_len: tail.len(),
             headers,
+            is_canonical: true,
         })
     }
 
@@ -92,7 +105,53 @@ impl<'a> RawRecord<'a> {
             value,
             tail_len,
             headers,
+            is_canonical: check_canonical(body).is_some(),
         })
+    }
+
+    /// Returns [`RawRecord::headers`] in canonical form.
+    pub(super) fn canonical_headers(&self) -> BytesMut {
+        const VALID: &str = "the headers were validated";
+        let mut out = BytesMut::with_capacity(self.headers.len());
+        let mut rest = self.headers;
+        if !rest.is_empty() {
+            varint::put(varint::take_i32(&mut rest).expect(VALID).into(), &mut out);
+        }
+        while !rest.is_empty() {
+            put_bytes(take_bytes(&mut rest).expect(VALID), &mut out);
+        }
+        out
+    }
+}
+
+/// Returns `Some` if `body`, the bytes after a record's length, is valid and canonical.
+fn check_canonical(body: &[u8]) -> Option<()> {
+    let mut rest = body.strip_prefix(&[0])?;
+    let _timestamp_delta = varint::take_canonical(&mut rest)?;
+    let _offset_delta = i32::try_from(varint::take_canonical(&mut rest)?).ok()?;
+    let _key = take_canonical_bytes(&mut rest)?;
+    let _value = take_canonical_bytes(&mut rest)?;
+    check_canonical_headers(rest)
+}
+
+/// Returns `Some` if `tail`, the bytes after the value, is exactly the record's headers in
+/// canonical form.
+#[inline(always)]
+fn check_canonical_headers(tail: &[u8]) -> Option<()> {
+    let mut rest = tail;
+    for _ in 0..u32::try_from(varint::take_canonical(&mut rest)?).ok()? {
+        let _key = take_canonical_bytes(&mut rest)??;
+        let _value = take_canonical_bytes(&mut rest)?;
+    }
+    rest.is_empty().then_some(())
+}
+
+/// Like [`take_bytes`], but returns `None` if the length is invalid or not canonical.
+#[inline(always)]
+fn take_canonical_bytes<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    match varint::take_canonical(rest)? {
+        -1 => Some(None),
+        len => rest.split_off(..usize::try_from(len).ok()?).map(Some),
     }
 }
 
@@ -134,7 +193,7 @@ impl ShortVarints {
         Self { word, len: 0 }
     }
 
-    /// Returns the next varint; `None` if it takes more than two bytes.
+    /// Returns the next varint; `None` if it takes more than two bytes or is not canonical.
     #[inline(always)]
     fn next(&mut self) -> Option<i64> {
         let first = self.word & 0x7f;
@@ -143,7 +202,7 @@ impl ShortVarints {
             self.len += 1;
             return Some(varint::unzigzag64(first));
         }
-        if self.word & 0x8000 != 0 {
+        if !matches!((self.word >> 8) as u8, 1..0x80) {
             return None;
         }
         let both = first | self.word >> 1 & 0x3f80;
@@ -184,7 +243,7 @@ fn skip_headers(rest: &mut &[u8], count: i32) -> Result<(), RecordReason> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::{BufMut, BytesMut};
+    use bytes::BufMut;
     use rand_chacha::ChaCha8Rng;
     use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -251,7 +310,7 @@ mod tests {
         for _ in 0..200_000 {
             let pick =
                 |random: &mut ChaCha8Rng, of: &[i64]| of[random.next_u32() as usize % of.len()];
-            let mut body = BytesMut::from(&[random.next_u32() as u8][..]);
+            let mut body = BytesMut::from(&[0][..]);
             let number = pick(&mut random, &[0, 1, -1, 63, 64, 700, 8_191, 8_192, 1 << 40]);
             varint::put(number, &mut body);
             varint::put(pick(&mut random, &[0, 5, 300, 9_000]), &mut body);

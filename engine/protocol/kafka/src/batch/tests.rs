@@ -8,6 +8,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::*;
 
+mod portability;
 mod rejections;
 mod round_trip;
 mod serving;

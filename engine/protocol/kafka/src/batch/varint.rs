@@ -65,6 +65,21 @@ fn take_i64_slow(input: &mut &[u8]) -> Result<i64, RecordReason> {
     Err(RecordReason::Varint)
 }
 
+/// Consumes a varint from `input`. Returns `None` if it is invalid, or not canonical: padded with
+/// zero bits, or with bits beyond the 64th.
+#[inline(always)]
+pub(super) fn take_canonical(input: &mut &[u8]) -> Option<i64> {
+    let start = *input;
+    let value = take_i64(input).ok()?;
+    let is_canonical = match start[..start.len() - input.len()] {
+        [_] => true,
+        [_, _, _, _, _, _, _, _, _, last] => last == 1,
+        [.., last] => last != 0,
+        [] => false,
+    };
+    is_canonical.then_some(value)
+}
+
 fn unzigzag32(value: u32) -> i32 {
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }

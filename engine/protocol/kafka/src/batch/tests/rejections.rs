@@ -117,7 +117,6 @@ fn unusual_batches_that_kafka_accepts_are_accepted() {
     for wire in [
         with_header(|h| h.producer_id = -5),
         with_header(|h| h.base_sequence = 9),
-        with_header(|h| h.attributes |= 1 << 12),
         with_header(|h| h.leader_epoch = 44),
         with_header(|h| {
             h.producer_id = 1;

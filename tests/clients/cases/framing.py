@@ -1,0 +1,75 @@
+"""Batches in unusual encodings: once acknowledged, they are readable by every client."""
+
+import gzip
+import struct
+
+import lz4.frame
+import zstandard
+
+from . import confluent, kafkapy, wire
+from .console import tool
+from .hostile import topic_of
+from .model import CASES, Case, Record, equal
+
+CODECS = {"gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
+# More than one LZ4 block: python-lz4 then links the blocks by default.
+VALUE = b"0123456789" * 7_000
+
+
+def claim(function):
+    CASES.append(Case("framing", function.__name__, function, 120))
+    return function
+
+
+def unusual_batches():
+    """Returns (name, batch) pairs; each batch has one record whose value is VALUE."""
+    record = wire.record(value=VALUE)
+    zstd = zstandard.ZstdCompressor().compress
+    payloads = [
+        ("lz4 with linked blocks", "lz4", lz4.frame.compress(record)),
+        ("lz4 without an end mark", "lz4", lz4.frame.compress(record, block_linked=False)[:-4]),
+        ("two gzip members", "gzip", gzip.compress(record[:9]) + gzip.compress(record[9:])),
+        ("two zstd frames", "zstd", zstd(record[:9]) + zstd(record[9:])),
+    ]
+    batches = [(name, wire.batch(attributes=CODECS[codec], raw=raw)) for name, codec, raw in payloads]
+    body = b"\0\0\0" + wire.varint(-2) + wire.varint(len(VALUE)) + VALUE + b"\0"
+    return [*batches, ("a null key of length -2", wire.batch([wire.varint(len(body)) + body]))]
+
+
+@claim
+def every_client_reads_batches_in_unusual_encodings(bootstrap):
+    topic, batches = topic_of(bootstrap, "framing"), unusual_batches()
+    for name, batch in batches:
+        equal(wire.produce_error(bootstrap, topic, batch), 0, f"error code for {name}")
+    java = tool(bootstrap, "consumer", "--topic", topic, "--partition", "0", "--offset", "0",
+                "--max-messages", str(len(batches)), binary=True)
+    equal([line == VALUE for line in java.splitlines()], [True] * len(batches), "values read by Java")
+    for client in (confluent, kafkapy):
+        got = client.Client(bootstrap).read(topic, len(batches))
+        equal([one.value == VALUE for one in got], [True] * len(batches), f"values read by {client.NAME}")
+
+
+def served_codec(bootstrap, topic):
+    """The codec id of the first batch of partition 0, from a Fetch request of version 10."""
+    partition = struct.pack(">iiqqi", 0, -1, 0, -1, 1 << 20)
+    body = (struct.pack(">iiiibii", -1, 0, 1, 1 << 20, 0, 0, -1)
+            + wire.array([wire.string(topic) + wire.array([partition])]) + wire.array([]))
+    with wire.Connection(wire.leader_of(bootstrap, topic)) as connection:
+        fields = wire.Fields(connection.ask(wire.FETCH, 10, body))
+    fields.take("ihii")
+    fields.string()
+    _, _, error, *_ = fields.take("iihqqqii")
+    equal(error, 0, "error code of the fetch")
+    return fields.take("qiibIh")[-1] & 7
+
+
+@claim
+def batches_in_the_default_encodings_are_served_compressed(bootstrap):
+    for codec, number in CODECS.items():
+        topic = topic_of(bootstrap, "default-framing")
+        tool(bootstrap, "producer", "--topic", topic, "--compression-codec", codec, stdin=VALUE + b"\n")
+        equal(served_codec(bootstrap, topic), number, f"served codec for {codec} from Java")
+        for client in (confluent, kafkapy):
+            topic = topic_of(bootstrap, "default-framing")
+            client.Client(bootstrap).produce(topic, [Record(value=VALUE)], codec=codec)
+            equal(served_codec(bootstrap, topic), number, f"served codec for {codec} from {client.NAME}")
