@@ -39,6 +39,36 @@ highwater: cannot serve Kafka clients on 127.0.0.1:PORT: the port is in use by a
 }
 
 #[test]
+fn a_list_of_data_directories_is_rejected_and_nothing_is_created() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (a, b) = (text(&dir.path().join("a")), text(&dir.path().join("b")));
+    let list = format!("{a},{b}");
+    let path = dir.path().join("highwater.toml");
+    let file = text(&path);
+    let assert_rejected = |args: &[&str]| {
+        let (code, message) = failure_of(args);
+        assert_eq!(code, Some(2), "{args:?}: {message}");
+        let why = "a list of directories is not supported";
+        assert!(message.contains(why), "{args:?}: {message}");
+        let entries = fs::read_dir(dir.path()).expect("the directory is readable");
+        assert_eq!(entries.count(), 1, "{args:?} created a directory");
+    };
+    let start = ["start", "--kafka", "127.0.0.1:0"];
+    for key in ["data_dir", "data_fold", "log.dirs", "log.dir"] {
+        for value in [format!("{list:?}"), format!("[{a:?}, {b:?}]")] {
+            fs::write(&path, format!("{key} = {value}")).expect("the file is writable");
+            assert_rejected(&["config", "check", &file]);
+            assert_rejected(&[&start[..], &["--config", &file]].concat());
+        }
+        fs::write(&path, "").expect("the file is writable");
+        let setting = format!("{key}={list}");
+        assert_rejected(&["config", "check", &file, "-c", &setting]);
+        assert_rejected(&[&start[..], &["-c", &setting]].concat());
+    }
+    assert_rejected(&[&start[..], &["--data-dir", &list]].concat());
+}
+
+#[test]
 fn an_unwritable_data_directory_is_named() {
     // Not even root can create directories there.
     let message = refusal(

@@ -76,7 +76,7 @@ pub static BROKER_KEYS: &[Key] = &[
     ),
     key(
         "data_dir",
-        Kind::Text,
+        Kind::Directory,
         Some("./highwater-data"),
         "The directory that holds all of the broker's data.",
     )

@@ -39,6 +39,8 @@ pub enum Kind {
     Address,
     /// The nodes of a cluster, such as `1@10.0.0.1:7001,2@10.0.0.2:7001`.
     Nodes,
+    /// The path of one directory. It has no comma, which separates directories in `log.dirs`.
+    Directory,
     /// Any non-empty string.
     Text,
 }
@@ -67,7 +69,7 @@ impl Kind {
             Self::Int { .. } => ValueType::Int,
             Self::Long { .. } => ValueType::Long,
             Self::CleanupPolicy { .. } | Self::Listeners | Self::Nodes => ValueType::List,
-            Self::Choice { .. } | Self::Address | Self::Text => ValueType::String,
+            Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
         }
     }
 
@@ -124,8 +126,12 @@ impl Kind {
                 super::nodes::parse(value)?;
                 Ok(value.to_owned())
             }
-            Self::Text if value.is_empty() => Err(BadValue::Empty),
-            Self::Text => Ok(value.to_owned()),
+            Self::Directory if value.contains(',') => Err(BadValue::Unsupported {
+                why: "a list of directories is not supported, because a broker has one data \
+                      directory; give one path without a comma, and use RAID or LVM to combine disks",
+            }),
+            Self::Directory | Self::Text if value.is_empty() => Err(BadValue::Empty),
+            Self::Directory | Self::Text => Ok(value.to_owned()),
         }
     }
 
@@ -149,7 +155,7 @@ impl Kind {
             Self::Listeners => "comma-separated `PLAINTEXT://HOST:PORT` or `HOST:PORT`".to_owned(),
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
-            Self::Text => "text".to_owned(),
+            Self::Directory | Self::Text => "text".to_owned(),
         }
     }
 
