@@ -344,11 +344,11 @@ impl Router {
     /// Whether the cached coordinator of `group` is current according to the newest metadata. A
     /// deposed coordinator may return stale data.
     pub fn has_current_coordinator(&self, group: &'static str) -> bool {
-        let hash = group.bytes().fold(0_u32, |hash, byte| {
+        let hash = group.bytes().fold(0_i32, |hash, byte| {
             hash.wrapping_mul(31).wrapping_add(byte.into())
         });
         let (topic, partitions) = OFFSETS_TOPIC;
-        let partition = (hash & 0x7fff_ffff) % partitions;
+        let partition = hash.checked_abs().unwrap_or(0).cast_unsigned() % partitions;
         let world = &self.workload.cluster;
         let broker = self.coordinators.get(group);
         world.is_single_node()

@@ -291,13 +291,15 @@ fn replication<R: Runtime>(broker: &Broker<R>) -> i16 {
     i16::try_from(wanted.min(brokers).max(1)).unwrap_or(i16::MAX)
 }
 
-/// Returns the `__consumer_offsets` partition of `group`. As in Kafka, this is Java's `hashCode` of
-/// the group id with the sign bit cleared, modulo the partition count.
+/// Returns the `__consumer_offsets` partition of `group`. As in Kafka, this is the absolute value
+/// of Java's `hashCode` of the group id, modulo the partition count.
+///
+/// Source: Kafka's `Utils.abs`, which returns 0 for `Integer.MIN_VALUE`.
 fn partition_of(group: &str, partition_count: usize) -> usize {
-    let hash = group.encode_utf16().fold(0u32, |hash, unit| {
-        hash.wrapping_mul(31).wrapping_add(u32::from(unit))
+    let hash = group.encode_utf16().fold(0i32, |hash, unit| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
     });
-    (hash & 0x7fff_ffff) as usize % partition_count
+    hash.checked_abs().unwrap_or(0) as usize % partition_count
 }
 
 #[cfg(test)]
@@ -306,9 +308,11 @@ mod tests {
 
     #[test]
     fn groups_map_to_the_same_partitions_as_in_kafka() {
-        // "group".hashCode() and "my-group".hashCode() in Java.
-        assert_eq!(partition_of("group", usize::MAX), 98_629_247);
+        // In Java the hash codes are 98629247, -1906497762, Integer.MIN_VALUE, 0 and 1771336.
+        assert_eq!(partition_of("group", 50), 47);
+        assert_eq!(partition_of("my-group", 50), 12);
+        assert_eq!(partition_of("polygenelubricants", 50), 0);
         assert_eq!(partition_of("", 50), 0);
-        assert!(partition_of("a-rather-long-name-of-a-group-\u{10348}", 50) < 50);
+        assert_eq!(partition_of("\u{10348}", usize::MAX), 1_771_336);
     }
 }
