@@ -4,6 +4,7 @@
 //! [`process`] runs brokers on them: listeners, threads, signals and the startup banner.
 
 pub mod blocking;
+mod budget;
 mod clock;
 pub mod disk;
 pub mod kv;

@@ -9,10 +9,11 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use highwater_runtime::{KvError, Runtime};
+use highwater_runtime::{KvError, ResourceLimits, Runtime};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
+use crate::budget::BUDGET;
 use crate::clock::Clock;
 use crate::disk::RealDisk;
 use crate::kv::{self, RealKv};
@@ -152,6 +153,17 @@ impl Runtime for RealRuntime {
 
     fn disk(&self) -> &RealDisk {
         &self.shared.disk
+    }
+
+    fn limits(&self) -> Option<ResourceLimits> {
+        let (free_bytes, free_inodes) = self.shared.disk.free_bytes_and_inodes();
+        Some(ResourceLimits {
+            open_files_max: BUDGET.files,
+            open_files_limit: BUDGET.files_limit,
+            connections_max: BUDGET.connections,
+            free_bytes,
+            free_inodes,
+        })
     }
 
     fn open_kv(&self, dir: &str) -> Result<RealKv, KvError> {

@@ -24,6 +24,12 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Returns the data directory.
     fn disk(&self) -> &Self::Disk;
 
+    /// What the operating system's limits currently leave for partitions and connections; `None` if
+    /// the runtime models no such limits. Costs a system call.
+    fn limits(&self) -> Option<crate::ResourceLimits> {
+        None
+    }
+
     /// Opens the index store in the given subdirectory of the data directory, creating it if
     /// missing.
     ///

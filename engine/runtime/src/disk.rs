@@ -59,7 +59,8 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
     fn remove(&self, path: &str) -> Result<(), DiskError>;
 
-    /// Removes the directory `path` recursively. A crash may leave it partly removed.
+    /// Removes the directory `path` recursively. A crash may leave it partly removed. Views of its
+    /// files remain usable, but open handles may fail with `NotFound`, as after renaming it.
     ///
     /// # Errors
     /// `NotFound` if the directory does not exist; otherwise see [`DiskErrorKind`].

@@ -11,10 +11,12 @@
 mod bundle;
 mod disk;
 mod kv;
+mod limits;
 mod net;
 pub mod task;
 
 pub use bundle::Runtime;
 pub use disk::{DirEntry, Disk, DiskError, DiskErrorKind, File};
 pub use kv::{Kv, KvError, KvOp};
+pub use limits::{ProcessLimit, ResourceLimits};
 pub use net::{Listener, Net, NetError, Reader, Writer};

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::{DiskError, DiskErrorKind, File};
 
+use super::descriptor::Descriptor;
 use super::error::disk_error;
 use super::files::{Inode, OpenFiles, Removed};
 use super::map::Map;
@@ -48,7 +48,7 @@ pub struct RealFile {
 }
 
 pub(super) struct FileInner {
-    file: fs::File,
+    pub(super) descriptor: Arc<Descriptor>,
     path: String,
     inode: Inode,
     /// The visible length; stored with release after the bytes are in the page cache.
@@ -58,9 +58,8 @@ pub(super) struct FileInner {
     failed: AtomicBool,
     read_only: bool,
     writer: Mutex<WriterState>,
-    map: Mutex<Option<Map>>,
     files: Arc<OpenFiles>,
-    /// The last field, so that it is dropped after `file` and `map`.
+    /// The last field, so that it is dropped after `descriptor`.
     removed: Mutex<Option<Removed>>,
 }
 
@@ -71,7 +70,7 @@ struct WriterState {
 
 impl FileInner {
     pub(super) fn new(
-        file: fs::File,
+        descriptor: Arc<Descriptor>,
         path: &str,
         inode: Inode,
         (len, allocated): (u64, u64),
@@ -86,7 +85,7 @@ impl FileInner {
             reserved_to: if is_reserved { allocated } else { 0 },
         };
         Self {
-            file,
+            descriptor,
             path: path.to_owned(),
             inode,
             len: AtomicU64::new(len),
@@ -94,16 +93,16 @@ impl FileInner {
             failed: AtomicBool::new(false),
             read_only,
             writer: Mutex::new(writer),
-            map: Mutex::new(None),
             files: Arc::clone(files),
             removed: Mutex::default(),
         }
     }
 
-    /// Records that the file was unlinked. `removed` is kept until the file is closed.
-    pub(super) fn set_removed(&self, removed: Removed) {
+    /// Records that the file was unlinked. `removed` keeps it open until the last handle is dropped.
+    pub(super) fn set_removed(&self, removed: Option<Removed>) {
+        self.descriptor.set_path(None);
         let mut slot = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
-        *slot = Some(removed);
+        *slot = removed;
     }
 
     fn error(&self, op: &'static str, error: &io::Error) -> DiskError {
@@ -143,26 +142,28 @@ impl FileInner {
             end <= committed,
             "range end {end} is past the file's {committed} bytes"
         );
-        let mut map = self.map.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*map {
-            Some(map) if map.capacity() >= end => Ok(map.clone()),
-            Some(_) | None => {
-                let sealed = self.sealed.load(Ordering::Relaxed) || self.read_only;
-                let new = Map::new(&self.file, committed, sealed);
-                let new = new.map_err(|error| self.error("view", &error))?;
-                Ok(map.insert(new).clone())
-            }
-        }
+        let sealed = self.sealed.load(Ordering::Relaxed) || self.read_only;
+        let create = |file: &fs::File| Map::new(file, committed, sealed);
+        let map = self.descriptor.map(end, create);
+        map.map_err(|error| self.error("view", &error))
+    }
+
+    /// Changes the length of the file on disk.
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.descriptor.write(|file| file.set_len(len))
     }
 
     /// Starts asynchronous readahead of `range`. Best effort: errors are ignored.
     fn read_ahead(&self, range: Range<u64>) {
+        let Ok(file) = self.descriptor.get() else {
+            return;
+        };
         // The kernel caps each request at the device's limit, so issue small requests.
         for at in range.clone().step_by(READ_AHEAD_STEP_BYTES) {
             let len = (range.end - at).min(READ_AHEAD_STEP_BYTES as u64) as usize;
             let Ok(at) = i64::try_from(at) else { return };
-            // SAFETY: a plain system call on a descriptor that `self.file` keeps open.
-            unsafe { libc::readahead(self.file.as_raw_fd(), at, len) };
+            // SAFETY: a plain system call on a descriptor that `file` keeps open.
+            unsafe { libc::readahead(file.as_raw_fd(), at, len) };
         }
     }
 
@@ -180,13 +181,14 @@ impl FileInner {
         if free < RESERVE_FREE_BYTES_MIN || self.files.count() > RESERVE_FILES_MAX {
             return;
         }
+        let Ok(file) = self.descriptor.get() else {
+            return;
+        };
         let (Ok(start), Ok(len)) = (i64::try_from(end), i64::try_from(step)) else {
             return;
         };
-        // SAFETY: a plain system call on a descriptor that `self.file` keeps open.
-        let _ = unsafe {
-            libc::fallocate(self.file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, start, len)
-        };
+        // SAFETY: a plain system call on a descriptor that `file` keeps open.
+        let _ = unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, start, len) };
     }
 }
 
@@ -199,7 +201,9 @@ impl Drop for FileInner {
             .unwrap_or_else(PoisonError::into_inner);
         if writer.reserved_to > len && !self.failed.load(Ordering::Acquire) {
             // Release preallocated space. For an unlinked file the kernel does that anyway.
-            if let Err(error) = self.file.set_len(len) {
+            if let Some(file) = self.descriptor.get_if_open()
+                && let Err(error) = file.set_len(len)
+            {
                 debug_assert!(
                     false,
                     "cannot release the preallocated space of {path:?}: {error}"
@@ -226,12 +230,15 @@ impl File for RealFile {
         inner.check_writable("append")?;
         let mut writer = inner.writer();
         let start = inner.len.load(Ordering::Acquire);
-        let added = match write_all_at(&inner.file, parts, start) {
+        let written = inner
+            .descriptor
+            .write(|file| write_all_at(file, parts, start));
+        let added = match written {
             Ok(added) => added,
             Err(error) => {
                 let error = inner.error("append", &error);
                 // A full disk may leave a partial write. Truncating it restores the file.
-                let cut = || inner.file.set_len(start).is_ok();
+                let cut = || inner.set_len(start).is_ok();
                 if error.kind == DiskErrorKind::Full && !cut() {
                     inner.failed.store(true, Ordering::Release);
                     let kind = DiskErrorKind::Failed("disk full; truncation failed".to_owned());
@@ -260,7 +267,9 @@ impl File for RealFile {
             end <= len,
             "rewrite end {end} is past the file's {len} bytes"
         );
-        let written = inner.file.write_all_at(bytes, position);
+        let written = inner
+            .descriptor
+            .write(|file| file.write_all_at(bytes, position));
         written.map_err(|error| inner.error("rewrite", &error))
     }
 
@@ -269,10 +278,12 @@ impl File for RealFile {
         let wanted = into
             .len()
             .min(usize::try_from(available).unwrap_or(usize::MAX));
+        let file = self.inner.descriptor.get();
+        let file = file.map_err(|error| self.inner.error("read_at", &error))?;
         let mut filled = 0;
         while filled < wanted {
             let at = position + filled as u64;
-            match self.inner.file.read_at(&mut into[filled..wanted], at) {
+            match file.read_at(&mut into[filled..wanted], at) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -341,7 +352,6 @@ impl File for RealFile {
         // Update the length first, so that no new view reaches into the truncated range.
         inner.len.store(len, Ordering::Release);
         inner
-            .file
             .set_len(len)
             .map_err(|error| inner.error("truncate", &error))?;
         writer.reserved_to = len;
@@ -349,14 +359,12 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static {
-        let (inner, disk) = (Arc::clone(&self.inner), self.disk.clone());
-        let done = self.disk.sync_pool_for(&inner.path).run(move || {
-            inner.file.sync_data().map_err(|error| {
-                // This marker file states that the page cache can be trusted. Remove it here,
-                // because the process may be killed before the waiting task sees the failure.
-                let _ = fs::remove_file(disk.absolute(PAGE_CACHE_TRUST_FILE));
-                inner.error("sync", &error)
-            })
+        // The clone of the disk keeps the data directory locked until the job has run.
+        let file = self.clone();
+        let done = self.disk.sync_pool_for(&self.inner.path).run(move || {
+            let file = file;
+            let synced = file.inner.descriptor.sync();
+            synced.map_err(|error| file.inner.error("sync", &error))
         });
         async move {
             done.await
@@ -372,7 +380,6 @@ impl File for RealFile {
         let len = inner.len.load(Ordering::Acquire);
         if writer.reserved_to > len {
             inner
-                .file
                 .set_len(len)
                 .map_err(|error| inner.error("seal", &error))?;
             writer.reserved_to = len;
@@ -428,7 +435,10 @@ mod tests {
         let file = disk.create("log").expect("an empty directory");
         file.append(&[b"whole"]).expect("the disk has space");
         // Simulate a device that fails after a partial write.
-        let torn = file.inner.file.write_all_at(b"to", 5);
+        let torn = file
+            .inner
+            .descriptor
+            .write(|file| file.write_all_at(b"to", 5));
         torn.expect("the disk has space");
         file.inner.failed.store(true, Ordering::Release);
 
@@ -445,7 +455,7 @@ mod tests {
         let file = disk.create("log").expect("an empty directory");
         file.append(&[&[1; 100_000]]).expect("the disk has space");
         // A mapped page past the end of the file fails like a page on a bad sector.
-        file.inner.file.set_len(10).expect("it is open");
+        file.inner.set_len(10).expect("it is open");
         assert_eq!(file.view(0, 10).map(|view| view.len()), Ok(10));
         let lost = file.view(90_000, 10);
         let lost = lost.expect_err("touching the page would raise SIGBUS");

@@ -7,10 +7,12 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::file::FileInner;
 use crate::blocking::Blocking;
+use crate::budget::BUDGET;
 
 /// A file's device and inode number, which identify it under any name while it is open.
 pub(super) type Inode = (u64, u64);
@@ -23,18 +25,20 @@ pub(super) struct OpenFiles {
 
 impl OpenFiles {
     /// Returns the open file `inode`. Calls `open` if the file is not open yet, or if a write to it
-    /// failed partway: the caller must then see the torn bytes.
+    /// failed partway: the caller must then see the torn bytes. An entry for which `is_same` is
+    /// false belongs to a removed file whose inode number was reused, and is replaced too.
     pub(super) fn get_or_insert(
         &self,
         inode: Inode,
+        is_same: impl FnOnce(&FileInner) -> bool,
         open: impl FnOnce() -> FileInner,
     ) -> Arc<FileInner> {
         let mut files = self.lock();
         let known = files.get(&inode).and_then(Weak::upgrade);
-        if let Some(file) = &known
-            && !file.has_failed()
-        {
-            return Arc::clone(file);
+        match &known {
+            Some(file) if !is_same(file) => file.descriptor.set_path(None),
+            Some(file) if !file.has_failed() => return Arc::clone(file),
+            Some(_) | None => {}
         }
         let file = Arc::new(open());
         files.insert(inode, Arc::downgrade(&file));
@@ -70,15 +74,18 @@ impl OpenFiles {
     }
 }
 
+/// The number of removed files that wait for a closer thread, each holding a descriptor.
+static CLOSING: AtomicU64 = AtomicU64::new(0);
+
 /// An unlinked file that may still be open. The last close frees its blocks, which is slow for a
 /// large file, so it runs on a dedicated thread.
 pub(super) struct Removed {
-    file: Option<fs::File>,
+    file: Option<Arc<fs::File>>,
     closer: Blocking,
 }
 
 impl Removed {
-    pub(super) fn new(file: fs::File, closer: &Blocking) -> Self {
+    pub(super) fn new(file: Arc<fs::File>, closer: &Blocking) -> Self {
         Self {
             file: Some(file),
             closer: closer.clone(),
@@ -89,12 +96,34 @@ impl Removed {
 impl Drop for Removed {
     fn drop(&mut self) {
         let file = self.file.take();
-        drop(self.closer.run(move || drop(file)));
+        if CLOSING.load(Ordering::Relaxed) >= BUDGET.closing {
+            // Closes the file on this thread: deleting a large topic must not use up descriptors.
+            return;
+        }
+        CLOSING.fetch_add(1, Ordering::Relaxed);
+        drop(self.closer.run(move || {
+            drop(file);
+            CLOSING.fetch_sub(1, Ordering::Relaxed);
+        }));
     }
 }
 
 /// The bytes available to this user on the file system that contains `path`.
 pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
+    Ok(usable_bytes(&statvfs(path)?))
+}
+
+/// The bytes and the inodes available to this user; `u64::MAX` inodes if they are not counted.
+pub(super) fn free_bytes_and_inodes(path: &Path) -> io::Result<(u64, u64)> {
+    let facts = statvfs(path)?;
+    let inodes = match facts.f_files {
+        0 => u64::MAX,
+        _ => facts.f_favail,
+    };
+    Ok((facts.f_bavail * facts.f_frsize, inodes))
+}
+
+fn statvfs(path: &Path) -> io::Result<libc::statvfs> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut facts = MaybeUninit::<libc::statvfs>::uninit();
     // SAFETY: `path` is NUL-terminated, and `facts` is large enough for the result.
@@ -102,8 +131,7 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call succeeded, so it filled the whole struct.
-    let facts = unsafe { facts.assume_init() };
-    Ok(usable_bytes(&facts))
+    Ok(unsafe { facts.assume_init() })
 }
 
 /// The free bytes, capped at [`INODE_BYTES`] per free inode, because a log that cannot roll a

@@ -3,6 +3,7 @@
 //! Reads and appends only touch the page cache and run on the calling thread. Operations that wait
 //! for the device (fsyncs, publishes, prefetches) run on [`Blocking`] pools.
 
+mod descriptor;
 pub(crate) mod error;
 mod file;
 mod files;
@@ -26,6 +27,7 @@ use crate::blocking::{Blocking, JobLost};
 pub use error::OpenError;
 pub use file::RealFile;
 
+use descriptor::{Descriptor, DescriptorCache, PROCESS_CACHE};
 use error::disk_error;
 use file::FileInner;
 use files::{OpenFiles, Removed};
@@ -53,6 +55,7 @@ pub struct RealDisk {
 struct Inner {
     root: PathBuf,
     files: Arc<OpenFiles>,
+    descriptors: Arc<DescriptorCache>,
     pool: Blocking,
     /// Runs the metadata quorum's syncs: elections must not queue behind the syncs of a thousand
     /// partitions.
@@ -75,7 +78,7 @@ impl RealDisk {
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         reject_older_format(root)?;
         let lock = DirectoryLock::take(root)?;
-        Ok(Self::over(root, Some(lock)))
+        Ok(Self::over(root, Some(lock), Arc::clone(&PROCESS_CACHE)))
     }
 
     /// Opens the data directory `root` read-only and without locking it, so a broker may be running
@@ -86,13 +89,14 @@ impl RealDisk {
     pub fn open_read_only(root: &Path) -> Result<Self, OpenError> {
         fs::read_dir(root).map_err(|error| OpenError::new(root, &error))?;
         reject_older_format(root)?;
-        Ok(Self::over(root, None))
+        Ok(Self::over(root, None, Arc::clone(&PROCESS_CACHE)))
     }
 
-    fn over(root: &Path, lock: Option<DirectoryLock>) -> Self {
+    fn over(root: &Path, lock: Option<DirectoryLock>, descriptors: Arc<DescriptorCache>) -> Self {
         let inner = Inner {
             root: root.to_owned(),
             files: Arc::new(OpenFiles::default()),
+            descriptors,
             pool: Blocking::new(),
             quorum: Blocking::with_threads(QUORUM_MAX),
             closer: Blocking::with_threads(1),
@@ -119,6 +123,11 @@ impl RealDisk {
     #[must_use]
     pub fn pool(&self) -> &Blocking {
         &self.inner.pool
+    }
+
+    /// The free bytes and inodes; `u64::MAX` where unknown.
+    pub(crate) fn free_bytes_and_inodes(&self) -> (u64, u64) {
+        files::free_bytes_and_inodes(&self.inner.root).unwrap_or((u64::MAX, u64::MAX))
     }
 
     /// The thread pool that runs fsyncs of `path`.
@@ -163,9 +172,12 @@ impl RealDisk {
             });
         }
         let inode = (facts.dev(), facts.ino());
-        let inner = self.inner.files.get_or_insert(inode, || {
+        let (absolute, cache) = (self.absolute(path), &self.inner.descriptors);
+        let trust_file = (!self.is_read_only()).then(|| self.absolute(PAGE_CACHE_TRUST_FILE));
+        let is_same = |known: &FileInner| op != "create" && known.descriptor.is_at(&absolute);
+        let inner = self.inner.files.get_or_insert(inode, is_same, || {
             FileInner::new(
-                file,
+                Descriptor::new(cache, (file, inode), absolute.clone(), trust_file),
                 path,
                 inode,
                 (facts.len(), facts.blocks() * BLOCK_BYTES),
@@ -173,8 +185,39 @@ impl RealDisk {
                 &self.inner.files,
             )
         });
+        cache.evict();
         // The directory stays locked while any of its files is open.
         Ok(RealFile::new(inner, self.clone()))
+    }
+
+    /// The file at `absolute`, if the engine has a handle to it.
+    fn file_at(&self, absolute: &Path) -> Option<Arc<FileInner>> {
+        let facts = fs::metadata(absolute).ok()?;
+        let file = self.inner.files.get((facts.dev(), facts.ino()))?;
+        file.descriptor.is_at(absolute).then_some(file)
+    }
+
+    /// Runs `unlink`, which removes or replaces the file at `absolute`. A handle to that file stays
+    /// usable if its descriptor is open, or if `reopen` is set.
+    fn unlink(
+        &self,
+        absolute: &Path,
+        reopen: bool,
+        unlink: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let known = self.file_at(absolute);
+        let pinned = known.as_ref().and_then(|known| match reopen {
+            true => known.descriptor.get().ok(),
+            false => known.descriptor.get_if_open(),
+        });
+        let is_pinned = pinned.is_some();
+        let file = pinned.or_else(|| fs::File::open(absolute).ok().map(Arc::new));
+        unlink()?;
+        let removed = file.map(|file| Removed::new(file, &self.inner.closer));
+        if let Some(known) = known {
+            known.set_removed(removed.filter(|_| is_pinned));
+        }
+        Ok(())
     }
 }
 
@@ -182,17 +225,7 @@ impl Disk for RealDisk {
     type File = RealFile;
 
     fn open(&self, path: &str) -> Result<RealFile, DiskError> {
-        let absolute = self.absolute(path);
-        let mut opened = fs::OpenOptions::new()
-            .read(true)
-            .write(!self.is_read_only())
-            .open(&absolute);
-        // A file without write permission can still be read; appends to it fail with `ReadOnly`.
-        if let Err(error) = &opened
-            && matches!(error.raw_os_error(), Some(libc::EACCES | libc::EROFS))
-        {
-            opened = fs::File::open(&absolute);
-        }
+        let opened = descriptor::open_existing(&self.absolute(path), self.is_read_only());
         self.opened("open", path, opened)
     }
 
@@ -254,18 +287,8 @@ impl Disk for RealDisk {
     fn remove(&self, path: &str) -> Result<(), DiskError> {
         self.check_writable("remove", path)?;
         let absolute = self.absolute(path);
-        let file = fs::File::open(&absolute);
-        let removed = fs::remove_file(&absolute);
-        removed.map_err(|error| disk_error("remove", path, &error))?;
-        if let Ok(file) = file
-            && let Ok(facts) = file.metadata()
-        {
-            let removed = Removed::new(file, &self.inner.closer);
-            if let Some(open) = self.inner.files.get((facts.dev(), facts.ino())) {
-                open.set_removed(removed);
-            }
-        }
-        Ok(())
+        let removed = self.unlink(&absolute, true, || fs::remove_file(&absolute));
+        removed.map_err(|error| disk_error("remove", path, &error))
     }
 
     fn remove_dir(&self, path: &str) -> Result<(), DiskError> {
@@ -279,10 +302,12 @@ impl Disk for RealDisk {
             });
         }
         // Remove files one by one, so that another thread frees their blocks (see `Removed`).
-        // `remove_dir_all` reports any that cannot be removed.
+        // `remove_dir_all` reports any that cannot be removed. Closed files are not reopened:
+        // a partition may have more segments than the process has descriptors.
         for entry in self.list(path).unwrap_or_default() {
             if !entry.is_dir {
-                let _ = self.remove(&format!("{path}/{}", entry.name));
+                let file = self.absolute(path).join(&entry.name);
+                let _ = self.unlink(&file, false, || fs::remove_file(&file));
             }
         }
         let removed = fs::remove_dir_all(self.absolute(path));
@@ -301,8 +326,15 @@ impl Disk for RealDisk {
                 kind,
             });
         }
-        let renamed = fs::rename(absolute, target);
-        renamed.map_err(|error| disk_error("rename", from, &error))
+        let moved = self.file_at(&absolute);
+        // Keeps the file open until its new path is recorded.
+        let _pinned = moved.as_ref().map(|moved| moved.descriptor.get());
+        let renamed = self.unlink(&target, true, || fs::rename(&absolute, &target));
+        renamed.map_err(|error| disk_error("rename", from, &error))?;
+        if let Some(moved) = &moved {
+            moved.descriptor.set_path(Some(target));
+        }
+        Ok(())
     }
 
     fn sync_dir(&self, path: &str) -> impl Future<Output = Result<(), DiskError>> + 'static {

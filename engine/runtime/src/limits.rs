@@ -1,0 +1,40 @@
+//! What the operating system's limits leave for partitions and client connections.
+
+use std::fmt;
+
+/// The resources available to a broker, as [`Runtime::limits`](crate::Runtime::limits) reports
+/// them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResourceLimits {
+    /// How many files of the data directory stay open at once. More can be used, but each access
+    /// may then have to reopen its file.
+    pub open_files_max: u64,
+    /// The limit that determines `open_files_max`.
+    pub open_files_limit: ProcessLimit,
+    /// How many client connections fit beside the open files.
+    pub connections_max: u64,
+    /// Free space for the data directory, in bytes; `u64::MAX` if unknown.
+    pub free_bytes: u64,
+    /// Free inodes for the data directory; `u64::MAX` if unknown or not counted.
+    pub free_inodes: u64,
+}
+
+/// A per-process limit of the operating system, with its current value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProcessLimit {
+    /// `RLIMIT_NOFILE`.
+    Descriptors(u64),
+    /// `vm.max_map_count`.
+    MemoryMaps(u64),
+}
+
+impl fmt::Display for ProcessLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Descriptors(count) => {
+                write!(f, "{count} file descriptors (`ulimit -n`, LimitNOFILE)")
+            }
+            Self::MemoryMaps(count) => write!(f, "{count} memory maps (sysctl vm.max_map_count)"),
+        }
+    }
+}
