@@ -23,6 +23,7 @@ const NO_CONTROLLER: &str = "the cluster has no controller, which requires a maj
 
 /// The error code for a replication factor larger than the number of brokers.
 const INVALID_REPLICATION_FACTOR: i16 = 38;
+const POLICY_VIOLATION: i16 = 44;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -285,8 +286,8 @@ impl Producer {
     }
 }
 
-/// Fails if auto-creation of the topic `name` fails for lack of brokers. Metadata only reports such
-/// a topic as unknown.
+/// Fails if auto-creation of the topic `name` fails for lack of brokers or at a resource limit.
+/// Metadata only reports such a topic as unknown.
 fn check_replicas(client: &mut Client, name: &str) -> Result<(), ClientError> {
     let topic = NewTopic {
         name: name.to_owned(),
@@ -310,6 +311,12 @@ fn check_replicas(client: &mut Client, name: &str) -> Result<(), ClientError> {
                 message,
             })
         }
+        Err(
+            error @ ClientError::Rejected {
+                code: POLICY_VIOLATION,
+                ..
+            },
+        ) => Err(error),
         _ => Ok(()),
     }
 }

@@ -14,6 +14,7 @@ use highwater_types::TopicId;
 use crate::catalog::{Catalog, HostedPartition, PartitionLookupError};
 use crate::cluster::Cluster;
 use crate::frontend::Frontends;
+use crate::limits::disk_space::DiskSpace;
 use crate::limits::log_limiter::LogLimiter;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
@@ -39,9 +40,9 @@ pub struct Broker<R: Runtime> {
     pub(crate) connections: AtomicUsize,
     /// Rate limit for the log line about connections rejected at `max.connections`.
     pub(crate) max_connections_log: LogLimiter,
-    pub(crate) disk_full: AtomicBool,
-    /// Free disk space is so low that followers stop replicating too.
-    pub(crate) no_space_to_replicate: Arc<AtomicBool>,
+    /// Rate limit for the log line about topics rejected at a resource limit.
+    pub(crate) capacity_log: LogLimiter,
+    pub(crate) disk_space: DiskSpace,
     pub(crate) page_cache: Arc<PageCacheTrust>,
     /// Names of topics that were deleted in this run.
     pub(crate) deleted: Mutex<BTreeSet<Arc<str>>>,
@@ -143,7 +144,12 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether appends are rejected because free disk space is low.
     pub fn disk_is_full(&self) -> bool {
-        self.disk_full.load(Ordering::Relaxed)
+        self.disk_space.is_low()
+    }
+
+    /// The free-space watermarks.
+    pub fn disk_space(&self) -> &DiskSpace {
+        &self.disk_space
     }
 
     /// Whether the tail cache is enabled.

@@ -6,23 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_partition::Partition;
-use highwater_runtime::{Disk, Runtime};
+use highwater_runtime::Runtime;
 
 use crate::Broker;
 
 /// How often the scheduler wakes up; each job has its own interval on top of this.
 const TICK: Duration = Duration::from_millis(250);
-
-/// Below this much free space, appends are rejected. The rest is reserved for checkpoints, metadata
-/// and deletion.
-const FREE_BYTES_MIN: u64 = 64 << 20;
-
-/// Below this much free space, followers stop replicating too. The limit is lower, so that
-/// followers still get the records that leaders accepted before they stopped.
-const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
-
-/// Above this much free space, appends are accepted again; the gap prevents flapping.
-const FREE_BYTES_RESUME: u64 = 96 << 20;
 
 /// How often the scheduler checks for segments that must roll because of their age.
 const ROLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,7 +75,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     async fn run_due_jobs(self: &Arc<Self>, done: &mut LastRun) {
-        self.check_free_space();
+        self.disk_space.check(&self.runtime);
         if self.metadata.has_waiting_changes() {
             self.publish_metadata().await;
         }
@@ -104,7 +93,7 @@ impl<R: Runtime> Broker<R> {
         // Retention waits for its interval even if timestamps are old, so that a user who copies an
         // old topic into this one can read the copy first. The interval is shorter while the disk
         // is full.
-        let full = self.disk_full.load(Ordering::Relaxed);
+        let full = self.disk_is_full();
         if due(
             &mut done.retention,
             if full {
@@ -148,38 +137,6 @@ impl<R: Runtime> Broker<R> {
         }
         if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
             self.retry_offline_partitions().await;
-        }
-    }
-
-    /// Rejects appends while the disk is nearly full, and accepts them again once space is freed.
-    pub(crate) fn check_free_space(&self) {
-        // Free space is unknown: on a full disk the append itself fails.
-        let Ok(free) = self.runtime.disk().free_bytes() else {
-            return;
-        };
-        let was = self.disk_full.load(Ordering::Relaxed);
-        let is = if was {
-            free < FREE_BYTES_RESUME
-        } else {
-            free < FREE_BYTES_MIN
-        };
-        let limit = match self.no_space_to_replicate.load(Ordering::Relaxed) {
-            true => FREE_BYTES_MIN,
-            false => FREE_BYTES_REPLICATION_MIN,
-        };
-        self.no_space_to_replicate
-            .store(free < limit, Ordering::Relaxed);
-        if is != was {
-            self.disk_full.store(is, Ordering::Relaxed);
-            let state = if is {
-                "rejecting produce requests"
-            } else {
-                "accepting produce requests again"
-            };
-            self.runtime.log(format_args!(
-                "{} MiB or inodes free on the disk: {state}",
-                free >> 20
-            ));
         }
     }
 }

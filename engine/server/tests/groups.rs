@@ -521,6 +521,33 @@ fn producer_ids_are_never_reused_even_after_a_power_loss() {
     }
 }
 
+#[test]
+fn groups_and_producer_ids_work_while_a_nearly_full_disk_rejects_produce() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with(&world, NO_DELAY).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        world.disk().set_free(66 << 20);
+        // A burst that would fill the disk before the scheduler's next check.
+        let batch = support::batch_of(&[&"x".repeat(1_000_000)]);
+        let mut accepted = 0;
+        while client.produce("t", &batch).await.error_code == 0 {
+            accepted += 1;
+        }
+        assert!((2..12).contains(&accepted), "{accepted} MB were accepted");
+        assert_eq!(find(&mut client, 3).await.0, 0);
+        committed_when_loaded(&world, &mut client, "t").await;
+        let joined = join(&mut client, 3, "").await;
+        assert_eq!(sync(&mut client, 3, &joined).await.error_code, 0);
+        assert_eq!(commit(&mut client, 5, "t", 7, Some(&joined)).await, 0);
+        let request = InitProducerIdRequest::default().with_transactional_id(None);
+        client.send(ApiKey::InitProducerId, 1, &request).await;
+        let id: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 1).await;
+        assert_eq!(id.error_code, 0);
+    });
+}
+
 /// An offset commit spans several batches, and the disk has space for only some of them. After a
 /// restart, either all of its offsets are present or none.
 #[test]

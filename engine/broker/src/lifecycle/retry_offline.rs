@@ -17,7 +17,7 @@ impl<R: Runtime> Broker<R> {
     pub(crate) async fn retry_offline_partitions(self: &Arc<Self>) {
         let lacks =
             |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(HostedPartition::is_offline);
-        if self.disk_full.load(Ordering::Relaxed) || !self.catalog().topics().any(lacks) {
+        if self.disk_is_full() || !self.catalog().topics().any(lacks) {
             return;
         }
         // Blocks topic creation and deletion in the meantime.

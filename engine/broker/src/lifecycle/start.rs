@@ -16,6 +16,7 @@ use crate::catalog::Catalog;
 use crate::cluster::{Cluster, ClusterConfig, QuorumTransport};
 use crate::frontend::{Frontend, Frontends};
 use crate::lifecycle::log_dirs::any_partition_dir;
+use crate::limits::disk_space::DiskSpace;
 use crate::limits::log_limiter::LogLimiter;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
@@ -168,8 +169,8 @@ impl<R: Runtime> Broker<R> {
             request_memory: RequestMemory::default(),
             connections: AtomicUsize::new(0),
             max_connections_log: LogLimiter::default(),
-            disk_full: AtomicBool::new(false),
-            no_space_to_replicate: Arc::default(),
+            capacity_log: LogLimiter::default(),
+            disk_space: DiskSpace::default(),
             page_cache: Arc::default(),
             deleted: Mutex::default(),
             logged_corruptions: Mutex::default(),
@@ -178,7 +179,7 @@ impl<R: Runtime> Broker<R> {
             runtime,
         });
         broker.learn_member_addresses();
-        broker.check_free_space();
+        broker.disk_space.check(&broker.runtime);
         Ok(Startup {
             broker,
             gate,

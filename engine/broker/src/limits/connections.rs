@@ -1,4 +1,5 @@
-//! The accept loop of all front ends, which enforces `max.connections`.
+//! The accept loop of all front ends, which enforces `max.connections` and the connections' share
+//! of the file descriptors.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,12 +25,13 @@ impl<R: Runtime> Broker<R> {
         mut listener: L,
         serve: impl Fn(L::Reader, L::Writer, SocketAddr) -> F + Clone + 'static,
     ) {
+        let share = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
         while !self.stopping.load(Ordering::Acquire) {
             match listener.accept().await {
                 Ok((reader, writer, peer)) => {
                     let broker = Arc::clone(self);
-                    let max =
-                        usize::try_from(self.settings().connections_max).unwrap_or(usize::MAX);
+                    let max = share.min(self.settings().connections_max.into());
+                    let max = usize::try_from(max).unwrap_or(usize::MAX);
                     if self.connections.fetch_add(1, Ordering::AcqRel) >= max {
                         // Dropping both halves closes the connection; the client retries later.
                         self.connections.fetch_sub(1, Ordering::AcqRel);
@@ -53,15 +55,19 @@ impl<R: Runtime> Broker<R> {
         self.connections.load(Ordering::Acquire)
     }
 
-    /// Logs that a connection was rejected because `max.connections` is reached.
+    /// Logs that a connection was rejected because `max` are open.
     pub(crate) fn log_max_connections(&self, max: usize) {
         if self
             .max_connections_log
             .try_log(self.runtime.mono(), FULL_PAUSE)
             .is_some()
         {
+            let limit = match max < self.settings().connections_max as usize {
+                true => "all that the file descriptor limit allows (`ulimit -n`, LimitNOFILE)",
+                false => "max.connections",
+            };
             self.runtime.log(format_args!(
-                "rejected a connection: {max} are open, which is max.connections; further \
+                "rejected a connection: {max} are open, which is {limit}; further \
                  rejections are not logged for a minute"
             ));
         }

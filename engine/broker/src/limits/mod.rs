@@ -1,6 +1,8 @@
-//! Limits on what clients can consume: connections, memory and log events.
+//! Limits on what clients can consume: connections, partitions, disk space, memory and log events.
 
+mod capacity;
 pub(crate) mod connections;
+pub(crate) mod disk_space;
 pub(crate) mod log_limiter;
 pub(crate) mod request_memory;
 pub(crate) mod response_memory;

@@ -28,7 +28,12 @@ use super::{CloseReason, HandshakeError, Identity};
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum number of concurrent handshakes. Beyond it, the oldest connections are closed.
-const HANDSHAKES_MAX: usize = 256;
+const HANDSHAKES_MAX: u64 = 256;
+
+/// Under a low descriptor limit, one handshake is allowed for this many open files, so that they fit
+/// into the reserve of descriptors. A whole cluster must still be able to connect at once.
+const FILES_PER_HANDSHAKE: u64 = 16;
+const HANDSHAKES_MIN: u64 = 16;
 
 /// Limit on the bytes of one connection's in-flight calls; further calls are rejected.
 const CALLS_BYTES_MAX: usize = 4 * PEER_FRAME_BYTES_MAX;
@@ -77,7 +82,9 @@ pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
     mut listener: L,
     service: Arc<S>,
 ) {
+    let files = runtime.limits().map_or(u64::MAX, |it| it.open_files_max);
     let door = Rc::new(Acceptor {
+        handshakes_max: (files / FILES_PER_HANDSHAKE).clamp(HANDSHAKES_MIN, HANDSHAKES_MAX),
         runtime: runtime.clone(),
         me,
         service,
@@ -114,6 +121,7 @@ struct Acceptor<R: Runtime, S: Service> {
     logged_at: Cell<Option<Duration>>,
     /// Connections that are in the handshake, in arrival order.
     handshakes: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
+    handshakes_max: u64,
 }
 
 impl<R: Runtime, S: Service> Acceptor<R, S> {
@@ -123,11 +131,12 @@ impl<R: Runtime, S: Service> Acceptor<R, S> {
         let (stays, sent_away) = oneshot::channel();
         let mut strangers = self.handshakes.borrow_mut();
         strangers.insert(number, stays);
-        if strangers.len() > HANDSHAKES_MAX {
+        let max = self.handshakes_max;
+        if strangers.len() as u64 > max {
             strangers.pop_first();
             drop(strangers);
             self.log_rate_limited(format_args!(
-                "more than {HANDSHAKES_MAX} connections to the peer port have not completed the \
+                "more than {max} connections to the peer port have not completed the \
                  handshake: closing the oldest"
             ));
         }

@@ -333,7 +333,7 @@ impl<R: Runtime> Broker<R> {
             lag_max: Duration::from_millis(self.settings().replica_lag_ms_max),
             tails: Arc::clone(&self.tails),
             corruption: Arc::clone(&self.cluster.corruption),
-            disk_full: Arc::clone(&self.no_space_to_replicate),
+            disk_full: Arc::clone(&self.disk_space.critical),
             page_cache: Arc::clone(&self.page_cache),
         }
     }

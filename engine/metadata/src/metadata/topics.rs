@@ -9,7 +9,7 @@ use highwater_types::{BrokerId, TopicId};
 use super::{Applied, CommitError, Metadata};
 use crate::settings::BrokerSettings;
 use crate::state::{
-    AlterConfigError, BrokerStatus, ConfigOp, CreatePartitionsError, CreateTopicError,
+    AlterConfigError, BrokerStatus, Capacity, ConfigOp, CreatePartitionsError, CreateTopicError,
     DeleteTopicError, MetadataRecord, NewTopic, PlacementRules, Topic,
 };
 use crate::state_machine::Draft;
@@ -35,6 +35,7 @@ impl<R: Runtime> Metadata<R> {
         validate_only: bool,
     ) -> Result<(Vec<Result<Arc<Topic>, CreateTopicError>>, Applied), CommitError<Infallible>> {
         let ids: Vec<TopicId> = topics.iter().map(|_| self.fresh_topic_id()).collect();
+        let limits = self.shared.runtime.limits();
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -42,9 +43,14 @@ impl<R: Runtime> Metadata<R> {
                 .broker_settings();
             let places = self.placement_brokers(draft);
             let rules = self.rules(&settings, &places);
+            let mut capacity = Capacity::new(draft.state(), self.broker(), limits);
             let mut answers = Vec::with_capacity(topics.len());
             for (new, id) in topics.iter().zip(&ids) {
                 let record = draft.state().create_topic(new, *id, &rules);
+                let record = record.and_then(|record| {
+                    capacity.admit(&record)?;
+                    Ok(record)
+                });
                 answers.push(record.map(|record| {
                     let MetadataRecord::TopicCreated { topic } = &record else {
                         unreachable!("creating a topic gives no other record")
@@ -93,6 +99,7 @@ impl<R: Runtime> Metadata<R> {
         assignments: Option<&[Vec<i32>]>,
         validate_only: bool,
     ) -> Result<Applied, CommitError<CreatePartitionsError>> {
+        let limits = self.shared.runtime.limits();
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -103,6 +110,7 @@ impl<R: Runtime> Metadata<R> {
             let record = draft
                 .state()
                 .create_partitions(name, count, assignments, &rules)?;
+            Capacity::new(draft.state(), self.broker(), limits).admit(&record)?;
             draft.add(record);
             Ok(())
         };

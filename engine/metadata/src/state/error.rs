@@ -3,6 +3,7 @@
 use highwater_types::BrokerId;
 use thiserror::Error;
 
+use super::CapacityError;
 use crate::settings::{NO_COMPACTION, SettingError};
 
 /// Why a topic name is invalid.
@@ -82,6 +83,9 @@ pub enum CreateTopicError {
         /// The limit.
         max: u64,
     },
+    /// The partitions do not fit within the controller's resource limits.
+    #[error(transparent)]
+    Capacity(#[from] CapacityError),
     /// Fewer than one replica.
     #[error("Replication factor must be larger than 0, or -1 to use the default value.")]
     NoReplication,
@@ -222,6 +226,9 @@ pub enum CreatePartitionsError {
         /// The limit.
         max: u64,
     },
+    /// The partitions do not fit within the controller's resource limits.
+    #[error(transparent)]
+    Capacity(#[from] CapacityError),
     /// The replication factor exceeds the number of brokers.
     #[error("Unable to replicate the partition {asked} time(s): there are {brokers} broker(s)")]
     ReplicationFactor {

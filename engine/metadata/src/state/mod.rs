@@ -3,6 +3,7 @@
 mod alter_isr;
 mod apply;
 mod brokers;
+mod capacity;
 mod configs;
 mod create;
 mod elect;
@@ -28,6 +29,8 @@ pub use alter_isr::AlterIsrError;
 pub use apply::Inconsistent;
 pub use brokers::{Loss, Registration, ResponsiveBrokers};
 pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
+pub(crate) use capacity::Capacity;
+pub use capacity::CapacityError;
 pub use configs::{ConfigOp, ConfigOpKind};
 pub use create::{Assignment, Limits, NewTopic, OFFSETS_TOPIC, PlacementRules};
 pub use elect::{BrokerStatus, ElectError, Election, ElectionContext};

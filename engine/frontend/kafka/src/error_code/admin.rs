@@ -44,7 +44,7 @@ impl WireCode for CreateTopicError {
             Self::PartitionCount | Self::TooManyPartitions { .. } => {
                 ResponseError::InvalidPartitions
             }
-            Self::ClusterFull { .. } => ResponseError::PolicyViolation,
+            Self::ClusterFull { .. } | Self::Capacity(_) => ResponseError::PolicyViolation,
             Self::NoReplication | Self::ReplicationFactor { .. } => {
                 ResponseError::InvalidReplicationFactor
             }
@@ -95,7 +95,7 @@ impl WireCode for CreatePartitionsError {
             Self::Same { .. } | Self::Fewer { .. } | Self::TooManyPartitions { .. } => {
                 ResponseError::InvalidPartitions
             }
-            Self::ClusterFull { .. } => ResponseError::PolicyViolation,
+            Self::ClusterFull { .. } | Self::Capacity(_) => ResponseError::PolicyViolation,
             Self::Internal { .. } => ResponseError::InvalidRequest,
             Self::ReplicationFactor { .. } => ResponseError::InvalidReplicationFactor,
             Self::Assignment(error) => error.wire(),

@@ -175,11 +175,12 @@ impl<R: Runtime> KafkaFrontend<R> {
 /// logged: the caller checks the metadata for the result.
 pub(crate) async fn auto_create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
     if broker.metadata().is_controller() || broker.is_alone() {
-        if let Err(error) = broker.metadata().create_topics(topics, false).await {
-            broker.runtime().log(format_args!(
+        match broker.metadata().create_topics(topics, false).await {
+            Ok((results, _)) => broker.log_capacity_errors(topics, &results),
+            Err(error) => broker.runtime().log(format_args!(
                 "cannot create {} topics: {error}",
                 topics.len()
-            ));
+            )),
         }
         return broker.await_propagation().await;
     }

@@ -55,6 +55,9 @@ pub(crate) async fn create<R: Runtime>(
         .await;
     let mut made = match made {
         Ok((answers, _)) => {
+            if !request.validate_only {
+                broker.log_capacity_errors(&wanted, &answers);
+            }
             broker.await_propagation().await;
             answers
                 .into_iter()

@@ -127,7 +127,7 @@ async fn commit_offsets<R: Runtime>(
     offsets: Vec<CommitOffset>,
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
-    if broker.disk_is_full() {
+    if broker.disk_space().is_critical() {
         // Retriable: the client's next commit succeeds once disk space has been freed.
         return Err(ResponseError::CoordinatorNotAvailable);
     }

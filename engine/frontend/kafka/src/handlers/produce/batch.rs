@@ -118,6 +118,10 @@ impl<R: Runtime> Shared<'_, R> {
             Ok(decoded) => decoded.batch.len(),
             Err(_) => limits.inflated_bytes_max,
         };
+        let bytes = decoded.as_ref().map_or(0, |decoded| decoded.batch.len());
+        self.broker
+            .disk_space()
+            .record_append(self.broker.runtime(), bytes);
         let mut decoded = decoded?;
         if decoded.is_transactional() {
             // Consumers would see the batch as committed, although its transaction never completes

@@ -1,0 +1,185 @@
+//! Decides whether new replicas fit within a broker's file descriptors, memory maps and disk.
+
+use highwater_runtime::{ProcessLimit, ResourceLimits};
+use highwater_types::BrokerId;
+use thiserror::Error;
+
+use super::{MetadataRecord, MetadataState, PartitionState};
+
+/// The inodes of a new replica: its directory and first segment.
+const INODES_AT_CREATION: u64 = 2;
+/// The inodes that any replica may still need: `partition.meta` and a producer snapshot.
+const INODES_LATER: u64 = 2;
+/// The space that a small file or a directory takes.
+const BLOCK_BYTES: u64 = 4 << 10;
+
+/// The MiB, and the inodes, that must stay free: the level below which Produce is rejected.
+const RESERVE: u64 = 64;
+/// The same for an internal topic, which consumer groups need even on a nearly full disk.
+const RESERVE_INTERNAL: u64 = 16;
+
+/// Why new partitions do not fit on a broker. Nothing was created; the operator must act.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum CapacityError {
+    /// The active segments could not all stay open.
+    #[error(
+        "the broker would host {total} partitions, but its limit of {limit} allows {max}. Raise \
+         the limit and restart the broker, delete topics, or use fewer partitions"
+    )]
+    OpenFiles {
+        /// The resulting number of replicas on the broker.
+        total: u64,
+        /// The largest allowed number.
+        max: u64,
+        /// The limit to raise.
+        limit: ProcessLimit,
+    },
+    /// Too little disk space.
+    #[error(
+        "the new partitions need {needed_mib} MiB of free disk space, including the broker's \
+         reserve, but {free_mib} MiB are free. Free disk space, or use fewer partitions"
+    )]
+    DiskSpace {
+        /// The required free space, in MiB.
+        needed_mib: u64,
+        /// The free space, in MiB.
+        free_mib: u64,
+    },
+    /// Too few inodes.
+    #[error(
+        "the new partitions need {needed} free inodes, including the broker's reserve, but {free} \
+         are free (`df -i`). Delete topics or other files, or use fewer partitions"
+    )]
+    Inodes {
+        /// The required free inodes.
+        needed: u64,
+        /// The free inodes.
+        free: u64,
+    },
+}
+
+/// Admits the new replicas of one request on one broker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capacity {
+    broker: BrokerId,
+    /// `None` admits everything.
+    limits: Option<ResourceLimits>,
+    /// The broker's replicas before the request.
+    hosted: u64,
+    /// The replicas admitted so far.
+    added: u64,
+}
+
+impl Capacity {
+    pub(crate) fn new(
+        state: &MetadataState,
+        broker: BrokerId,
+        limits: Option<ResourceLimits>,
+    ) -> Self {
+        let topics = state.topics();
+        let hosted = topics.map(|topic| replicas_on(broker, &topic.partitions));
+        Self {
+            broker,
+            limits,
+            hosted: hosted.sum(),
+            added: 0,
+        }
+    }
+
+    /// Admits the replicas that `record` places on the broker.
+    pub(crate) fn admit(&mut self, record: &MetadataRecord) -> Result<(), CapacityError> {
+        let (partitions, is_internal) = match record {
+            MetadataRecord::TopicCreated { topic } => (&topic.partitions[..], topic.internal),
+            MetadataRecord::PartitionsAdded { partitions, .. } => (&partitions[..], false),
+            _ => return Ok(()),
+        };
+        self.admit_count(replicas_on(self.broker, partitions), is_internal)
+    }
+
+    fn admit_count(&mut self, count: u64, is_internal: bool) -> Result<(), CapacityError> {
+        let Some(limits) = self.limits.filter(|_| count > 0) else {
+            return Ok(());
+        };
+        let (added, files) = (self.added + count, limits.open_files_max);
+        let total = self.hosted + added;
+        // An eighth of the open files is left for sealed segments and internal topics.
+        let (max, reserve, growing) = match is_internal {
+            true => (files.max(self.hosted + files / 8), RESERVE_INTERNAL, added),
+            false => (files - files / 8, RESERVE, total),
+        };
+        if total > max {
+            let limit = limits.open_files_limit;
+            return Err(CapacityError::OpenFiles { total, max, limit });
+        }
+        let inodes = added * INODES_AT_CREATION + growing * INODES_LATER;
+        let needed_mib = (inodes * BLOCK_BYTES).div_ceil(1 << 20) + reserve;
+        let free_mib = limits.free_bytes >> 20;
+        if needed_mib > free_mib {
+            return Err(CapacityError::DiskSpace {
+                needed_mib,
+                free_mib,
+            });
+        }
+        let (needed, free) = (inodes + reserve, limits.free_inodes);
+        if needed > free {
+            return Err(CapacityError::Inodes { needed, free });
+        }
+        self.added = added;
+        Ok(())
+    }
+}
+
+fn replicas_on(broker: BrokerId, partitions: &[PartitionState]) -> u64 {
+    let is_hosted = |partition: &&PartitionState| partition.replicas.contains(&broker);
+    partitions.iter().filter(is_hosted).count() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: ProcessLimit = ProcessLimit::Descriptors(1_400);
+
+    /// A broker that hosts 100 replicas and may keep 800 files open.
+    fn capacity(free_mib: u64, free_inodes: u64) -> Capacity {
+        let limits = ResourceLimits {
+            open_files_max: 800,
+            open_files_limit: LIMIT,
+            connections_max: 400,
+            free_bytes: free_mib << 20,
+            free_inodes,
+        };
+        Capacity {
+            hosted: 100,
+            ..Capacity::new(&MetadataState::default(), BrokerId(1), Some(limits))
+        }
+    }
+
+    #[test]
+    fn the_topics_of_one_request_add_up_and_a_rejected_one_does_not_count() {
+        let mut capacity = capacity(1_000, u64::MAX);
+        let results = [500, 101, 100].map(|count| capacity.admit_count(count, false));
+        let (total, max, limit) = (701, 700, LIMIT);
+        let rejected = CapacityError::OpenFiles { total, max, limit };
+        assert_eq!(results, [Ok(()), Err(rejected), Ok(())]);
+    }
+
+    #[test]
+    fn existing_replicas_keep_the_inodes_that_they_may_still_need() {
+        assert_eq!(capacity(1_000, 304).admit_count(10, false), Ok(()));
+        let (needed, free) = (304, 303);
+        let rejected = capacity(1_000, free).admit_count(10, false);
+        assert_eq!(rejected, Err(CapacityError::Inodes { needed, free }));
+    }
+
+    #[test]
+    fn only_an_internal_topic_may_use_the_reserve() {
+        for (free_mib, free_inodes, hosted) in [(40, 9_999, 1), (999, 40, 1), (999, 9_999, 900)] {
+            let mut capacity = capacity(free_mib, free_inodes);
+            capacity.hosted = hosted;
+            assert!(capacity.admit_count(4, false).is_err());
+            assert!(capacity.admit_count(10_000, true).is_err());
+            assert_eq!(capacity.admit_count(4, true), Ok(()));
+        }
+    }
+}
