@@ -563,7 +563,7 @@ fn a_lost_active_segment_after_a_corrupt_header_does_not_panic() {
     rt.disk()
         .remove(&format!("orders-0/{last}"))
         .expect("the file exists");
-    for len in [0, 60, crate::segment::FIRST_BATCH_AT, 300] {
+    for len in [0, 60, highwater_record::SegmentHeader::LEN, 300] {
         let file = rt.disk().open(&before).expect("the file exists");
         let content = rt.disk().read(&before).expect("the file exists");
         drop(file);
