@@ -88,6 +88,8 @@ pub struct SentRecord {
     /// The producer switched to a new producer id before the record was acknowledged, and does not
     /// retry it.
     pub abandoned: bool,
+    /// The number of attempts to send the record, minus those that were rejected as not written.
+    pub possible_writes: u32,
 }
 
 /// A record that a consumer read.
@@ -323,6 +325,24 @@ impl History {
         sent.outcome = Outcome::Acked(at);
         sent.offset = offset;
         self.acked += 1;
+    }
+
+    /// Records an attempt to send `records` of `place`.
+    pub fn record_attempt(&mut self, place: TopicPartition, records: Range<usize>) {
+        let sent = self.sent.get_mut(&place).expect("they were added");
+        for record in &mut sent[records] {
+            record.possible_writes += 1;
+        }
+    }
+
+    /// Records that an attempt to send `records` of `place` failed with the error `code`. As in
+    /// librdkafka, every code means "not written" except REQUEST_TIMED_OUT and
+    /// NOT_ENOUGH_REPLICAS_AFTER_APPEND.
+    pub fn record_error(&mut self, place: TopicPartition, records: Range<usize>, code: i16) {
+        let sent = self.sent.get_mut(&place).expect("they were sent");
+        for record in &mut sent[records] {
+            record.possible_writes -= u32::from(![7, 20].contains(&code));
+        }
     }
 
     /// Marks `records` of `place` as abandoned: their producer does not retry them.

@@ -26,6 +26,8 @@ mod scrub;
 mod sequence_gaps;
 #[allow(dead_code, reason = "other tests use the rest")]
 mod support;
+#[path = "cluster/unknown_outcome.rs"]
+mod unknown_outcome;
 #[path = "cluster/unreadable.rs"]
 mod unreadable;
 #[path = "cluster/voters.rs"]

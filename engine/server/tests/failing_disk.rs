@@ -20,6 +20,7 @@ use support::{Client, batch_of, name, start};
 
 const NONE: i16 = 0;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const REQUEST_TIMED_OUT: i16 = 7;
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
 async fn create(client: &mut Client, topic: &str) -> i16 {
@@ -207,7 +208,7 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
         assert_eq!(acked.error_code, NONE);
         world.disk().fail_syncs(1);
         let refused = client.produce("t", &batch_of(&["b"])).await;
-        assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR);
+        assert_eq!(refused.error_code, REQUEST_TIMED_OUT);
     });
     let world = world.kill();
     world.disk().set_free(0);
@@ -311,7 +312,7 @@ fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
         for _ in 0..5 {
             world.disk().fail_appends(1);
             let refused = client.produce("t", &batch_of(&["a"])).await;
-            assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR);
+            assert_eq!(refused.error_code, REQUEST_TIMED_OUT);
             world.sleep(Duration::from_secs(2)).await;
             told.extend(world.take_log());
         }

@@ -123,7 +123,7 @@ fn an_empty_fetch_completes_after_max_wait() {
 }
 
 #[test]
-fn a_failed_fsync_rejects_the_batch_and_the_partition_recovers() {
+fn a_failed_fsync_has_an_unknown_outcome_and_the_partition_recovers() {
     let world = TestRuntime::with_sync_time(6, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -131,7 +131,11 @@ fn a_failed_fsync_rejects_the_batch_and_the_partition_recovers() {
         client.make("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         world.disk().fail_syncs(1);
-        assert_eq!(client.produce("t", &batch_of(&["b"])).await.error_code, 56);
+        assert_eq!(
+            client.produce("t", &batch_of(&["b"])).await.error_code,
+            7,
+            "REQUEST_TIMED_OUT"
+        );
         world.sleep(Duration::from_secs(2)).await;
         assert_eq!(client.produce("t", &batch_of(&["c"])).await.error_code, 0);
         let read: Vec<String> = client

@@ -1,4 +1,5 @@
-//! No phantom records: every stored record was produced to that partition.
+//! No phantom records: every stored record was produced to that partition, and its producer was
+//! not told that it was not written.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,12 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             if !sent.is_some_and(|sent| same(sent, read)) {
                 return Err(Failure::safety(
                     "no phantom records: every stored record was produced by a client",
+                    format!("{place}: {read:?}"),
+                ));
+            }
+            if sent.is_some_and(|sent| sent.possible_writes == 0) {
+                return Err(Failure::safety(
+                    "no rejected records: a record that was reported as not written is not stored",
                     format!("{place}: {read:?}"),
                 ));
             }

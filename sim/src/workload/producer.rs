@@ -213,6 +213,11 @@ impl Producer {
             let lane = self.queues.get_mut(&place).expect("listed");
             let batch = &mut lane.batches[at];
             batch.in_flight_to = Some(broker);
+            let records = batch.index..batch.index + batch.count;
+            self.workload
+                .history
+                .borrow_mut()
+                .record_attempt(place, records);
             let part = (place, batch.index, batch.bytes.clone());
             parts.entry(broker).or_default().push(part);
         }
@@ -312,6 +317,7 @@ impl Producer {
                 outcome: Outcome::Unknown,
                 offset: None,
                 abandoned: false,
+                possible_writes: 0,
             };
             lane.next_number += 1;
             bytes += sent.value.len() + 100;
@@ -376,6 +382,11 @@ impl Producer {
             self.workload.log(&self.name, what);
             return true;
         }
+        let records = index..index + count;
+        self.workload
+            .history
+            .borrow_mut()
+            .record_error(place, records, code);
         self.workload.log(
             &self.name,
             format!("rejected {place} {index}+{count}: error {code}"),

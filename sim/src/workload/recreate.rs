@@ -130,6 +130,7 @@ async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<()
         outcome: Outcome::Unknown,
         offset: None,
         abandoned: false,
+        possible_writes: 1,
     };
     let bytes = encode(&[record], ProducerSequence::NONE, Compression::None);
     let data = PartitionProduceData::default()

@@ -68,6 +68,7 @@ impl SingleProducer {
             outcome: Outcome::Unknown,
             offset: None,
             abandoned: false,
+            possible_writes: 1,
         };
         self.sent += 1;
         let one = std::slice::from_ref(&record);
@@ -95,9 +96,10 @@ impl SingleProducer {
         let left_out = || ClientError::Malformed(format!("Produce response omits {place}"));
         let part = part.ok_or_else(left_out)?;
         self.route.on_partition_error(place, part.error_code);
-        if part.error_code == 0 {
-            let mut history = self.workload.history.borrow_mut();
-            history.ack(place, index, Some(part.base_offset), exec::now());
+        let mut history = self.workload.history.borrow_mut();
+        match part.error_code {
+            0 => history.ack(place, index, Some(part.base_offset), exec::now()),
+            code => history.record_error(place, index..index + 1, code),
         }
         Ok(part.error_code)
     }

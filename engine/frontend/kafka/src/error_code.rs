@@ -14,6 +14,19 @@ pub(crate) use admin::{broker_config, topic_config};
 
 use crate::fetch_session::SessionError;
 
+/// The error for a batch that was, or may have been, appended and is not acknowledged.
+///
+/// librdkafka reports a batch as possibly persisted only for REQUEST_TIMED_OUT and
+/// NOT_ENOUGH_REPLICAS_AFTER_APPEND. It takes every other code to mean that nothing was written,
+/// and resends after NOT_LEADER_OR_FOLLOWER even with `retries=0`.
+///
+/// Clients do not refresh their metadata for this error. A broker that is no longer the leader, or
+/// is isolated, rejects or forwards the retry before appending it, and the client finds the new
+/// leader then.
+///
+/// Source: `rd_kafka_err_action` in librdkafka; `Sender.completeBatch` in the Java client.
+pub(crate) const OUTCOME_UNKNOWN: ResponseError = ResponseError::RequestTimedOut;
+
 /// An engine error that maps to a Kafka error code.
 pub(crate) trait WireCode {
     /// Returns the Kafka error to send to the client.
@@ -100,9 +113,9 @@ impl WireCode for SessionError {
 impl WireCode for AckError {
     fn wire(&self) -> ResponseError {
         match self {
-            Self::Storage(_) => ResponseError::KafkaStorageError,
             Self::NotEnoughReplicas { .. } => ResponseError::NotEnoughReplicasAfterAppend,
-            Self::Deleted | Self::NotLeader | Self::Isolated => ResponseError::NotLeaderOrFollower,
+            // A replica is also deleted by a reassignment, and the next leader may have the batch.
+            Self::Storage(_) | Self::Deleted | Self::NotLeader | Self::Isolated => OUTCOME_UNKNOWN,
         }
     }
 }
@@ -165,7 +178,9 @@ impl WireCode for BatchError {
 impl WireCode for AppendError {
     fn wire(&self) -> ResponseError {
         match self {
-            Self::Full(_) | Self::Failed(_) => ResponseError::KafkaStorageError,
+            Self::Full(_) => ResponseError::KafkaStorageError,
+            // Recovery keeps the batch if the failed write reached the file.
+            Self::Failed(_) => OUTCOME_UNKNOWN,
             Self::Producer(refusal) => refusal.wire(),
             Self::StaleEpoch { .. } => ResponseError::NotLeaderOrFollower,
         }
@@ -189,6 +204,28 @@ impl WireCode for ProducerRejection {
         match self {
             Self::OutOfOrder { .. } => ResponseError::OutOfOrderSequenceNumber,
             Self::OldEpoch { .. } => ResponseError::InvalidProducerEpoch,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_error_after_the_append_tells_librdkafka_that_nothing_was_written() {
+        let possibly_persisted = [
+            ResponseError::RequestTimedOut,
+            ResponseError::NotEnoughReplicasAfterAppend,
+        ];
+        for error in [
+            AckError::Storage("fsync failed".to_owned()),
+            AckError::NotLeader,
+            AckError::Isolated,
+            AckError::NotEnoughReplicas { in_sync: 1, min: 2 },
+            AckError::Deleted,
+        ] {
+            assert!(possibly_persisted.contains(&error.wire()), "{error}");
         }
     }
 }

@@ -13,7 +13,7 @@ use highwater_log::RejectedBatch;
 use highwater_record::Producer;
 use highwater_types::{ProducerId, TopicId};
 
-use crate::error_code::ResponseError;
+use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
 
 /// The table is cleared at this size: most entries are stale, and a hostile client can invent
 /// producer ids.
@@ -43,6 +43,7 @@ impl SequenceGaps {
             ResponseError::NotLeaderOrFollower
                 | ResponseError::NotEnoughReplicas
                 | ResponseError::KafkaStorageError
+                | OUTCOME_UNKNOWN
         );
         if is_for_now {
             let mut entries = self.lock();

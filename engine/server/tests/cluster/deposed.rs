@@ -22,6 +22,7 @@ const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
 const NOT_LEADER: i16 = 6;
+const REQUEST_TIMED_OUT: i16 = 7;
 const OUT_OF_ORDER: i16 = 45;
 
 /// The machine that runs the test clients. A broker that is isolated from its peers remains
@@ -32,7 +33,7 @@ fn group() -> GroupId {
     GroupId(StrBytes::from_static_str("g"))
 }
 
-async fn client_of(world: &TestRuntime, node: BrokerId) -> Client {
+pub(super) async fn client_of(world: &TestRuntime, node: BrokerId) -> Client {
     Client::connect(&world.machine(CLIENTS), &format!("10.0.0.{node}:9092")).await
 }
 
@@ -120,7 +121,7 @@ fn other(node: BrokerId) -> BrokerId {
 }
 
 /// Isolates `node` from the other brokers, but not from clients.
-fn isolate(world: &TestRuntime, node: BrokerId) {
+pub(super) fn isolate(world: &TestRuntime, node: BrokerId) {
     let node = u8::try_from(node.0).expect("a small id");
     for other in (1..=3).filter(|other| *other != node) {
         world.net().block(node, other);
@@ -282,7 +283,10 @@ fn no_batch_is_forwarded_ahead_of_one_that_the_deposed_leader_appended() {
         let mut client = client_of(&world, leader).await;
         let batch = |sequence| batch_of(&["a"]).with_producer(1 << 40, 0, sequence);
         isolate(&world, leader);
-        assert_eq!(client.produce("t", &batch(0)).await.error_code, NOT_LEADER);
+        assert_eq!(
+            client.produce("t", &batch(0)).await.error_code,
+            REQUEST_TIMED_OUT
+        );
         for other in (1..=3).filter(|other| *other != leader.0) {
             let (old, other) = (leader.0 as u8, other as u8);
             world.net().unblock(old, other);

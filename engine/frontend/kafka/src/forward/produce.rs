@@ -4,7 +4,7 @@
 //! that an idempotent producer's batches stay in sequence.
 
 use std::collections::BTreeMap;
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -31,7 +31,7 @@ use super::order::{ForwardOrder, StreamKey};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
-use crate::error_code::ResponseError;
+use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
 use crate::handlers::produce;
 
 /// How much longer than the producer's own timeout a remote leader may take to respond.
@@ -104,6 +104,7 @@ impl Drop for InFlight {
     }
 }
 
+/// The response to the part of a request for one leader; `None` if its outcome is unknown.
 type Part = Pin<Box<dyn Future<Output = Option<ProduceResponse>>>>;
 
 impl<R: Runtime> KafkaFrontend<R> {
@@ -178,13 +179,8 @@ impl<R: Runtime> KafkaFrontend<R> {
             let topics = order.into_iter().map(|(name, id, partitions)| {
                 let of = |index: i32| {
                     let answer = answers.remove(&(name.to_string(), id, index));
-                    // No response from the leader: the producer must retry.
-                    answer.unwrap_or_else(|| {
-                        PartitionProduceResponse::default()
-                            .with_index(index)
-                            .with_error_code(ResponseError::NotLeaderOrFollower.code())
-                            .with_base_offset(-1)
-                    })
+                    // The leader did not respond, but may have appended the batch.
+                    answer.unwrap_or_else(|| failed(index, OUTCOME_UNKNOWN))
                 };
                 let partitions = partitions.into_iter().map(of).collect();
                 TopicProduceResponse::default()
@@ -207,7 +203,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             if !order.try_send(&places, (self.broker.metadata().broker(), LOCAL_CONNECTION)) {
                 self.broker.runtime().mark("produce.not-forwarded");
                 order.reject(&places);
-                return Box::pin(async { None });
+                return Box::pin(ready(Some(not_sent(&part))));
             }
         }
         let mut sent = InFlight {
@@ -249,7 +245,8 @@ impl<R: Runtime> KafkaFrontend<R> {
             }
         }
         for part in parts {
-            is_good &= part.await.is_some();
+            // With acks=0 a response lists only the partitions that were not sent.
+            is_good &= part.await.is_some_and(|answer| answer.responses.is_empty());
         }
         match is_good {
             true => Reply::NoResponse,
@@ -274,6 +271,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         let frame = frame_of(ApiKey::Produce, version, part);
         let (places, lines) = (sequences_of(part), Arc::clone(&self.forwarding.lines));
         let is_answered = part.acks != 0;
+        let rejection = not_sent(part);
         self.broker.runtime().mark("produce.forwarded");
         let way = (leader, peers.connection_id(leader));
         let mut order = lines.lock().expect("the lock is not poisoned");
@@ -282,7 +280,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             // The producer gets an error and has to send the batch to the leader itself.
             self.broker.runtime().mark("produce.not-forwarded");
             order.reject(&places);
-            return Box::pin(async { None });
+            return Box::pin(ready(Some(rejection)));
         };
         let call = Call::Forward {
             client: "127.0.0.1:0".to_owned(),
@@ -299,6 +297,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             let answer = match answer.await {
                 Ok(PeerReply::Forwarded(frame)) if is_answered => decoded(version, frame),
                 Ok(PeerReply::Forwarded(_)) => Some(ProduceResponse::default()),
+                Err(error) if !error.may_have_executed() => Some(rejection),
                 _ => None,
             };
             if let Some(answer) = &answer {
@@ -332,6 +331,27 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
         parts
     }
+}
+
+/// The response for a `part` that no leader received: NOT_LEADER_OR_FOLLOWER for every partition.
+fn not_sent(part: &ProduceRequest) -> ProduceResponse {
+    let topics = part.topic_data.iter().map(|topic| {
+        let partitions = topic.partition_data.iter();
+        let partitions =
+            partitions.map(|data| failed(data.index, ResponseError::NotLeaderOrFollower));
+        TopicProduceResponse::default()
+            .with_name(topic.name.clone())
+            .with_topic_id(topic.topic_id)
+            .with_partition_responses(partitions.collect())
+    });
+    ProduceResponse::default().with_responses(topics.collect())
+}
+
+fn failed(index: i32, error: ResponseError) -> PartitionProduceResponse {
+    PartitionProduceResponse::default()
+        .with_index(index)
+        .with_error_code(error.code())
+        .with_base_offset(-1)
 }
 
 /// The producer and sequence number of each idempotent batch in `part`.

@@ -14,7 +14,7 @@ use highwater_types::TopicId;
 
 use super::rejected;
 use crate::dispatch::{Reply, encoded};
-use crate::error_code::{BatchRejection, ResponseError, WireCode};
+use crate::error_code::{BatchRejection, OUTCOME_UNKNOWN, ResponseError, WireCode};
 
 /// A partition response that awaits an acknowledgement, with its position in the Produce response.
 pub(super) struct PendingAck {
@@ -74,10 +74,9 @@ pub(super) async fn await_acks<R: Runtime>(
         let (error, message) = match ack {
             Some(Ok(Ok(()))) => continue,
             Some(Ok(Err(error))) => (error.wire(), error.to_string()),
-            // The broker is shutting down: the producer retries later or on another broker.
             Some(Err(oneshot::Canceled)) => (
-                ResponseError::NotLeaderOrFollower,
-                "the broker is stopping".to_owned(),
+                OUTCOME_UNKNOWN,
+                "the broker stopped before the batch was acknowledged".to_owned(),
             ),
             None => match under_min_isr_error(broker, answer, index) {
                 Some(error) => (error.wire(), error.to_string()),
