@@ -14,6 +14,7 @@ pub mod net;
 pub mod process;
 mod rlimit;
 pub mod runtime;
+pub mod subscriber;
 pub mod text;
 pub mod time;
 

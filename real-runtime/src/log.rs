@@ -10,11 +10,23 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, channel, sync_channel}
 use std::thread;
 use std::time::Duration;
 
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
 /// The queue's capacity, in lines.
 const LINES_MAX: usize = 4_096;
 
 /// How long process exit waits for queued lines to be written.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
+
+/// The format of log events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Timestamp, level, target, message and `name=value` fields.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
 
 enum Entry {
     Line(String),
@@ -24,6 +36,12 @@ enum Entry {
 
 static WRITER: OnceLock<Option<SyncSender<Entry>>> = OnceLock::new();
 static DROPPED: AtomicUsize = AtomicUsize::new(0);
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+/// Sets the format of the warning about dropped lines. Only the first call has an effect.
+pub(crate) fn set_format(format: LogFormat) {
+    let _ = FORMAT.set(format);
+}
 
 /// Logs `line`, which must end in a line break. It may still be in the queue afterwards: see
 /// [`flush`].
@@ -68,10 +86,24 @@ fn run(entries: &Receiver<Entry>) {
         }
         let left_out = DROPPED.swap(0, Ordering::Relaxed);
         if left_out > 0 {
-            let _ = writeln!(
-                io::stderr(),
-                "dropped {left_out} log lines: standard error was not read fast enough"
-            );
+            let format = FORMAT.get().copied().unwrap_or(LogFormat::Text);
+            let _ = io::stderr().write_all(dropped_warning(format, left_out).as_bytes());
+        }
+    }
+}
+
+/// Formats the warning like an event. It cannot be one, because the queue may still be full.
+fn dropped_warning(format: LogFormat, count: usize) -> String {
+    let message = format!("dropped {count} log lines: standard error was not read fast enough");
+    let (mut time, target) = (String::new(), module_path!());
+    let _ = SystemTime.format_time(&mut Writer::new(&mut time));
+    match format {
+        LogFormat::Text => format!("{time}  WARN {target}: {message}\n"),
+        LogFormat::Json => {
+            let event = serde_json::json!({
+                "timestamp": time, "level": "WARN", "message": message, "target": target,
+            });
+            format!("{event}\n")
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The production [`Runtime`]: one instance per broker, cloned for each core.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs::File;
 use std::future::Future;
 use std::io::{self, Read};
@@ -10,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use highwater_runtime::{KvError, ResourceLimits, Runtime};
+use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -31,9 +31,8 @@ pub struct RealRuntime {
 }
 
 struct Shared {
-    /// Follows the timestamp in every log line, and includes a trailing space. Empty if the process
-    /// runs one broker.
-    label: String,
+    /// The `node` field of log events.
+    node: Option<BrokerId>,
     net: RealNet,
     disk: RealDisk,
     clock: Clock,
@@ -54,23 +53,21 @@ impl RealRuntime {
     /// # Errors
     /// If the OS random source cannot be read; the broker cannot start.
     pub fn new(disk: RealDisk) -> io::Result<Self> {
-        Self::labelled(disk, "")
+        Self::for_node(disk, None)
     }
 
-    /// Like [`RealRuntime::new`], for one of several brokers in this process: `label` prefixes its
-    /// log lines.
+    /// Like [`RealRuntime::new`], with `node` as a field of every log event.
     ///
     /// # Errors
     /// As [`RealRuntime::new`].
-    pub fn labelled(disk: RealDisk, label: &str) -> io::Result<Self> {
+    pub fn for_node(disk: RealDisk, node: Option<BrokerId>) -> io::Result<Self> {
         let incarnation = u64::from_ne_bytes(os_random()?);
         let streams = Streams {
             seeds: ChaCha8Rng::from_seed(os_random()?),
             of: BTreeMap::new(),
         };
-        let space = if label.is_empty() { "" } else { " " };
         let shared = Shared {
-            label: format!("{label}{space}"),
+            node,
             net: RealNet,
             disk,
             clock: Clock::start(),
@@ -147,6 +144,8 @@ impl Runtime for RealRuntime {
     type Disk = RealDisk;
     type Kv = RealKv;
 
+    const LOGS_TO_TRACING: bool = true;
+
     fn net(&self) -> &RealNet {
         &self.shared.net
     }
@@ -206,10 +205,8 @@ impl Runtime for RealRuntime {
         self.shared.incarnation
     }
 
-    fn log(&self, line: fmt::Arguments<'_>) {
-        let time = crate::time::rfc3339(self.wall_ms());
-        // Standard error, because standard output is for the results of commands.
-        crate::log::write(format!("{time} {}{line}\n", self.shared.label));
+    fn node_id(&self) -> Option<BrokerId> {
+        self.shared.node
     }
 }
 

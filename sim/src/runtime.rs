@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_runtime::{KvError, Runtime};
+use highwater_runtime::{KvError, LogEvent, Runtime};
 use highwater_sim_disk::{SimDisk, SimKv, SimNet, chance, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -253,9 +253,9 @@ impl Runtime for SimRuntime {
         exec::spawn(task);
     }
 
-    fn log(&self, line: std::fmt::Arguments<'_>) {
+    fn log(&self, event: LogEvent) {
         let ProcessEnv { node, trace, .. } = self.env();
-        let what = line.to_string().into();
+        let what = event.to_string().into();
         trace.add(exec::now(), Event::Broker { node: *node, what });
     }
 

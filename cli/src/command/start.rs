@@ -4,9 +4,12 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::SettingError;
+use highwater_real_runtime::log::LogFormat;
 use highwater_real_runtime::process::{self, Options};
+use highwater_real_runtime::subscriber::LevelFilter;
 
 use super::failure::Failure;
 use super::topic::key_value;
@@ -56,6 +59,12 @@ pub struct StartArgs {
     /// Run 2 to 9 brokers in this process, on consecutive ports starting at the --kafka port.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(2..=9))]
     nodes: Option<u8>,
+    /// Format of the log on standard error.
+    #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = log_format())]
+    log_format: LogFormat,
+    /// Most verbose level to log; overrides RUST_LOG [default: info].
+    #[arg(long, value_name = "LEVEL", value_parser = log_level())]
+    log_level: Option<LevelFilter>,
     /// This node's id in the cluster.
     #[arg(long, value_name = "NUMBER", help_heading = "Cluster")]
     node_id: Option<u32>,
@@ -84,7 +93,21 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
         nodes: args.nodes,
         default_port: args.kafka.is_none(),
         began,
+        log_format: args.log_format,
+        log_level: args.log_level,
     })?)
+}
+
+fn log_format() -> impl TypedValueParser<Value = LogFormat> {
+    PossibleValuesParser::new(["text", "json"]).map(|name| match name.as_str() {
+        "json" => LogFormat::Json,
+        _ => LogFormat::Text,
+    })
+}
+
+fn log_level() -> impl TypedValueParser<Value = LevelFilter> {
+    PossibleValuesParser::new(["off", "error", "warn", "info", "debug"])
+        .try_map(|name| name.parse::<LevelFilter>())
 }
 
 impl StartArgs {

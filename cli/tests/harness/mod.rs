@@ -21,6 +21,7 @@ pub fn highwater(args: &[&str]) -> Command {
     command
         .args(args)
         .env_remove("RUST_BACKTRACE")
+        .env_remove("RUST_LOG")
         .env_remove("HIGHWATER_BOOTSTRAP")
         .stdin(Stdio::null());
     command

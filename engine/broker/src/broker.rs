@@ -8,14 +8,13 @@ use highwater_log::{DataDir, PageCacheTrust};
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::{Partition, TailBudget};
-use highwater_runtime::Runtime;
+use highwater_runtime::{LogLimiter, Runtime, error};
 use highwater_types::TopicId;
 
 use crate::catalog::{Catalog, HostedPartition, PartitionLookupError};
 use crate::cluster::Cluster;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
-use crate::limits::log_limiter::LogLimiter;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::peer::Peers;
@@ -172,10 +171,11 @@ impl<R: Runtime> Broker<R> {
                 true => "Restore the file from a backup, or move consumers past these offsets",
                 false => "The segment will be verified and repaired from another replica",
             };
-            self.runtime.log(format_args!(
-                "{what}; reads of these records fail, other records are served. {way_out}; \
-                 run `highwater log verify` for details"
-            ));
+            error!(
+                self.runtime,
+                "{what}; reads of these records fail, other records are served. {way_out}; run \
+                 `highwater log verify` for details"
+            );
         }
     }
 }

@@ -42,7 +42,6 @@ pub use config::BrokerConfig;
 pub use frontend::{ForwardedResponse, Frontend};
 pub use lifecycle::start::{StartError, StartReport, Startup};
 pub use limits::disk_space::DiskSpace;
-pub use limits::log_limiter::LogLimiter;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;
 pub use membership::registration::ControllerCallError;

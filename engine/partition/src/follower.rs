@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{LogError, ReplicaError};
 use highwater_replication::truncation_offset;
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, error, warn};
 use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary};
 
 use crate::partition::State;
@@ -167,10 +167,14 @@ impl<R: Runtime> Partition<R> {
                 None => {
                     // The records were corrupted in transit or on the leader. Refetch them.
                     self.runtime.mark("replica.batch-rejected");
-                    self.runtime.log(format_args!(
+                    warn!(
+                        self.runtime,
+                        topic = %self.name().topic,
+                        partition = self.name().partition,
+                        epoch = state.epoch.0,
                         "{}: fetched batch rejected: {error}",
                         self.name()
-                    ));
+                    );
                     self.notify_after(REFETCH_BACKOFF);
                 }
             },
@@ -206,10 +210,14 @@ impl<R: Runtime> Partition<R> {
                 }
                 Err(error) => {
                     follows = false;
-                    self.runtime.log(format_args!(
+                    warn!(
+                        self.runtime,
+                        topic = %self.name().topic,
+                        partition = self.name().partition,
+                        epoch = state.epoch.0,
                         "{}: cannot advance log start: {error}",
                         self.name()
-                    ));
+                    );
                     self.notify_after(REFETCH_BACKOFF);
                 }
             }
@@ -244,11 +252,15 @@ impl<R: Runtime> Partition<R> {
         let cut = if to < committed {
             // Readers may have the committed records memory-mapped, so no file may be shortened.
             self.runtime.mark("replica.lost-committed");
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = state.epoch.0,
                 "partition {}: the new leader lacks committed records: those from offset {to} to \
                  {committed} are lost (unclean leader election)",
                 self.name()
-            ));
+            );
             state.log.truncate_keeping_files(to, now_ms)
         } else {
             state.log.truncate_to(to, now_ms)
@@ -257,10 +269,14 @@ impl<R: Runtime> Partition<R> {
             Ok(new_end) => {
                 self.runtime.mark("replica.truncated");
                 if new_end < end {
-                    self.runtime.log(format_args!(
+                    warn!(
+                        self.runtime,
+                        topic = %self.name().topic,
+                        partition = self.name().partition,
+                        epoch = state.epoch.0,
                         "partition {}: truncated from offset {end} to {new_end}: {why}",
                         self.name()
-                    ));
+                    );
                 }
                 state.offsets.truncate(state.log.start(), new_end);
                 state.append_sizes.truncate(new_end);
@@ -299,10 +315,14 @@ impl<R: Runtime> Partition<R> {
             Some(failure) => self.disk_failed(state, failure),
             // Retried after a sync, or once there is space.
             None => {
-                self.runtime.log(format_args!(
+                warn!(
+                    self.runtime,
+                    topic = %self.name().topic,
+                    partition = self.name().partition,
+                    epoch = state.epoch.0,
                     "{}: truncation deferred: {error}",
                     self.name()
-                ));
+                );
                 self.start_sync(state);
                 self.notify_after(REFETCH_BACKOFF);
             }

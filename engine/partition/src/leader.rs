@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_replication::ReplicaOffsets;
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, error};
 use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition};
 
 use crate::partition::State;
@@ -115,8 +115,13 @@ impl<R: Runtime> Partition<R> {
                 Err(error) => {
                     if state.unreadable_at.replace(position.end) != Some(position.end) {
                         let name = self.name();
-                        self.runtime
-                            .log(format_args!("{name}: read for a follower failed: {error}"));
+                        error!(
+                            self.runtime,
+                            topic = %name.topic,
+                            partition = name.partition,
+                            epoch = state.epoch.0,
+                            "{name}: read for a follower failed: {error}"
+                        );
                     }
                     drop(state);
                     self.on_read_error(error);

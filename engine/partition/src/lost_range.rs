@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use highwater_log::RecoveryReport;
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, warn};
 use highwater_types::{Offset, SegmentNo};
 
 use crate::partition::State;
@@ -83,10 +83,14 @@ impl<R: Runtime> Partition<R> {
                 state.end_before_loss = state.end_before_loss.max(Some(had));
                 state.lost_end_from = None;
                 self.runtime.mark("replica.refetches-lost-range");
-                self.runtime.log(format_args!(
+                warn!(
+                    self.runtime,
+                    topic = %self.name().topic,
+                    partition = self.name().partition,
+                    epoch = state.epoch.0,
                     "partition {}: the disk lost synced records; refetching from offset {end}",
                     self.name()
-                ));
+                );
                 state.offsets.truncate(state.log.start(), end);
                 state.append_sizes.truncate(end);
                 self.start_sync(state);

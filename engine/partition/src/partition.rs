@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use highwater_log::{Log, LogCheckpoint, LogConfig, PageCacheTrust};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::oneshot;
+use highwater_runtime::{LogLimiter, Runtime};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPartition};
 
 use crate::append_sizes::AppendSizes;
@@ -108,8 +108,8 @@ pub(crate) struct State<R: Runtime> {
     pub(crate) sync_began: Option<Duration>,
     /// When `disk_stall` first found the disk slow.
     pub(crate) hang_seen: Option<Duration>,
-    /// When a disk failure was last logged.
-    pub(crate) failure_logged_at: Option<Duration>,
+    /// Limits the log events about disk failures.
+    pub(crate) failure_log: LogLimiter,
     /// Whether logging of the last failure was suppressed because it closely followed another.
     pub(crate) is_failure_suppressed: bool,
     /// Callers waiting for the sync task to exit.
@@ -183,7 +183,7 @@ impl<R: Runtime> Partition<R> {
             tail: TailCache::new(&config.tails),
             syncing: false,
             sync_began: None,
-            failure_logged_at: None,
+            failure_log: LogLimiter::default(),
             is_failure_suppressed: false,
             hang_seen: None,
             is_active_segment_corrupt: false,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_log::RetentionOutcome;
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, info};
 use highwater_types::Offset;
 
 use crate::role::Role;
@@ -93,7 +93,13 @@ impl<R: Runtime> Partition<R> {
         state.log.release_idle();
         let start = state.log.start();
         if let Some(what) = retention_message(&retained, start) {
-            self.runtime.log(format_args!("{}: {what}", self.name()));
+            info!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                "{}: {what}",
+                self.name()
+            );
         }
         if start > state.offsets.start {
             self.runtime.mark("retention.deleted");

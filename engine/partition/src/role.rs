@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, error};
 use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId};
 
 use crate::partition::State;
@@ -122,10 +122,14 @@ impl<R: Runtime> Partition<R> {
             // The log has records from a newer epoch than the metadata, so the metadata was
             // restored from a backup. This broker must not lead in this epoch. Each resignation
             // bumps the leader epoch, until it is high enough.
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = epoch.0,
                 "partition {}: cannot become leader: {error}",
                 self.name()
-            ));
+            );
             self.become_follower(state, wanted);
             state.role = Role::Resigned {
                 partition_epoch: wanted.partition_epoch,
@@ -135,11 +139,15 @@ impl<R: Runtime> Partition<R> {
         }
         if lacks_committed {
             self.runtime.mark("partition.leads-uncleanly");
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = epoch.0,
                 "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
                  (unclean leader election): acknowledged records from offset {end} on may be lost",
                 self.name()
-            ));
+            );
         }
         state.epoch = epoch;
         state.abandoned_below = Offset::ZERO;
@@ -214,10 +222,14 @@ impl<R: Runtime> Partition<R> {
     /// their producers continue with their next sequence number (kafka rule 77).
     pub(crate) fn report_unsynced_loss(&self, state: &mut State<R>, end: Offset) {
         state.log.expect_old_producers(ProducerId(i64::MAX));
-        self.runtime.log(format_args!(
+        error!(
+            self.runtime,
+            topic = %self.name().topic,
+            partition = self.name().partition,
+            epoch = state.epoch.0,
             "partition {}: lost records from offset {end} on that were acknowledged from memory",
             self.name()
-        ));
+        );
     }
 
     fn become_follower(self: &Arc<Self>, state: &mut State<R>, wanted: &PartitionState) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, SyncDone, SyncJob};
 use highwater_runtime::task::{Either, oneshot, select_biased};
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, Runtime, error, info};
 
 use crate::partition::{State, broken_segments};
 use crate::role::Role;
@@ -209,17 +209,17 @@ impl<R: Runtime> Partition<R> {
     /// each recovery, so only the first failure per [`FAILURE_PAUSE`] and its recovery are logged.
     fn log_failure(&self, state: &mut State<R>, why: &str) {
         let now = self.runtime.mono();
-        let said = state
-            .failure_logged_at
-            .filter(|said| now < *said + FAILURE_PAUSE);
-        state.is_failure_suppressed = said.is_some();
-        if said.is_none() {
-            state.failure_logged_at = Some(now);
-            self.runtime.log(format_args!(
+        state.is_failure_suppressed = state.failure_log.try_log(now, FAILURE_PAUSE).is_none();
+        if !state.is_failure_suppressed {
+            error!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = state.epoch.0,
                 "partition {} is offline until it recovers: {why}; further failures within a \
                  minute are not logged",
                 self.name()
-            ));
+            );
         }
     }
 
@@ -295,8 +295,13 @@ impl<R: Runtime> Partition<R> {
         )?;
         if !state.is_failure_suppressed {
             let name = self.name();
-            self.runtime
-                .log(format_args!("partition {name} recovered: {report}"));
+            info!(
+                self.runtime,
+                topic = %name.topic,
+                partition = name.partition,
+                epoch = state.epoch.0,
+                "partition {name} recovered: {report}"
+            );
         }
         if report.no_space {
             return Err(ReopenError::NoSpace);
@@ -310,10 +315,14 @@ impl<R: Runtime> Partition<R> {
             && let Err(error) = state.log.become_leader(state.epoch)
         {
             // Only records from a newer leader could cause this, and a sole replica has none.
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = state.epoch.0,
                 "{}: cannot record the leader epoch: {error}",
                 self.name()
-            ));
+            );
         }
         state.record_loss(&report);
         let committed = state.offsets.high_watermark;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::task::{Either, oneshot, select_biased};
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, LogLimiter, Runtime};
 use highwater_types::BrokerId;
 
 use self::abstain::OTHER_VERSION;
@@ -82,8 +82,8 @@ pub(crate) struct Task<R: Runtime, M, C> {
     is_ending: bool,
     /// Whether the state machine rejected a snapshot or an entry; nothing more is applied then.
     is_halted: bool,
-    /// Whether the reason why this node does not vote has been logged.
-    abstention_logged: bool,
+    /// Limits the log events that explain why this node does not vote.
+    abstention_log: LogLimiter,
     stops: Vec<oneshot::Sender<()>>,
 }
 
@@ -107,7 +107,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             covers: None,
             is_ending: false,
             is_halted: false,
-            abstention_logged: false,
+            abstention_log: LogLimiter::default(),
             stops: Vec::new(),
         }
     }

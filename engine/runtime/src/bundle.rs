@@ -1,10 +1,11 @@
 //! The [`Runtime`] trait, through which the engine performs all I/O.
 
-use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::{Disk, Kv, KvError, Net};
+use highwater_types::BrokerId;
+
+use crate::{Disk, Kv, KvError, LogEvent, Net};
 
 /// Network, disk, clocks, randomness and tasks behind one type parameter. Cloning is cheap; clones
 /// share all state.
@@ -17,6 +18,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     type Disk: Disk;
     /// The index store: an ordered key-value store, only for indexes that can be rebuilt.
     type Kv: Kv;
+
+    /// Whether the [log macros](crate::log) emit `tracing` events instead of calling
+    /// [`Runtime::log`]. True in production only: `tracing` has process-wide state.
+    const LOGS_TO_TRACING: bool = false;
 
     /// Returns the network.
     fn net(&self) -> &Self::Net;
@@ -65,10 +70,15 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// directory.
     fn incarnation(&self) -> u64;
 
-    /// Logs one line for the operator: what happened, why, and what to do. The default
-    /// implementation discards it.
-    fn log(&self, line: fmt::Arguments<'_>) {
-        let _ = line;
+    /// Returns the id of the broker on this runtime, for the `node` field of `tracing` events.
+    fn node_id(&self) -> Option<BrokerId> {
+        None
+    }
+
+    /// Receives the events of the [log macros](crate::log), unless [`Runtime::LOGS_TO_TRACING`] is
+    /// set. The default implementation discards them.
+    fn log(&self, event: LogEvent) {
+        let _ = event;
     }
 
     /// Whether to take the rare but legal branch named `site`. Always false in production, where

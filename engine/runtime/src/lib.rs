@@ -12,6 +12,7 @@ mod bundle;
 mod disk;
 mod kv;
 mod limits;
+pub mod log;
 mod net;
 pub mod task;
 
@@ -19,4 +20,5 @@ pub use bundle::Runtime;
 pub use disk::{DirEntry, Disk, DiskError, DiskErrorKind, File};
 pub use kv::{Kv, KvError, KvOp};
 pub use limits::{ProcessLimit, ResourceLimits};
+pub use log::{LogEvent, LogLimiter};
 pub use net::{Listener, Net, NetError, Reader, Writer};

@@ -280,14 +280,12 @@ fn non_kafka_clients_do_not_flood_the_log() {
         let (_broker, _, address) = start(&world).await;
         let stranger = async || {
             let mut client = Client::connect(&world, &address).await;
-            client
-                .write(Bytes::from_static(b"\0\0\0\x08GET / HT"))
-                .await;
+            client.write(Bytes::from_static(b"\0\0\0\x03GET")).await;
             assert_eq!(client.frame().await, None);
         };
         let rejected = || {
-            let lines = world.take_log().into_iter();
-            let lines = lines.filter(|line| line.starts_with("connection from"));
+            let lines = world.take_events().into_iter();
+            let lines = lines.filter(|event| event.message.starts_with("connection from"));
             lines.collect::<Vec<_>>()
         };
         for _ in 0..100 {
@@ -298,7 +296,7 @@ fn non_kafka_clients_do_not_flood_the_log() {
         stranger().await;
         let told = rejected();
         assert!(
-            told.len() == 1 && told[0].ends_with(" (99 similar messages suppressed)"),
+            told.len() == 1 && told[0].field("suppressed") == Some("99"),
             "{told:?}"
         );
     });

@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Layers, Listener as Address};
+use highwater_types::BrokerId;
 use tokio::sync::{mpsc, watch};
 
 use super::banner::{self, BrokerInfo};
@@ -227,7 +228,7 @@ fn run_broker(
     up: impl FnOnce(BrokerInfo),
 ) -> Result<(), ProcessError> {
     let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
-    let runtime = RealRuntime::labelled(disk, &format!("broker {number}:"));
+    let runtime = RealRuntime::for_node(disk, Some(BrokerId(number.into())));
     let runtime = runtime.map_err(|error| start_error::random_failed(&error))?;
     let ended = runtime::on_core(serve(plan, &runtime, dir, heard, up));
     ended.map_err(|error| start_error::event_loop_failed(&error))?

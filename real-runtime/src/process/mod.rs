@@ -23,9 +23,12 @@ use std::time::Instant;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
 use highwater_runtime::Runtime;
+use highwater_types::BrokerId;
 
 use crate::disk::RealDisk;
+use crate::log::LogFormat;
 use crate::runtime::{self, RealRuntime};
+use crate::subscriber::{self, LevelFilter};
 use data_dir::Directory;
 pub use error::{EXIT_CORRUPT, ProcessError, ProcessErrorKind};
 use members::Members;
@@ -51,6 +54,10 @@ pub struct Options {
     pub default_port: bool,
     /// When the process started; the banner reports the startup time.
     pub began: Instant,
+    /// The format of log events on standard error.
+    pub log_format: LogFormat,
+    /// The most verbose level that is logged; `None` uses `RUST_LOG`, or else `info`.
+    pub log_level: Option<LevelFilter>,
 }
 
 /// Runs the broker until a signal stops it. Blocks the calling thread.
@@ -58,6 +65,7 @@ pub struct Options {
 /// # Errors
 /// [`ProcessError`] if startup or the clean shutdown fails. Its message says what to do.
 pub fn run(options: Options) -> Result<(), ProcessError> {
+    subscriber::install(options.log_format, options.log_level);
     let (settings, began) = (options.settings, options.began);
     let ready = options
         .ready_file
@@ -78,14 +86,12 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
         cores: runtime::core_count(),
         tail_bytes: TAIL_BYTES,
     };
-    let data_dir = Layers::of_statics(&plan.settings)
-        .broker_settings()
-        .data_dir;
-    let dir = Directory::choose(options.ephemeral, &data_dir)?;
+    let broker = Layers::of_statics(&plan.settings).broker_settings();
+    let dir = Directory::choose(options.ephemeral, &broker.data_dir)?;
     if members.is_none() {
         ports::reject_local_cluster_directory(dir.path())?;
     }
-    let runtime = open_runtime(&dir)?;
+    let runtime = open_runtime(&dir, BrokerId(broker.node_id))?;
     if members.is_none() {
         members::reject_member_as_single_node(runtime.disk(), &dir.shown())?;
     }
@@ -112,9 +118,9 @@ pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessEr
     Ok(())
 }
 
-fn open_runtime(dir: &Directory) -> Result<RealRuntime, ProcessError> {
+fn open_runtime(dir: &Directory, node: BrokerId) -> Result<RealRuntime, ProcessError> {
     let disk = RealDisk::open(dir.path()).map_err(|error| start_error::directory_failed(&error))?;
-    RealRuntime::new(disk).map_err(|error| start_error::random_failed(&error))
+    RealRuntime::for_node(disk, Some(node)).map_err(|error| start_error::random_failed(&error))
 }
 
 fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), ProcessError> {

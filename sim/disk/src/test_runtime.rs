@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_runtime::{KvError, Runtime};
+use highwater_runtime::{KvError, LogEvent, Runtime};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -34,7 +34,7 @@ pub struct TestRuntime {
 struct Shared {
     draws: BTreeMap<&'static str, ChaCha8Rng>,
     marks: BTreeMap<&'static str, u64>,
-    log: Vec<String>,
+    log: Vec<LogEvent>,
     wall_step_ms: i64,
 }
 
@@ -122,8 +122,14 @@ impl TestRuntime {
         self.lock().marks.get(event).copied().unwrap_or(0)
     }
 
-    /// Takes the lines that the engine has logged since the last call.
+    /// Like [`TestRuntime::take_events`], but returns only the messages.
     pub fn take_log(&self) -> Vec<String> {
+        let events = self.take_events().into_iter();
+        events.map(|event| event.message).collect()
+    }
+
+    /// Takes the events that the engine has logged since the last call.
+    pub fn take_events(&self) -> Vec<LogEvent> {
         std::mem::take(&mut self.lock().log)
     }
 
@@ -211,10 +217,8 @@ impl Runtime for TestRuntime {
         *self.lock().marks.entry(event).or_default() += 1;
     }
 
-    fn log(&self, line: std::fmt::Arguments<'_>) {
-        // Format before locking: an argument may call back into this runtime.
-        let line = line.to_string();
-        self.lock().log.push(line);
+    fn log(&self, event: LogEvent) {
+        self.lock().log.push(event);
     }
 }
 

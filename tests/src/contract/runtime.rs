@@ -55,7 +55,7 @@ pub fn clocks_tasks_and_draws<W: World>(seed: u64) {
         );
         runtime.mark("contract");
         let _ = runtime.buggify("contract");
-        runtime.log(format_args!("a line for the operator"));
+        highwater_runtime::info!(runtime, "a line for the operator");
     });
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, PeerRejection, Registration, Reply};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, info, warn};
 
 use crate::Broker;
 use crate::controller::sessions::Session;
@@ -131,20 +131,26 @@ impl<R: Runtime> Broker<R> {
         let (is_given_up, hangs) = self.stalled_disk_actions(noted.stalled_for);
         if hangs && !known.leaving {
             self.runtime.mark("broker.disk-stalled");
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
+                broker = beat.node.0,
                 "the disk of broker {} has written no metadata for {} s: moving its leaderships \
                  away until it recovers",
                 beat.node,
                 noted.stalled_for.as_secs()
-            ));
+            );
         }
         let leaving = beat.leaving || hangs;
         if leaving && !known.leaving {
             self.mark_unresponsive_brokers();
         }
         let log_status = |what| {
-            let log = format_args!("broker {} {what}", beat.node);
-            self.runtime.log(log);
+            info!(
+                self.runtime,
+                broker = beat.node.0,
+                "broker {} {what}",
+                beat.node
+            );
         };
         if beat.leaving && !known.leaving {
             log_status("is shutting down: moving its leaderships away");

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use highwater_metadata::{BrokerState, CommitError};
 use highwater_protocol_peer::{PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::{Runtime, error, info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -126,8 +126,7 @@ impl<R: Runtime> Broker<R> {
         let is_held = self.metadata.controller().is_some();
         *control = match *control {
             ControllerPresence::Absent { logged: true, .. } if is_held => {
-                let log = format_args!("the cluster has a controller again");
-                self.runtime.log(log);
+                info!(self.runtime, "the cluster has a controller again");
                 ControllerPresence::Present
             }
             _ if is_held => ControllerPresence::Present,
@@ -139,10 +138,11 @@ impl<R: Runtime> Broker<R> {
                 since,
                 logged: false,
             } if now >= since + NO_CONTROLLER_LOG_DELAY => {
-                self.runtime.log(format_args!(
+                error!(
+                    self.runtime,
                     "the cluster has no controller: a majority of the voters must be up. Until \
                      then metadata cannot change and partition leaders cannot fail over"
-                ));
+                );
                 ControllerPresence::Absent {
                     since,
                     logged: true,
@@ -183,9 +183,11 @@ impl<R: Runtime> Broker<R> {
                 continue;
             }
             self.runtime.mark("broker.fenced");
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
+                broker = broker.0,
                 "fenced broker {broker}: no heartbeat within the session timeout"
-            ));
+            );
             self.fence(broker).await;
         }
     }
@@ -311,13 +313,15 @@ impl<R: Runtime> Broker<R> {
             let leaves = known.is_some_and(|known| known.leaving);
             if known.is_some() && broker.metadata.is_controller() && !broker.is_being_fenced(node) {
                 broker.runtime.mark("broker.fenced-immediately");
-                broker.runtime.log(format_args!(
-                    "broker {node} {}",
-                    match leaves {
-                        true => "has stopped",
-                        false => "is down (port closed): fenced",
-                    }
-                ));
+                if leaves {
+                    info!(broker.runtime, broker = node.0, "broker {node} has stopped");
+                } else {
+                    warn!(
+                        broker.runtime,
+                        broker = node.0,
+                        "broker {node} is down (port closed): fenced"
+                    );
+                }
                 broker.fence(node).await;
             }
         });

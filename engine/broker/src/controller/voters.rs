@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_quorum::{Change, ChangeError, Member};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -107,8 +107,11 @@ impl<R: Runtime> Broker<R> {
             // Already added, and has replicated nothing yet.
             Some(member) if !member.is_voter && member.matched.unwrap_or(0) == 0 => &[],
             Some(_) => {
-                self.runtime
-                    .log(format_args!("node {node} rejoined after losing its data"));
+                warn!(
+                    self.runtime,
+                    broker = node.0,
+                    "node {node} rejoined after losing its data"
+                );
                 &[Change::Remove(node), Change::AddLearner(node)]
             }
         };
@@ -119,11 +122,13 @@ impl<R: Runtime> Broker<R> {
         }
         match changes.last() {
             Some(Change::AddVoter(_)) => {
-                self.runtime.log(format_args!("node {node} is now a voter"))
+                info!(self.runtime, broker = node.0, "node {node} is now a voter")
             }
-            Some(_) => self
-                .runtime
-                .log(format_args!("node {node} joined the cluster")),
+            Some(_) => info!(
+                self.runtime,
+                broker = node.0,
+                "node {node} joined the cluster"
+            ),
             None => {}
         }
         Reply::Joined

@@ -1,7 +1,7 @@
 //! Handles partition directories that a crash left behind or never created.
 
 use highwater_log::{Log, LogConfig, LogError, OpenOptions, RecoveryReport};
-use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, Runtime};
+use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, Runtime, warn};
 use highwater_types::{TopicId, TopicPartition};
 
 use crate::Broker;
@@ -53,10 +53,13 @@ impl<R: Runtime> Broker<R> {
             Err(LogError::OtherTopic { found, .. }) if !self.topic_id_exists(found) => {
                 if self.cluster.is_single_node() {
                     let kept = self.data_dir.rename_stray(name, found).await?;
-                    self.runtime.log(format_args!(
+                    warn!(
+                        self.runtime,
+                        topic = %name.topic,
+                        partition = name.partition,
                         "directory {name} belongs to an earlier topic of that name and was renamed \
                          to {kept:?}. Remove it if its records are not needed"
-                    ));
+                    );
                     return create();
                 }
                 self.data_dir.delete_partition(name, found).await?;
@@ -110,12 +113,13 @@ impl<R: Runtime> Broker<R> {
         let strays = strays.filter(|entry| partition_of(entry).is_some_and(|one| !is_known(one)));
         let names: Vec<&str> = strays.map(|entry| entry.name.as_str()).collect();
         if let Some(first) = names.first() {
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
                 "{} directories belong to no partition of this broker, such as {first:?}: their \
                  topics were deleted or reassigned while it was down. To reclaim the space, stop \
                  the broker and remove them",
                 names.len()
-            ));
+            );
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_metadata::state::Topic;
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, info, warn};
 
 use crate::Broker;
 use crate::catalog::{HostedPartition, TopicEntry};
@@ -41,9 +41,12 @@ impl<R: Runtime> Broker<R> {
                 let mut opened = self.open_partition(topic, entry, index, &mut report).await;
                 if !report.unreadable.is_empty() && self.may_discard_replica(topic, index) {
                     let name = partition_name(&topic.name, index);
-                    self.runtime.log(format_args!(
+                    warn!(
+                        self.runtime,
+                        topic = %name.topic,
+                        partition = name.partition,
                         "partition {name} cannot be read: replicating it again from another broker"
-                    ));
+                    );
                     self.runtime.mark("replica.unreadable-replaced");
                     // Moves the old files out of the way. They stay on disk until deleted
                     // partitions are removed.
@@ -56,8 +59,13 @@ impl<R: Runtime> Broker<R> {
                 }
                 if let Some(partition) = opened {
                     partition.sync_now().await;
-                    self.runtime
-                        .log(format_args!("partition {} is now online", partition.name()));
+                    info!(
+                        self.runtime,
+                        topic = %topic.name,
+                        partition = partition.name().partition,
+                        "partition {} is now online",
+                        partition.name()
+                    );
                     self.runtime.mark("partition.reopened");
                     filled.partitions[index] = HostedPartition::Online(partition);
                 }

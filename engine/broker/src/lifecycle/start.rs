@@ -9,7 +9,7 @@ use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_partition::TailBudget;
 use highwater_quorum::Transport;
-use highwater_runtime::{DiskError, KvError, Net, NetError, Runtime};
+use highwater_runtime::{DiskError, KvError, LogLimiter, Net, NetError, Runtime, warn};
 use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::catalog::Catalog;
@@ -17,7 +17,6 @@ use crate::cluster::{Cluster, ClusterConfig, QuorumTransport};
 use crate::frontend::{Frontend, Frontends};
 use crate::lifecycle::log_dirs::any_partition_dir;
 use crate::limits::disk_space::DiskSpace;
-use crate::limits::log_limiter::LogLimiter;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_cluster};
@@ -141,10 +140,11 @@ impl<R: Runtime> Broker<R> {
         report.is_new = data_dir.is_new();
         report.was_clean = data_dir.was_clean();
         if data_dir.checkpoint_was_corrupt() {
-            runtime.log(format_args!(
+            warn!(
+                runtime,
                 "the file \"checkpoint\" is corrupt or missing: recovery cannot detect whether \
                  logs have lost records at their end"
-            ));
+            );
         }
         let kv = open_kv(&runtime, &mut report);
         let opened = open_metadata(&runtime, me, &config, &mut report).await?;
@@ -220,9 +220,10 @@ impl<R: Runtime> Broker<R> {
         self.run_unclean_recovery().await;
         self.spawn_cluster_tasks();
         if let Err(error) = self.data_dir.remove_deleted() {
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
                 "cannot remove files of deleted topics: {error}"
-            ));
+            );
         }
         let sweeper = Arc::clone(self);
         self.runtime
@@ -296,10 +297,11 @@ async fn open_metadata<R: Runtime>(
     let (metadata, recovery) = Metadata::open_with_transport(on, statics, options, post).await?;
     if let Some(cut) = recovery.truncation {
         let (path, at, bytes) = (cut.path, cut.at, cut.bytes);
-        runtime.log(format_args!(
+        warn!(
+            runtime,
             "{path}: truncated a torn write of {bytes} bytes at byte {at}; no acknowledged change \
              was lost"
-        ));
+        );
         report.truncated_bytes += bytes;
     }
     Ok((gate, peers, metadata))

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use highwater_log::LogCheckpoint;
 use highwater_partition::Partition;
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, Runtime, warn};
 use highwater_types::TopicId;
 
 use crate::Broker;
@@ -52,9 +52,10 @@ impl<R: Runtime> Broker<R> {
             (partition.topic_id(), partition.name().partition, checkpoint)
         }));
         if let Err(error) = self.data_dir.publish_checkpoint(checkpoints).await {
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
                 "cannot write the checkpoint, so recovery will take longer: {error}"
-            ));
+            );
         }
     }
 

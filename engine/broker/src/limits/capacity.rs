@@ -2,15 +2,11 @@
 //! for auto-creation the log is the only place that names the limit.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_metadata::state::{CreateTopicError, NewTopic, Topic};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, warn};
 
 use crate::Broker;
-
-/// Minimum interval between two log lines: clients retry auto-creation continuously.
-const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 impl<R: Runtime> Broker<R> {
     /// Logs the first of `topics` that was rejected at a resource limit, according to `results`.
@@ -21,14 +17,10 @@ impl<R: Runtime> Broker<R> {
     ) {
         for (topic, result) in topics.iter().zip(results) {
             if let Err(CreateTopicError::Capacity(error)) = result
-                && self
-                    .capacity_log
-                    .try_log(self.runtime.mono(), LOG_PAUSE)
-                    .is_some()
+                && self.capacity_log.allows(self.runtime.mono())
             {
                 let name = &topic.name;
-                self.runtime
-                    .log(format_args!("cannot create topic {name}: {error}"));
+                warn!(self.runtime, topic = %name, "cannot create topic {name}: {error}");
             }
         }
     }

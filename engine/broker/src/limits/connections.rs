@@ -6,15 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use highwater_runtime::{Listener, NetError, Runtime};
+use highwater_runtime::{Listener, NetError, Runtime, warn};
 
 use crate::Broker;
 
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Minimum interval between log lines about rejected connections: a client may retry continuously.
-const FULL_PAUSE: Duration = Duration::from_secs(60);
 
 impl<R: Runtime> Broker<R> {
     /// Accepts connections from `listener` until the broker stops, and runs `serve` for each in a
@@ -57,19 +54,16 @@ impl<R: Runtime> Broker<R> {
 
     /// Logs that a connection was rejected because `max` are open.
     pub(crate) fn log_max_connections(&self, max: usize) {
-        if self
-            .max_connections_log
-            .try_log(self.runtime.mono(), FULL_PAUSE)
-            .is_some()
-        {
+        if self.max_connections_log.allows(self.runtime.mono()) {
             let limit = match max < self.settings().connections_max as usize {
                 true => "all that the file descriptor limit allows (`ulimit -n`, LimitNOFILE)",
                 false => "max.connections",
             };
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
                 "rejected a connection: {max} are open, which is {limit}; further \
                  rejections are not logged for a minute"
-            ));
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use highwater_runtime::{Disk, Runtime};
+use highwater_runtime::{Disk, Runtime, error, info};
 
 /// Below this much free space, Produce is rejected. The rest is reserved for checkpoints, metadata,
 /// consumer groups and deletion.
@@ -74,14 +74,16 @@ impl DiskSpace {
             None => (free >> 20, "MiB"),
         };
         match is_low {
-            true => runtime.log(format_args!(
+            true => error!(
+                runtime,
                 "the disk has only {count} {unit} free: rejecting produce requests until it has \
                  {}. Delete topics or records, lower retention, or enlarge the disk",
                 FREE_BYTES_RESUME >> 20
-            )),
-            false => runtime.log(format_args!(
+            ),
+            false => info!(
+                runtime,
                 "the disk has {count} {unit} free: accepting produce requests again"
-            )),
+            ),
         }
     }
 }

@@ -3,6 +3,5 @@
 mod capacity;
 pub(crate) mod connections;
 pub(crate) mod disk_space;
-pub(crate) mod log_limiter;
 pub(crate) mod request_memory;
 pub(crate) mod response_memory;

@@ -7,13 +7,14 @@
 //! no list names it, and may hold the only remaining data. All other nodes wait for a cluster and
 //! ask to be added to its quorum.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
+use highwater_runtime::{LogLimiter, Runtime, error, info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -105,10 +106,11 @@ pub(crate) async fn discover_cluster<R: Runtime>(
     } else {
         RECONNECT_WINDOW
     };
-    let (began, mut told) = (runtime.mono(), false);
+    let began = runtime.mono();
+    let mut wait_logs: BTreeMap<BrokerId, LogLimiter> = BTreeMap::new();
     let (mut empty_since, mut missed_since) = (None, None);
     loop {
-        let tells = !told && runtime.mono() >= began + STARTUP_GRACE;
+        let is_late = runtime.mono() >= began + STARTUP_GRACE;
         let (mut all_empty, mut are_missed) = (true, peers.is_expected_member());
         for (node, address) in others() {
             match peers
@@ -124,9 +126,8 @@ pub(crate) async fn discover_cluster<R: Runtime>(
                 Ok(_) => all_empty = false,
                 Err(error) => {
                     all_empty = false;
-                    if tells {
-                        told = true;
-                        runtime.log(format_args!("waiting for node {node}: {error}"));
+                    if is_late && wait_logs.entry(*node).or_default().allows(runtime.mono()) {
+                        warn!(runtime, broker = node.0, "waiting for node {node}: {error}");
                     }
                 }
             }
@@ -155,11 +156,12 @@ pub(crate) async fn discover_cluster<R: Runtime>(
 /// A node without a list of other nodes bootstraps a cluster, unless a member of a cluster connects
 /// to it: it then belonged to that cluster before it lost its disk.
 async fn discover_without_peers<R: Runtime>(runtime: &R, peers: &Peers<R>) -> BootstrapAction {
-    runtime.log(format_args!(
-        "the data directory is empty: waiting {} seconds in case an existing cluster contacts \
-         this node",
+    info!(
+        runtime,
+        "the data directory is empty: waiting {} seconds in case an existing cluster contacts this \
+         node",
         RECONNECT_WINDOW.as_secs()
-    ));
+    );
     let until = runtime.mono() + RECONNECT_WINDOW;
     while runtime.mono() < until {
         if peers.is_expected_member() {
@@ -181,12 +183,15 @@ impl<R: Runtime> Broker<R> {
             .filter(|(node, _)| *node != me)
             .map(|(_, address)| address.clone())
             .collect();
-        let (began, mut told) = (self.runtime.mono(), false);
+        let (began, unreachable_log) = (self.runtime.mono(), LogLimiter::default());
+        let mut wait_logs: BTreeMap<String, LogLimiter> = BTreeMap::new();
         while !self.metadata.state().has_cluster_id() {
             // Nodes that start together are added one at a time, so a short wait is not logged.
-            let tells = !told && self.runtime.mono() >= began + STARTUP_GRACE;
+            let is_late = self.runtime.mono() >= began + STARTUP_GRACE;
             let mut next = None;
             for address in &addresses {
+                let wait_log = &*wait_logs.entry(address.clone()).or_default();
+                let may_log = || is_late && wait_log.allows(self.runtime.mono());
                 let call = Call::Join {
                     node: me,
                     address: self.cluster.address.clone(),
@@ -198,13 +203,14 @@ impl<R: Runtime> Broker<R> {
                         // lost its disk again.
                         let heard =
                             timeout(&self.runtime, JOIN_TIMEOUT, self.await_cluster_id()).await;
-                        if heard.is_none() && !std::mem::replace(&mut told, true) {
-                            self.runtime.log(format_args!(
+                        if heard.is_none() && unreachable_log.allows(self.runtime.mono()) {
+                            error!(
+                                self.runtime,
                                 "{address} added this node to the quorum, but no node reaches it \
                                  at {}: check that this is its address in cluster.nodes and that \
                                  the other nodes can connect to it",
                                 self.cluster.address
-                            ));
+                            );
                         }
                         break;
                     }
@@ -223,27 +229,23 @@ impl<R: Runtime> Broker<R> {
                             // name it.
                             peers.set_address(leader, &address);
                             next = Some(address);
-                        } else if tells {
-                            told = true;
+                        } else if may_log() {
                             let why = match leader {
                                 Some(_) => HAS_DUPLICATE_ID,
                                 None => HAS_NO_CONTROLLER,
                             };
-                            self.runtime
-                                .log(format_args!("waiting to join the cluster: {address} {why}"));
+                            warn!(self.runtime, "waiting to join the cluster: {address} {why}");
                         }
                     }
-                    Ok(other) if tells => {
-                        told = true;
-                        self.runtime.log(format_args!(
+                    Ok(other) if may_log() => {
+                        warn!(
+                            self.runtime,
                             "{address} rejected this node's join request: {}",
                             rejection_reason(&other)
-                        ));
+                        );
                     }
-                    Err(error) if tells => {
-                        told = true;
-                        self.runtime
-                            .log(format_args!("waiting to join the cluster: {error}"));
+                    Err(error) if may_log() => {
+                        warn!(self.runtime, "waiting to join the cluster: {error}");
                     }
                     Ok(_) | Err(_) => {}
                 }
@@ -264,10 +266,11 @@ impl<R: Runtime> Broker<R> {
     pub(crate) async fn rejoin(self: &Arc<Self>) {
         self.runtime.mark("quorum.rejoining");
         self.cluster.lost_vote.store(true, Ordering::Relaxed);
-        self.runtime.log(format_args!(
+        warn!(
+            self.runtime,
             "the data directory is an old copy: rejoining the quorum and replicating the missing \
              data"
-        ));
+        );
         let call = Call::Join {
             node: self.metadata.broker(),
             address: self.cluster.address.clone(),

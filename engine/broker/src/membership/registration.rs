@@ -9,7 +9,7 @@ use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Call, Heartbeat, PeerRejection, Registration, Reply};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, LogLimiter, Runtime, error, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -236,9 +236,10 @@ impl<R: Runtime> Broker<R> {
         match self.metadata.register(&registration).await {
             Ok(_) if was_in_cluster => self.data_dir.confirm_incarnation(start).await,
             Ok(_) => {}
-            Err(error) => self.runtime.log(format_args!(
+            Err(error) => error!(
+                self.runtime,
                 "cannot record this incarnation in the metadata: {error}"
-            )),
+            ),
         }
     }
 
@@ -272,7 +273,8 @@ impl<R: Runtime> Broker<R> {
         };
         self.retry_disk_write(|| self.data_dir.add_incarnation(registration.incarnation))
             .await;
-        let mut told = false;
+        let wait_log = LogLimiter::default();
+        let may_log = || wait_log.allows(self.runtime.mono());
         loop {
             let call = Call::Register(registration.clone());
             let asked_at = self.runtime.mono();
@@ -283,13 +285,13 @@ impl<R: Runtime> Broker<R> {
                         if self.metadata.quorum().status().lost_entries {
                             self.rejoin().await;
                         }
-                        if !told && self.runtime.mono() >= asked_at + NO_METADATA_LOG_DELAY {
-                            told = true;
-                            self.runtime.log(format_args!(
+                        if self.runtime.mono() >= asked_at + NO_METADATA_LOG_DELAY && may_log() {
+                            error!(
+                                self.runtime,
                                 "this node is registered but receives no metadata: check that the \
                                  other nodes can reach it at {}",
                                 self.cluster.address
-                            ));
+                            );
                         }
                         timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
                     }
@@ -298,19 +300,17 @@ impl<R: Runtime> Broker<R> {
                         .await;
                     return;
                 }
-                Ok(other) if !told => {
-                    told = true;
-                    self.runtime.log(format_args!(
+                Ok(other) if may_log() => {
+                    warn!(
+                        self.runtime,
                         "the controller rejected this node's registration: {}",
                         rejection_reason(&other)
-                    ));
+                    );
                 }
                 Ok(_) => {}
-                Err(error) if !told => {
-                    told = true;
+                Err(error) if may_log() => {
                     let silent = self.unreachable_nodes().await;
-                    self.runtime
-                        .log(format_args!("waiting for the cluster: {error}{silent}"));
+                    warn!(self.runtime, "waiting for the cluster: {error}{silent}");
                 }
                 Err(_) => {}
             }
@@ -324,11 +324,10 @@ impl<R: Runtime> Broker<R> {
     where
         F: Future<Output = Result<(), DiskError>>,
     {
-        let mut told = false;
+        let wait_log = LogLimiter::default();
         while let Err(error) = change().await {
-            if !std::mem::replace(&mut told, true) {
-                self.runtime
-                    .log(format_args!("waiting for the disk: {error}"));
+            if wait_log.allows(self.runtime.mono()) {
+                error!(self.runtime, "waiting for the disk: {error}");
             }
             self.back_off().await;
         }

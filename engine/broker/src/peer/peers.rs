@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use highwater_protocol_peer::{Call, Frame, Notice, Reply};
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{NetError, Runtime};
+use highwater_runtime::{LogLimiter, NetError, Runtime, error};
 use highwater_types::BrokerId;
 
 use super::dial::{Dialed, dial};
@@ -32,7 +32,7 @@ pub struct Peers<R: Runtime> {
     /// Connection requests. At most one per node is pending: the next is sent only after the
     /// previous connection has closed.
     connect_requests: UnboundedSender<ConnectRequest>,
-    logged_too_large: AtomicBool,
+    too_large_log: LogLimiter,
 }
 
 struct Node {
@@ -81,7 +81,7 @@ impl<R: Runtime> Peers<R> {
             ids: AtomicU64::new(1),
             nodes: Mutex::default(),
             connect_requests: wanted,
-            logged_too_large: AtomicBool::new(false),
+            too_large_log: LogLimiter::default(),
         })
     }
 
@@ -194,10 +194,13 @@ impl<R: Runtime> Peers<R> {
         let message = match Message::new(&Frame::Notice(notice)) {
             Ok(message) => message,
             Err(error) => {
-                // Logged once, because the same notice is resent repeatedly.
-                if !self.logged_too_large.swap(true, Ordering::Relaxed) {
-                    self.runtime
-                        .log(format_args!("cannot send metadata to node {to}: {error}"));
+                // Rate-limited, because the same notice is resent repeatedly.
+                if self.too_large_log.allows(self.runtime.mono()) {
+                    error!(
+                        self.runtime,
+                        broker = to.0,
+                        "cannot send metadata to node {to}: {error}"
+                    );
                 }
                 return;
             }

@@ -15,7 +15,7 @@ use highwater_protocol_peer::{
     Call, Frame, Hello, Notice, PEER_FRAME_BYTES_MAX, PeerRejection, Reply,
 };
 use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
-use highwater_runtime::{Listener, NetError, Reader, Runtime, Writer};
+use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
 use highwater_types::BrokerId;
 
 use super::handshake::{self, Failed};
@@ -88,7 +88,7 @@ pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
         runtime: runtime.clone(),
         me,
         service,
-        logged_at: Cell::new(None),
+        rejection_log: LogLimiter::default(),
         handshakes: RefCell::default(),
     });
     let mut number = 0;
@@ -117,8 +117,8 @@ struct Acceptor<R: Runtime, S: Service> {
     runtime: R,
     me: Identity,
     service: Arc<S>,
-    /// When a rejected connection was last logged.
-    logged_at: Cell<Option<Duration>>,
+    /// Limits the log events about rejected connections.
+    rejection_log: LogLimiter,
     /// Connections that are in the handshake, in arrival order.
     handshakes: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
     handshakes_max: u64,
@@ -169,13 +169,8 @@ impl<R: Runtime, S: Service> Acceptor<R, S> {
 
     fn log_rate_limited(&self, line: std::fmt::Arguments<'_>) {
         let now = self.runtime.mono();
-        if self
-            .logged_at
-            .get()
-            .is_none_or(|told| now >= told + LOG_PAUSE)
-        {
-            self.logged_at.set(Some(now));
-            self.runtime.log(line);
+        if let Some(suppressed) = self.rejection_log.try_log(now, LOG_PAUSE) {
+            warn!(self.runtime, suppressed = suppressed, "{line}");
         }
     }
 

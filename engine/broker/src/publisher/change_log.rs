@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use highwater_metadata::state::{ConfigChange, MetadataRecord};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, info, warn};
 use highwater_types::TopicId;
 
 use crate::Broker;
@@ -20,8 +20,7 @@ impl<R: Runtime> Broker<R> {
             MetadataRecord::TopicCreated { topic } => {
                 let (name, id) = (&topic.name, topic.id.kafka_text());
                 let partitions = partitions(topic.partitions.len());
-                self.runtime
-                    .log(format_args!("topic {name} created: {partitions}, id {id}"));
+                info!(self.runtime, topic = %name, "topic {name} created: {partitions}, id {id}");
             }
             MetadataRecord::TopicDeleted { id } => {
                 let catalog = self.catalog();
@@ -30,8 +29,7 @@ impl<R: Runtime> Broker<R> {
                 };
                 let (name, id) = (&entry.name, id.kafka_text());
                 let partitions = partitions(entry.partitions.len());
-                self.runtime
-                    .log(format_args!("topic {name} deleted: {partitions}, id {id}"));
+                info!(self.runtime, topic = %name, "topic {name} deleted: {partitions}, id {id}");
             }
             MetadataRecord::PartitionsAdded {
                 id,
@@ -40,23 +38,23 @@ impl<R: Runtime> Broker<R> {
             } => {
                 let (name, count) = (self.name_of(*id), *first as usize + added.len());
                 let partitions = partitions(count);
-                self.runtime
-                    .log(format_args!("topic {name} expanded to {partitions}"));
+                info!(self.runtime, topic = %name, "topic {name} expanded to {partitions}");
             }
             MetadataRecord::TopicConfigured { id, changes } if !changes.is_empty() => {
                 let (name, what) = (self.name_of(*id), settings(changes));
-                self.runtime
-                    .log(format_args!("settings of topic {name} changed: {what}"));
+                info!(self.runtime, topic = %name, "settings of topic {name} changed: {what}");
             }
             MetadataRecord::BrokerConfigured { broker, changes } if !changes.is_empty() => {
                 let whose = broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
                 let what = settings(changes);
-                self.runtime
-                    .log(format_args!("settings of {whose} changed: {what}"));
+                info!(self.runtime, "settings of {whose} changed: {what}");
             }
             MetadataRecord::BrokerRemoved { broker } => {
-                self.runtime
-                    .log(format_args!("broker {broker} was removed from the cluster"));
+                info!(
+                    self.runtime,
+                    broker = broker.0,
+                    "broker {broker} was removed from the cluster"
+                );
             }
             MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::BrokerConfigured { .. }
@@ -75,10 +73,11 @@ impl<R: Runtime> Broker<R> {
         let layers = state.layers(self.metadata.broker(), self.metadata.statics());
         for one in layers.overridden() {
             let (key, value) = (one.key, &one.value);
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
                 "the dynamic setting {key}={value} overrides the value that this broker was \
                  started with: run `highwater config set --delete {key}` to remove it"
-            ));
+            );
         }
     }
 

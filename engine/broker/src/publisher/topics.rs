@@ -9,7 +9,7 @@ use highwater_metadata::Commit;
 use highwater_metadata::settings::{Durability, TopicSettings};
 use highwater_metadata::state::{MetadataRecord, PartitionState, Topic};
 use highwater_partition::{Partition, PartitionConfig};
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, Runtime, error, warn};
 use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 
 use crate::Broker;
@@ -195,8 +195,12 @@ impl<R: Runtime> Broker<R> {
                 HostedPartition::Online(partition)
             }
             Err(error) => {
-                self.runtime
-                    .log(format_args!("cannot create partition {name}: {error}"));
+                error!(
+                    self.runtime,
+                    topic = %name.topic,
+                    partition = name.partition,
+                    "cannot create partition {name}: {error}"
+                );
                 HostedPartition::Offline
             }
         }
@@ -264,9 +268,10 @@ impl<R: Runtime> Broker<R> {
             self.log_leftover(&name, &error);
         }
         if let Err(error) = self.data_dir.remove_deleted() {
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
                 "cannot remove files of deleted topics: {error}"
-            ));
+            );
         }
         // These replicas must be removed from the checkpoint. If one is reassigned back and this
         // broker crashes, its new log would otherwise appear to have lost the old one's records.
@@ -276,9 +281,12 @@ impl<R: Runtime> Broker<R> {
     /// Logs a directory that could not be removed. It is harmless: no partition of this broker uses
     /// it.
     fn log_leftover(&self, name: &TopicPartition, error: &DiskError) {
-        self.runtime.log(format_args!(
+        warn!(
+            self.runtime,
+            topic = %name.topic,
+            partition = name.partition,
             "cannot remove the directory of deleted partition {name} until a restart: {error}"
-        ));
+        );
     }
 
     /// Applies changed broker settings, which are the defaults of every topic, too.

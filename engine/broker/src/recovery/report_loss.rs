@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::Loss;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, error};
 use highwater_types::TopicId;
 
 use crate::Broker;
@@ -57,10 +57,11 @@ impl<R: Runtime> Broker<R> {
             self.retry_disk_write(|| self.data_dir.clear_possible_losses())
                 .await;
             self.runtime.mark("replica.lost-head");
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
                 "the disk lost, or may have lost, records of {count} partitions: this broker \
                  cannot lead them until it has caught up from another replica"
-            ));
+            );
         }
         let catalog = self.catalog();
         let is_missing = |place: &&(TopicId, u32)| catalog.with_key(**place).is_none();
@@ -72,9 +73,10 @@ impl<R: Runtime> Broker<R> {
         let count = unread.len();
         if count > 0 && self.report_until_committed(&Call::Unreadable(unread)).await {
             self.runtime.mark("replica.unreadable");
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
                 "cannot open {count} partitions (I/O error): other brokers lead them"
-            ));
+            );
         }
     }
 
@@ -109,9 +111,10 @@ impl<R: Runtime> Broker<R> {
             }
             self.back_off().await;
         }
-        self.runtime.log(format_args!(
+        error!(
+            self.runtime,
             "cannot report this broker's data loss to the controller: {answer}"
-        ));
+        );
         false
     }
 

@@ -17,8 +17,8 @@ use std::time::Duration;
 use highwater_metadata::settings::Durability;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
+use highwater_runtime::{Runtime, warn};
 use highwater_types::{BrokerId, Offset};
 
 use crate::Broker;
@@ -66,11 +66,12 @@ impl<R: Runtime> Broker<R> {
             timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
         }
         self.runtime.mark("replica.end-unconfirmed");
-        self.runtime.log(format_args!(
+        warn!(
+            self.runtime,
             "unclean recovery: no other ISR or ELR replica to compare with for {} partitions; \
              continuing with the local logs",
             ends.len()
-        ));
+        );
     }
 
     /// Returns the end offsets of the logs to compare.

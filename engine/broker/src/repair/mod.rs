@@ -27,7 +27,7 @@ use highwater_log::{Corruption, CorruptionKind, ReplaceError, SyncedReplacement}
 use highwater_partition::{Partition, PartitionKey};
 use highwater_protocol_peer::{Call, PeerRejection, Reply, SegmentFetch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, Runtime, error, warn};
 use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo};
 
 use crate::Broker;
@@ -216,9 +216,12 @@ impl<R: Runtime> Broker<R> {
                 match self.copy_segment(partition, no, record, source).await {
                     Ok(()) => {
                         self.runtime.mark("segment.repaired");
-                        self.runtime.log(format_args!(
+                        warn!(
+                            self.runtime,
+                            topic = %name.topic,
+                            partition = name.partition,
                             "{name}/{no}.msg was {damage}; repaired from broker {replica}{front}"
-                        ));
+                        );
                         return true;
                     }
                     Err(error) => why = format!("broker {replica}: {error}"),
@@ -232,10 +235,13 @@ impl<R: Runtime> Broker<R> {
                 .is_ok()
         {
             self.runtime.mark("segment.corrupt-deleted");
-            self.runtime.log(format_args!(
+            warn!(
+                self.runtime,
+                topic = %name.topic,
+                partition = name.partition,
                 "{name}/{no}.msg is {damage}; all other replicas have deleted the records before \
                  offset {start}, so this broker deleted them too"
-            ));
+            );
             let range = partition.sealed_range(no);
             return range.is_none_or(|(_, end)| end <= start);
         }
@@ -254,10 +260,13 @@ impl<R: Runtime> Broker<R> {
         // Logged only on the first failure.
         if !self.is_awaiting_repair(partition.key(), no) {
             self.runtime.mark("segment.unrepaired");
-            self.runtime.log(format_args!(
+            error!(
+                self.runtime,
+                topic = %name.topic,
+                partition = name.partition,
                 "{name}/{no}.msg is {damage}. Repair failed and will be retried; the corrupt \
                  records are not served until a healthy replica can be copied: {why}"
-            ));
+            );
         }
     }
 

@@ -27,7 +27,9 @@ use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 
 use crate::KafkaFrontend;
+use crate::client::ClientSoftware;
 use crate::dispatch::{Reply, dispatch};
+use crate::unsupported::is_tls_handshake;
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const PENDING_RESPONSES_MAX: usize = 64;
@@ -71,6 +73,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         reader,
         writer,
         peer,
+        software: ClientSoftware::default(),
         input: Input::default(),
         responses: VecDeque::new(),
     };
@@ -82,6 +85,7 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     reader: I,
     writer: O,
     peer: SocketAddr,
+    software: ClientSoftware,
     input: Input,
     responses: VecDeque<QueuedResponse>,
 }
@@ -111,6 +115,10 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             if steps.is_multiple_of(STEPS_MAX) {
                 yield_now().await;
             }
+        }
+        // Read as a length prefix, a TLS record header is over 350 MiB, so it is never consumed.
+        if self.input.last_frame_len == 0 && is_tls_handshake(&self.input.bytes) {
+            self.frontend.log_tls_handshake(self.peer);
         }
         // Batches may have been appended although their responses were not sent. The producer sees
         // the disconnect and retries.
@@ -178,7 +186,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     /// Dispatches a request frame and queues its response.
     async fn handle_frame(&mut self, frame: Bytes) -> Result<(), Closed> {
         let is_fetch = frame.starts_with(&FETCH);
-        let reply = dispatch(&self.frontend, self.peer, frame);
+        let reply = dispatch(&self.frontend, self.peer, &mut self.software, frame);
         let reply = if is_fetch {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.

@@ -1,8 +1,13 @@
 //! The request context passed to handlers: the client's address and the request header.
 
+use std::fmt;
 use std::net::SocketAddr;
 
 use highwater_protocol_kafka::message::RequestHeader;
+use highwater_runtime::Runtime;
+
+use crate::client::{Client, ClientSoftware};
+use crate::unsupported::{Feature, UnsupportedLog};
 
 /// The connection and the header of one request.
 #[derive(Debug)]
@@ -11,6 +16,10 @@ pub(crate) struct Context<'a> {
     pub(crate) peer: SocketAddr,
     /// The request's header.
     pub(crate) header: &'a RequestHeader,
+    /// The client library; unknown for a request that another node forwarded.
+    pub(crate) software: &'a ClientSoftware,
+    /// The front end's log of missing features.
+    pub(crate) unsupported: &'a UnsupportedLog,
 }
 
 impl Context<'_> {
@@ -27,5 +36,33 @@ impl Context<'_> {
     /// The client's host as Kafka shows it in group descriptions.
     pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.peer.ip())
+    }
+
+    /// The sender of the request, for log events.
+    pub(crate) fn client(&self) -> Client<'_> {
+        Client {
+            address: self.peer,
+            id: self.client_id(),
+            software: self.software,
+        }
+    }
+
+    /// Logs that the request, or a part of it, is rejected because `feature` is missing.
+    pub(crate) fn log_unsupported<R: Runtime>(
+        &self,
+        runtime: &R,
+        feature: Feature,
+        why: impl fmt::Display,
+    ) {
+        let message = format_args!("rejected {:?}: {why}", self.header.key);
+        self.unsupported
+            .log(runtime, self.client(), feature, message);
+    }
+
+    /// Logs that the request is rejected because it is part of a transaction.
+    pub(crate) fn log_no_transactions<R: Runtime>(&self, runtime: &R) {
+        let why = "this broker does not support transactions; remove transactional.id from the \
+                   producer's configuration";
+        self.log_unsupported(runtime, Feature::Transactions, why);
     }
 }

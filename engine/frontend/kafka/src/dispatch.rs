@@ -11,9 +11,10 @@ use highwater_protocol_kafka::message::{
     MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
     encode_response,
 };
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, error};
 
 use crate::KafkaFrontend;
+use crate::client::ClientSoftware;
 use crate::context::Context;
 use crate::handlers;
 
@@ -35,21 +36,22 @@ pub(crate) enum Reply {
 pub(crate) async fn dispatch<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     peer: SocketAddr,
+    software: &mut ClientSoftware,
     frame: Bytes,
 ) -> Reply {
     match decode_request(&frame) {
         Ok((header, request)) if frontend.forwards(&request) => {
             match Box::pin(frontend.forward(peer, request.key(), frame)).await {
                 Some(reply) => reply,
-                None => handle_request(frontend, peer, header, request).await,
+                None => handle_request(frontend, peer, software, header, request).await,
             }
         }
-        Ok((header, request)) => handle_request(frontend, peer, header, request).await,
+        Ok((header, request)) => handle_request(frontend, peer, software, header, request).await,
         Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
             Reply::Now(vec![encode_api_versions_too_new(correlation_id)])
         }
         Err(error) => {
-            frontend.log_rejected(peer, &error);
+            frontend.log_rejected(peer, software, &frame, &error);
             Reply::Close
         }
     }
@@ -66,14 +68,20 @@ macro_rules! run_handler {
 async fn handle_request<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     peer: SocketAddr,
+    software: &mut ClientSoftware,
     header: RequestHeader,
     request: Request,
 ) -> Reply {
     let broker = &frontend.broker;
     use handlers as h;
+    if let Request::ApiVersions(body) = &request {
+        software.update(body);
+    }
     let context = Context {
         peer,
         header: &header,
+        software,
+        unsupported: &frontend.unsupported,
     };
     match request {
         Request::Produce(body) if h::produce::has_repeated_partition(&body) => {
@@ -275,7 +283,5 @@ pub(crate) fn encoded<R: Runtime>(
 
 /// Logs that a handler built a response that cannot be encoded.
 pub(crate) fn log_bug<R: Runtime>(broker: &Broker<R>, error: &MessageError) {
-    broker
-        .runtime()
-        .log(format_args!("bug, please report: {error}"));
+    error!(broker.runtime(), "bug, please report: {error}");
 }

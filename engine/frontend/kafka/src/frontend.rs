@@ -5,18 +5,20 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_broker::{Broker, ForwardedResponse, Frontend, LogLimiter};
-use highwater_protocol_kafka::message::MessageError;
-use highwater_runtime::{Listener, Runtime};
+use highwater_broker::{Broker, ForwardedResponse, Frontend};
+use highwater_protocol_kafka::message::{MessageError, RequestHeader};
+use highwater_runtime::{Listener, LogLimiter, Runtime, warn};
 use highwater_types::TopicId;
 
 use crate::buffers::Buffers;
+use crate::client::{Client, ClientSoftware};
 use crate::connection;
 use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::Groups;
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::SequenceGaps;
+use crate::unsupported::{Feature, UnsupportedLog};
 
 /// Minimum interval between log lines about clients that do not speak the Kafka protocol: anyone
 /// who can reach the port may reconnect continuously.
@@ -34,6 +36,7 @@ pub struct KafkaFrontend<R: Runtime> {
     sessions: Mutex<SessionCache>,
     /// Limits the log events about connections that are closed because of an invalid request.
     invalid_request_log: LogLimiter,
+    pub(crate) unsupported: UnsupportedLog,
 }
 
 impl<R: Runtime> KafkaFrontend<R> {
@@ -49,6 +52,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             forwarding: Forwarding::default(),
             sessions: Mutex::new(SessionCache::new(slots)),
             invalid_request_log: LogLimiter::default(),
+            unsupported: UnsupportedLog::default(),
         })
     }
 
@@ -67,16 +71,50 @@ impl<R: Runtime> KafkaFrontend<R> {
 
     /// Logs that a client's request is malformed or not supported. The caller closes the
     /// connection.
-    pub(crate) fn log_rejected(&self, peer: SocketAddr, error: &MessageError) {
-        let now = self.broker.runtime().mono();
-        let others = match self.invalid_request_log.try_log(now, REJECTED_PAUSE) {
-            None => return,
-            Some(0) => String::new(),
-            Some(count) => format!(" ({count} similar messages suppressed)"),
+    pub(crate) fn log_rejected(
+        &self,
+        peer: SocketAddr,
+        software: &ClientSoftware,
+        frame: &Bytes,
+        error: &MessageError,
+    ) {
+        let (runtime, id) = (self.broker.runtime(), RequestHeader::peek_client_id(frame));
+        let client = Client {
+            address: peer,
+            id: id.as_deref().unwrap_or_default(),
+            software,
         };
-        self.broker.runtime().log(format_args!(
-            "connection from {peer} closed: {error}{others}"
-        ));
+        if let Some((feature, what)) = Feature::of_request(error) {
+            let message = format_args!("closed a connection: this broker does not support {what}");
+            self.unsupported.log(runtime, client, feature, message);
+        } else if let Some(suppressed) = self
+            .invalid_request_log
+            .try_log(runtime.mono(), REJECTED_PAUSE)
+        {
+            warn!(
+                runtime,
+                client_address = %peer,
+                client_id = client.short_id(),
+                client_software = software.as_str(),
+                suppressed = suppressed,
+                "connection from {peer} closed: {error}"
+            );
+        }
+    }
+
+    /// Logs that a client started a TLS handshake. The caller closes the connection.
+    pub(crate) fn log_tls_handshake(&self, peer: SocketAddr) {
+        let client = Client {
+            address: peer,
+            id: "",
+            software: &ClientSoftware::default(),
+        };
+        let message = format_args!(
+            "closed a connection: the client started a TLS handshake on a plaintext listener; set \
+             security.protocol=PLAINTEXT in the client"
+        );
+        self.unsupported
+            .log(self.broker.runtime(), client, Feature::Tls, message);
     }
 }
 

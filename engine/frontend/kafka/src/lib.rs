@@ -4,6 +4,7 @@
 //! `error_code` maps the errors of the core to Kafka's error codes.
 
 mod buffers;
+mod client;
 mod connection;
 mod context;
 mod dispatch;
@@ -16,5 +17,6 @@ mod handlers;
 mod leader_hints;
 mod scratch;
 mod sequence_gaps;
+mod unsupported;
 
 pub use frontend::KafkaFrontend;

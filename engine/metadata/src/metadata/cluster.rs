@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, error, warn};
 use highwater_types::{BrokerId, IsrChange, SealedReport, TopicId};
 
 use super::{CommitError, Metadata};
@@ -103,10 +103,12 @@ impl<R: Runtime> Metadata<R> {
             };
             if is_old_copy {
                 self.shared.runtime.mark("broker.stale-copy");
-                self.shared.runtime.log(format_args!(
+                warn!(
+                    self.shared.runtime,
+                    broker = id.0,
                     "broker {id} registered with an old copy of its data directory: until it has \
                      caught up, it will not lead partitions that have other replicas"
-                ));
+                );
                 for record in &lost {
                     self.log_data_loss(draft.state(), id, record);
                 }
@@ -239,10 +241,15 @@ impl<R: Runtime> Metadata<R> {
                 1 => "the partition restarts empty",
                 _ => "the other replicas continue with the records they have",
             };
-            self.shared.runtime.log(format_args!(
-                "{}-{partition}: only broker {broker}, whose disk is lost, had all acknowledged records; {rest}",
+            error!(
+                self.shared.runtime,
+                topic = %topic.name,
+                partition = *partition,
+                broker = broker.0,
+                "{}-{partition}: only broker {broker}, whose disk is lost, had all acknowledged \
+                 records; {rest}",
                 topic.name
-            ));
+            );
         }
     }
 

@@ -1,6 +1,6 @@
 //! Handles a node that must abstain from voting, or stop participating in the quorum.
 
-use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
+use highwater_runtime::{DiskError, DiskErrorKind, Runtime, error};
 use highwater_types::BrokerId;
 
 use super::Task;
@@ -50,15 +50,16 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             && self.applier.machine().predates_incarnation(incarnation)
     }
 
-    /// Logs, once, why this node does not vote for `candidate`.
+    /// Logs, at most once a minute, why this node does not vote for `candidate`.
     pub(super) fn log_abstention(&mut self, candidate: BrokerId) {
         self.runtime.mark("quorum.abstained");
-        if !std::mem::replace(&mut self.abstention_logged, true) {
-            self.runtime.log(format_args!(
+        if self.abstention_log.allows(self.runtime.mono()) {
+            error!(
+                self.runtime,
                 "this node does not vote: its data directory is an old copy (node {candidate} \
                  knows of a later incarnation). Start the other nodes. If they are permanently \
                  lost, or are old copies too, see \"Old copies\" in docs/service.md"
-            ));
+            );
         }
     }
 
@@ -66,10 +67,10 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     /// Nothing more is written, so entries that this version cannot decode are preserved for a
     /// newer one.
     pub(super) fn halt(&mut self, why: String, remedy: &str) {
-        let log = format_args!(
+        error!(
+            self.runtime,
             "this node cannot use its metadata and stops serving the quorum: {why}; {remedy}"
         );
-        self.runtime.log(log);
         (self.is_halted, self.is_ending) = (true, true);
         self.applier.machine().disk(Some(DiskError {
             op: "restore",

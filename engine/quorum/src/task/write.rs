@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, Runtime, error};
 
 use super::Task;
 use super::writes::{HeldOutput, Next, WriteOutcome};
@@ -95,9 +95,10 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             WriteOutcome::Fallback => self.runtime.mark("quorum.write-failed"),
             WriteOutcome::Failed { error, is_first } => {
                 if is_first {
-                    let log =
-                        format_args!("metadata changes wait until the disk is writable: {error}");
-                    self.runtime.log(log);
+                    error!(
+                        self.runtime,
+                        "metadata changes wait until the disk is writable: {error}"
+                    );
                     self.applier.machine().disk(Some(error.clone()));
                 }
                 self.is_ending |= self.is_new;

@@ -15,10 +15,11 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{Call, PeerRejection, Reply as PeerReply};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, warn};
 use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
 
 use crate::KafkaFrontend;
+use crate::client::ClientSoftware;
 use crate::context::Context;
 use crate::dispatch::{Reply, dispatch};
 use crate::handlers::produce::{self, Progress};
@@ -90,12 +91,22 @@ impl<R: Runtime> KafkaFrontend<R> {
             Ok(_) => Reply::Close,
             // Retry: by now there is a new controller, or none, in which case this node responds
             // from its local state. Boxed, because `dispatch` may call this function.
-            Err(_) if looks => Box::pin(dispatch(self, client, frame)).await,
+            Err(_) if looks => {
+                Box::pin(dispatch(
+                    self,
+                    client,
+                    &mut ClientSoftware::default(),
+                    frame,
+                ))
+                .await
+            }
             Err(ControllerCallError::NoController) => return None,
             Err(error) => {
-                self.broker.runtime().log(format_args!(
+                warn!(
+                    self.broker.runtime(),
+                    client_address = %client,
                     "cannot forward a request from {client} to the controller: {error}"
-                ));
+                );
                 Reply::Close
             }
         };
@@ -123,6 +134,8 @@ impl<R: Runtime> KafkaFrontend<R> {
                 let context = Context {
                     peer: client,
                     header: &header,
+                    software: &ClientSoftware::default(),
+                    unsupported: &self.unsupported,
                 };
                 match self.append_forwarded(&context, body).await {
                     Reply::Close => {
@@ -133,7 +146,15 @@ impl<R: Runtime> KafkaFrontend<R> {
                 }
             }
             // Boxed: `dispatch` may forward the request in turn.
-            _ => Box::pin(dispatch(self, client, frame)).await,
+            _ => {
+                Box::pin(dispatch(
+                    self,
+                    client,
+                    &mut ClientSoftware::default(),
+                    frame,
+                ))
+                .await
+            }
         };
         loop {
             match reply {
@@ -177,10 +198,11 @@ pub(crate) async fn auto_create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topi
     if broker.metadata().is_controller() || broker.is_alone() {
         match broker.metadata().create_topics(topics, false).await {
             Ok((results, _)) => broker.log_capacity_errors(topics, &results),
-            Err(error) => broker.runtime().log(format_args!(
+            Err(error) => warn!(
+                broker.runtime(),
                 "cannot create {} topics: {error}",
                 topics.len()
-            )),
+            ),
         }
         return broker.await_propagation().await;
     }
@@ -189,10 +211,11 @@ pub(crate) async fn auto_create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topi
         frame: create_frame(topics),
     };
     if let Err(error) = broker.call_controller(call, LIMIT).await {
-        broker.runtime().log(format_args!(
+        warn!(
+            broker.runtime(),
             "cannot create {} topics: {error}",
             topics.len()
-        ));
+        );
     }
     broker.publish_metadata().await;
 }

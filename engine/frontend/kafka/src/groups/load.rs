@@ -9,7 +9,7 @@ use highwater_coordinator::{Event, RecordError, Replay};
 use highwater_log::ReadError;
 use highwater_partition::{Isolation, OffsetError, ReadBudget, Readable, Status};
 use highwater_record::{BatchKind, Corrupt, CrcSeed, StoredBatch};
-use highwater_runtime::Runtime;
+use highwater_runtime::{LogLimiter, Runtime};
 use highwater_types::{Offset, Position, TopicId};
 
 use super::GroupShard;
@@ -53,7 +53,7 @@ impl<R: Runtime> GroupShard<R> {
                 Ok(None) => {}
                 Err(error) => {
                     slot.mark_failed();
-                    slot.log(format_args!("cannot load consumer groups: {error}"));
+                    slot.log_error(format_args!("cannot load consumer groups: {error}"));
                 }
             }
         });
@@ -84,11 +84,15 @@ impl<R: Runtime> GroupShard<R> {
         }
     }
 
-    /// Logs `error` once, backs off, and returns the initial state for restarting the replay. The
+    /// Logs `error`, backs off, and returns the initial state for restarting the replay. The
     /// error may be transient; no group is served meanwhile.
-    async fn restart_replay(&self, error: &LoadError, told: &mut bool) -> (Replay, usize, Offset) {
-        if !std::mem::replace(told, true) {
-            self.log(format_args!(
+    async fn restart_replay(
+        &self,
+        error: &LoadError,
+        retry_log: &LogLimiter,
+    ) -> (Replay, usize, Offset) {
+        if retry_log.allows(self.runtime.mono()) {
+            self.log_error(format_args!(
                 "restarting the load of consumer groups: {error}"
             ));
         }
@@ -100,7 +104,7 @@ impl<R: Runtime> GroupShard<R> {
     /// `None` if this broker no longer serves the partition.
     async fn replay(&self) -> Result<Option<(Replay, usize)>, LoadError> {
         let mut replay = Replay::default();
-        let (mut read_bytes, mut told) = (0, false);
+        let (mut read_bytes, retry_log) = (0, LogLimiter::default());
         let mut from = self.partition.offsets().start;
         let budget = ReadBudget {
             max_bytes: READ_BYTES,
@@ -134,17 +138,19 @@ impl<R: Runtime> GroupShard<R> {
                 // A failed disk read may succeed on retry. Giving up would leave the groups
                 // unavailable until the next restart.
                 Err(OffsetError::Log(ReadError::Disk(error))) => {
-                    self.log(format_args!(
-                        "cannot load consumer groups, retrying: {error}"
-                    ));
+                    if retry_log.allows(self.runtime.mono()) {
+                        self.log_error(format_args!(
+                            "cannot load consumer groups, retrying: {error}"
+                        ));
+                    }
                     self.runtime.sleep(RETRY_BACKOFF).await;
                     continue;
                 }
                 // A sealed segment is corrupt. Retry after it has been repaired from another
                 // replica.
                 Err(error @ OffsetError::Corrupt(_)) => {
-                    if !std::mem::replace(&mut told, true) {
-                        self.log(format_args!("group loading waits for a repair: {error}"));
+                    if retry_log.allows(self.runtime.mono()) {
+                        self.log_error(format_args!("group loading waits for a repair: {error}"));
                     }
                     self.runtime.sleep(REPAIR_BACKOFF).await;
                     continue;
@@ -159,7 +165,7 @@ impl<R: Runtime> GroupShard<R> {
                 // leadership.
                 Err(error) => {
                     let error = LoadError::Log(error);
-                    (replay, read_bytes, from) = self.restart_replay(&error, &mut told).await;
+                    (replay, read_bytes, from) = self.restart_replay(&error, &retry_log).await;
                     continue;
                 }
                 Ok(readable) => readable,
@@ -180,7 +186,7 @@ impl<R: Runtime> GroupShard<R> {
                         // Some of these records may have been applied already, so start over.
                         self.partition.suspect_at(from);
                         let error = LoadError::Corrupt(error);
-                        (replay, read_bytes, from) = self.restart_replay(&error, &mut told).await;
+                        (replay, read_bytes, from) = self.restart_replay(&error, &retry_log).await;
                         continue;
                     }
                     Err(error) => return Err(error),

@@ -14,8 +14,8 @@ use highwater_coordinator::{
 };
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::{Ack, AckError, Partition, ProduceError, Status};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::{Runtime, error};
 use highwater_types::{Offset, TopicId};
 
 use crate::error_code::ResponseError;
@@ -320,7 +320,7 @@ impl<R: Runtime> GroupShard<R> {
                     // again. Otherwise a rewrite in progress continues, and the coordinator does
                     // not start a second one.
                     state.is_rewriting = false;
-                    self.log(format_args!("cannot append group records: {error}"));
+                    self.log_error(format_args!("cannot append group records: {error}"));
                     events.push_front(Event::AppendFailed(id));
                     let was_offline = matches!(error, ProduceError::Offline(_));
                     if !was_offline && self.partition.status() != Status::Online {
@@ -344,16 +344,17 @@ impl<R: Runtime> GroupShard<R> {
                         .delete_records(Some(base), DELETE_RECORDS_TIMEOUT)
                         .await
                     {
-                        slot.log(format_args!("cannot delete old group records: {error}"));
+                        slot.log_error(format_args!("cannot delete old group records: {error}"));
                     }
                 });
             }
         }
     }
 
-    pub(super) fn log(&self, what: std::fmt::Arguments<'_>) {
-        self.runtime
-            .log(format_args!("{}: {what}", self.partition.name()));
+    /// Logs a failure of this shard.
+    pub(super) fn log_error(&self, what: std::fmt::Arguments<'_>) {
+        let name = self.partition.name();
+        error!(self.runtime, topic = %name.topic, partition = name.partition, "{name}: {what}");
     }
 }
 

@@ -27,6 +27,7 @@ use highwater_types::BrokerId;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode, broker_config, topic_config};
 use crate::handlers::topics::ApiError;
+use crate::unsupported::{Feature, is_unsupported_setting};
 
 /// Kafka's resource types.
 const TOPIC: i8 = 2;
@@ -167,7 +168,7 @@ enum Alteration {
 /// Handles IncrementalAlterConfigs: changes individual settings.
 pub(crate) async fn alter_incrementally<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let changes = request.resources.into_iter().map(|resource| {
@@ -191,7 +192,7 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
             alteration: ops.map(Alteration::Ops),
         }
     });
-    let answers = alter_all(broker, changes.collect(), request.validate_only).await;
+    let answers = alter_all(broker, context, changes.collect(), request.validate_only).await;
     let responses = answers.into_iter().map(|(kind, name, answer)| {
         let (code, message) = error_fields(answer);
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
@@ -206,7 +207,7 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
 /// Handles AlterConfigs: replaces all settings of each resource.
 pub(crate) async fn alter<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let changes = request.resources.into_iter().map(|resource| {
@@ -224,7 +225,7 @@ pub(crate) async fn alter<R: Runtime>(
             alteration: what,
         }
     });
-    let answers = alter_all(broker, changes.collect(), request.validate_only).await;
+    let answers = alter_all(broker, context, changes.collect(), request.validate_only).await;
     let responses = answers.into_iter().map(|(kind, name, answer)| {
         let (code, message) = error_fields(answer);
         alter_configs_response::AlterConfigsResourceResponse::default()
@@ -242,6 +243,7 @@ type ResourceResult = (i8, StrBytes, Result<(), ApiError>);
 /// in the request, both entries are rejected (kafka item 45).
 async fn alter_all<R: Runtime>(
     broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
     changes: Vec<Change>,
     validate_only: bool,
 ) -> Vec<ResourceResult> {
@@ -257,7 +259,7 @@ async fn alter_all<R: Runtime>(
                 let message = "Each resource must appear at most once.".to_owned();
                 Err((ResponseError::InvalidRequest, message))
             }
-            Ok(what) => alter_one(broker, key.0, &key.1, &what, validate_only).await,
+            Ok(what) => alter_one(broker, context, key.0, &key.1, &what, validate_only).await,
             Err(refused) => Err(refused),
         };
         answers.push((key.0, key.1, answer));
@@ -268,6 +270,7 @@ async fn alter_all<R: Runtime>(
 
 async fn alter_one<R: Runtime>(
     broker: &Broker<R>,
+    context: &Context<'_>,
     kind: i8,
     name: &str,
     what: &Alteration,
@@ -280,6 +283,10 @@ async fn alter_one<R: Runtime>(
     if kind == TOPIC && name.is_empty() {
         let message = "Default topic resources are not allowed.".to_owned();
         return Err((ResponseError::InvalidRequest, message));
+    }
+    if kind != TOPIC && kind != BROKER {
+        let why = format_args!("this broker has no settings for resource type {kind}");
+        context.log_unsupported(broker.runtime(), Feature::Setting, why);
     }
     let metadata = broker.metadata();
     let (done, wire): (_, fn(&AlterConfigError) -> ResponseError) = match Resource::of(kind, name)?
@@ -297,6 +304,13 @@ async fn alter_one<R: Runtime>(
             broker_config,
         ),
     };
+    if let Err(CommitError::Rejected(error)) = &done
+        && is_unsupported_setting(error)
+    {
+        let resource = if kind == TOPIC { "topic" } else { "broker" };
+        let why = format_args!("{resource} {name:?}: {error}");
+        context.log_unsupported(broker.runtime(), Feature::Setting, why);
+    }
     done.map(drop).map_err(|error| match &error {
         CommitError::Rejected(refused) => (wire(refused), error.to_string()),
         CommitError::NotController(_) => (ResponseError::NotController, error.to_string()),

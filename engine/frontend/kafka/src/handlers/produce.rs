@@ -99,6 +99,7 @@ impl<'a, R: Runtime> Produce<'a, R> {
         let version = context.version();
         let shared = Shared {
             frontend,
+            context,
             broker,
             catalog: broker.catalog(),
             version,

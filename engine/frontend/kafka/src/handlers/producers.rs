@@ -29,7 +29,7 @@ const NO_EPOCH: i16 = -1;
 /// A request with a transactional id gets a fatal error, because transactions are not supported.
 pub(crate) async fn init<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let refused = |error: ResponseError| {
@@ -45,7 +45,10 @@ pub(crate) async fn init<R: Runtime>(
     }
     match &request.transactional_id {
         Some(id) if id.0.is_empty() => return refused(ResponseError::InvalidRequest),
-        Some(_) => return refused(NO_TRANSACTIONS),
+        Some(_) => {
+            context.log_no_transactions(broker.runtime());
+            return refused(NO_TRANSACTIONS);
+        }
         None => {}
     }
     let given = match broker.metadata().take_producer_id() {

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
-use highwater_metadata::state::{Assignment, DeleteTopicError, NewTopic, Topic, UnknownTopic};
+use highwater_metadata::state::{
+    Assignment, CreateTopicError, DeleteTopicError, NewTopic, Topic, UnknownTopic,
+};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_partitions_request::CreatePartitionsTopic;
 use highwater_protocol_kafka::message::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -26,6 +28,7 @@ use highwater_types::TopicId;
 
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
+use crate::unsupported::{Feature, is_unsupported_setting};
 
 /// Copies a string into a protocol message.
 pub(crate) fn text(text: &str) -> StrBytes {
@@ -39,7 +42,7 @@ pub(crate) type ApiError = (ResponseError, String);
 /// is sent.
 pub(crate) async fn create<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
@@ -57,6 +60,14 @@ pub(crate) async fn create<R: Runtime>(
         Ok((answers, _)) => {
             if !request.validate_only {
                 broker.log_capacity_errors(&wanted, &answers);
+            }
+            for (topic, answer) in wanted.iter().zip(&answers) {
+                if let Err(CreateTopicError::Config(error)) = answer
+                    && is_unsupported_setting(error)
+                {
+                    let why = format_args!("topic {:?}: {error}", topic.name);
+                    context.log_unsupported(broker.runtime(), Feature::Setting, why);
+                }
             }
             broker.await_propagation().await;
             answers

@@ -6,7 +6,7 @@ use highwater_broker::Broker;
 use highwater_protocol_kafka::message::api::APIS;
 use highwater_protocol_kafka::message::messages::api_versions_response::ApiVersion;
 use highwater_protocol_kafka::message::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, debug};
 
 use crate::context::Context;
 use crate::error_code::ResponseError;
@@ -14,7 +14,7 @@ use crate::error_code::ResponseError;
 /// Handles ApiVersions: lists every API with its version range. A malformed client software name or
 /// version gets only INVALID_REQUEST (kafka item 42).
 pub(crate) async fn handle<R: Runtime>(
-    _broker: &Arc<Broker<R>>,
+    broker: &Arc<Broker<R>>,
     context: &Context<'_>,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
@@ -25,6 +25,14 @@ pub(crate) async fn handle<R: Runtime>(
         return ApiVersionsResponse::default()
             .with_error_code(ResponseError::InvalidRequest.code());
     }
+    let client = context.client();
+    debug!(
+        broker.runtime(),
+        client_address = %client.address,
+        client_id = client.short_id(),
+        client_software = client.software.as_str(),
+        "received ApiVersions version {} from {}", context.version(), client.address
+    );
     let keys = APIS.iter().map(|api| {
         ApiVersion::default()
             .with_api_key(api.key as i16)
@@ -36,7 +44,7 @@ pub(crate) async fn handle<R: Runtime>(
 
 /// Whether `word` is a valid client software name or version: letters and digits, with `-` and `.`
 /// allowed between them. Source: KIP-511.
-fn is_valid_software_name(word: &str) -> bool {
+pub(crate) fn is_valid_software_name(word: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = word.as_bytes();

@@ -68,6 +68,16 @@ impl RequestHeader {
             reader.at(),
         ))
     }
+
+    /// Reads only the client id of `frame`, to name the sender of a request that was rejected.
+    /// Returns `None` if the id is null or the header is malformed.
+    #[must_use]
+    pub fn peek_client_id(frame: &Bytes) -> Option<StrBytes> {
+        let mut reader = Reader::new(frame);
+        // API key and version, then the correlation id.
+        reader.i32().and_then(|_| reader.i32()).ok()?;
+        client_id(&mut reader, frame).ok()?
+    }
 }
 
 /// Reads the client id, which is not a compact string even in header v2.

@@ -21,6 +21,7 @@ use highwater_runtime::Runtime;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::groups::coordinator_of;
+use crate::unsupported::Feature;
 
 /// FindCoordinator key type: the key is a group id.
 const GROUP: i8 = 0;
@@ -37,7 +38,7 @@ pub(crate) async fn find<R: Runtime>(
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            let found = coordinator(broker, request.key_type, &key).await;
+            let found = coordinator(broker, context, request.key_type, &key).await;
             let answer = Coordinator::default()
                 .with_key(key)
                 .with_error_message(None);
@@ -55,7 +56,7 @@ pub(crate) async fn find<R: Runtime>(
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, request.key_type, &request.key).await;
+    let found = coordinator(broker, context, request.key_type, &request.key).await;
     let answer = FindCoordinatorResponse::default().with_error_message(None);
     match found {
         Ok((id, host, port)) => answer
@@ -77,17 +78,20 @@ pub(crate) const NO_TRANSACTIONS: ResponseError = ResponseError::TransactionalId
 /// Returns the id, host and port of the coordinator for `key`.
 async fn coordinator<R: Runtime>(
     broker: &Arc<Broker<R>>,
+    context: &Context<'_>,
     key_type: i8,
     key: &str,
 ) -> Result<(BrokerId, String, i32), (ResponseError, &'static str)> {
     match key_type {
         GROUP => {}
-        TRANSACTION => return Err((NO_TRANSACTIONS, "this broker does not support transactions")),
+        TRANSACTION => {
+            context.log_no_transactions(broker.runtime());
+            return Err((NO_TRANSACTIONS, "this broker does not support transactions"));
+        }
         _ => {
-            return Err((
-                ResponseError::InvalidRequest,
-                "unsupported key type: this broker only coordinates consumer groups",
-            ));
+            let why = "unsupported key type: this broker only coordinates consumer groups";
+            context.log_unsupported(broker.runtime(), Feature::CoordinatorType, why);
+            return Err((ResponseError::InvalidRequest, why));
         }
     }
     let not_served = "the __consumer_offsets topic is not available; retry later";

@@ -12,6 +12,7 @@ use highwater_protocol_peer::PEER_FRAME_BYTES_MAX;
 use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
+use crate::context::Context;
 use crate::error_code::{BatchRejection, ResponseError};
 use crate::handlers::groups::NO_TRANSACTIONS;
 
@@ -26,6 +27,7 @@ const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
 /// State shared by all batches of one Produce request.
 pub(super) struct Shared<'a, R: Runtime> {
     pub(super) frontend: &'a KafkaFrontend<R>,
+    pub(super) context: &'a Context<'a>,
     pub(super) broker: &'a Arc<Broker<R>>,
     pub(super) catalog: Arc<Catalog<R>>,
     pub(super) version: i16,
@@ -67,6 +69,7 @@ impl<R: Runtime> Shared<'_, R> {
     ) -> Result<Appended, BatchRejection> {
         let acks = self.acks?;
         if self.transactional {
+            self.context.log_no_transactions(self.broker.runtime());
             return Err(NO_TRANSACTIONS.into());
         }
         if topic.internal {
@@ -126,6 +129,7 @@ impl<R: Runtime> Shared<'_, R> {
         if decoded.is_transactional() {
             // Consumers would see the batch as committed, although its transaction never completes
             // (kafka item 12).
+            self.context.log_no_transactions(self.broker.runtime());
             return Err(NO_TRANSACTIONS.into());
         }
         let (bytes, segment_bytes) = (decoded.wire_len, topic.settings.segment_bytes);

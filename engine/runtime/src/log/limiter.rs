@@ -1,10 +1,10 @@
-//! Rate limiting for log lines that clients can trigger at will.
+//! Rate limiting for log events that a retry loop or a client can repeat indefinitely.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Allows one log line per interval and counts the suppressed ones. Shared by all cores.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct LogLimiter {
     /// When the next line is allowed, in milliseconds of the runtime's clock.
     next_ms: AtomicU64,
@@ -12,6 +12,14 @@ pub struct LogLimiter {
 }
 
 impl LogLimiter {
+    /// The usual interval between repetitions of an event.
+    pub const INTERVAL: Duration = Duration::from_secs(60);
+
+    /// Whether a line may be logged at `now`. If so, the next is allowed after [`Self::INTERVAL`].
+    pub fn allows(&self, now: Duration) -> bool {
+        self.try_log(now, Self::INTERVAL).is_some()
+    }
+
     /// If a line may be logged at `now`, returns how many were suppressed since the last one. The
     /// next line is allowed after `pause`.
     pub fn try_log(&self, now: Duration, pause: Duration) -> Option<u64> {

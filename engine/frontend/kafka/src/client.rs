@@ -1,0 +1,52 @@
+//! How log events identify a client: its address, client id and software.
+
+use std::net::SocketAddr;
+
+use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
+
+use crate::handlers::versions::is_valid_software_name;
+
+/// Maximum length in bytes of a logged client id, software name or software version.
+const NAME_BYTES_MAX: usize = 128;
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Client<'a> {
+    pub(crate) address: SocketAddr,
+    /// Arbitrary text; empty if the client sent none.
+    pub(crate) id: &'a str,
+    pub(crate) software: &'a ClientSoftware,
+}
+
+impl<'a> Client<'a> {
+    /// The client id, truncated for logging.
+    pub(crate) fn short_id(&self) -> &'a str {
+        truncated(self.id, NAME_BYTES_MAX)
+    }
+}
+
+/// The client library of a connection, as reported in ApiVersions v3 and later. Source: KIP-511.
+#[derive(Debug, Default)]
+pub(crate) struct ClientSoftware(Option<Box<str>>);
+
+impl ClientSoftware {
+    /// Remembers the name and version in `request`, if they are present and valid.
+    pub(crate) fn update(&mut self, request: &ApiVersionsRequest) {
+        let name: &str = &request.client_software_name;
+        let version: &str = &request.client_software_version;
+        if is_valid_software_name(name) && is_valid_software_name(version) {
+            let [name, version] = [name, version].map(|text| truncated(text, NAME_BYTES_MAX));
+            self.0 = Some(format!("{name}/{version}").into());
+        }
+    }
+
+    /// Returns `name/version`, or `unknown`.
+    pub(crate) fn as_str(&self) -> &str {
+        self.0.as_deref().unwrap_or("unknown")
+    }
+}
+
+/// Returns the longest prefix of `text` that has at most `bytes_max` bytes.
+pub(crate) fn truncated(text: &str, bytes_max: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes_max)]
+}

@@ -1,0 +1,138 @@
+//! Diagnostic logging: the macros [`error!`], [`warn!`], [`info!`] and [`debug!`].
+//!
+//! ```text
+//! warn!(self.runtime, topic = %name.topic, partition = name.partition, "cannot open {name}: {error}");
+//! ```
+//!
+//! The arguments are a [`Runtime`], any number of fields, and a message as for `format!`. A field
+//! is `name = value` for numbers, booleans and strings, or `name = %value` for any `Display` type.
+//! Pass text from a client as a string, without `%`, so that it is quoted. The message must be
+//! complete without the fields, which exist for filtering. `docs/logging.md` lists the field names;
+//! `node` is added by the runtime.
+//!
+//! In production a macro expands to `tracing::event!`, and its arguments are evaluated only if the
+//! event is enabled, so they must have no side effects. Other runtimes receive a [`LogEvent`].
+//!
+//! [`error!`]: crate::error
+//! [`warn!`]: crate::warn
+//! [`info!`]: crate::info
+//! [`debug!`]: crate::debug
+
+mod limiter;
+
+use std::fmt;
+
+pub use limiter::LogLimiter;
+pub use tracing::Level;
+
+use crate::Runtime;
+
+/// A log event, as [`Runtime::log`] receives it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogEvent {
+    /// The severity.
+    pub level: Level,
+    /// The path of the module that logged the event.
+    pub target: &'static str,
+    /// What happened, why, and what to do.
+    pub message: String,
+    /// Names and formatted values, in the order of the call.
+    pub fields: Vec<(&'static str, String)>,
+}
+
+impl LogEvent {
+    /// Returns the value of the field `name`, if the event has it.
+    #[must_use]
+    pub fn field(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.fields.iter().find(|(key, _)| *key == name)?;
+        Some(value)
+    }
+}
+
+impl fmt::Display for LogEvent {
+    /// Omits the target, so that moving a module does not change the simulator's trace hashes.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.level, self.message)?;
+        let mut fields = self.fields.iter();
+        fields.try_for_each(|(name, value)| write!(f, " {name}={value}"))
+    }
+}
+
+/// Logs that data is lost or unavailable, or that an operator must act. See [`log`](crate::log).
+#[macro_export]
+macro_rules! error {
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(ERROR, $runtime, [] $($rest)+) };
+}
+
+/// Logs a fault that the broker handles, or a rejected client. See [`log`](crate::log).
+#[macro_export]
+macro_rules! warn {
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(WARN, $runtime, [] $($rest)+) };
+}
+
+/// Logs a normal change of state. See [`log`](crate::log).
+#[macro_export]
+macro_rules! info {
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(INFO, $runtime, [] $($rest)+) };
+}
+
+/// Logs a detail that is hidden by default. See [`log`](crate::log).
+#[macro_export]
+macro_rules! debug {
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(DEBUG, $runtime, [] $($rest)+) };
+}
+
+/// Moves one field at a time into the brackets, then emits the event.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_event {
+    ($level:ident, $runtime:expr, [$($done:tt)*] $name:ident = %$value:expr, $($rest:tt)+) => {
+        $crate::log_event!(
+            $level, $runtime,
+            [$($done)* ($name, $crate::log::private::tracing::field::display(&$value))] $($rest)+
+        )
+    };
+    ($level:ident, $runtime:expr, [$($done:tt)*] $name:ident = $value:expr, $($rest:tt)+) => {
+        $crate::log_event!($level, $runtime, [$($done)* ($name, $value)] $($rest)+)
+    };
+    ($level:ident, $runtime:expr, [$(($name:ident, $value:expr))*] $($message:tt)+) => {{
+        use $crate::log::private::AsRuntime as _;
+        let runtime = $runtime.as_runtime();
+        if $crate::log::private::logs_to_tracing(runtime) {
+            $crate::log::private::tracing::event!(
+                $crate::log::Level::$level,
+                node = $crate::Runtime::node_id(runtime).map(|id| id.0),
+                $($name = $value,)*
+                $($message)+
+            );
+        } else {
+            $crate::Runtime::log(runtime, $crate::LogEvent {
+                level: $crate::log::Level::$level,
+                target: module_path!(),
+                message: ::std::fmt::format(format_args!($($message)+)),
+                fields: vec![$((stringify!($name), ToString::to_string(&$value))),*],
+            });
+        }
+    }};
+}
+
+/// Used by the macros only.
+#[doc(hidden)]
+pub mod private {
+    pub use tracing;
+
+    use super::Runtime;
+
+    /// Lets the macros accept a runtime or a reference to one, through auto-dereferencing.
+    pub trait AsRuntime: Runtime {
+        fn as_runtime(&self) -> &Self {
+            self
+        }
+    }
+
+    impl<R: Runtime> AsRuntime for R {}
+
+    pub const fn logs_to_tracing<R: Runtime>(_: &R) -> bool {
+        R::LOGS_TO_TRACING
+    }
+}
