@@ -226,24 +226,24 @@ impl Sealed {
         record: Option<SealedSegment>,
         seed: CrcSeed,
     ) -> Result<SegmentDigest, Corruption> {
-        let damage = |reason| Corruption {
+        let corruption = |reason| Corruption {
             from: start,
             at: Position(0),
             reason,
         };
-        let refused = |error: DiskError| match error.kind {
-            DiskErrorKind::NotFound => damage(CorruptionKind::Missing(end)),
-            _ => damage(CorruptionKind::Disk(error)),
+        let rejected = |error: DiskError| match error.kind {
+            DiskErrorKind::NotFound => corruption(CorruptionKind::Missing(end)),
+            _ => corruption(CorruptionKind::Disk(error)),
         };
-        let no = no.ok_or_else(|| damage(CorruptionKind::Missing(end)))?;
+        let no = no.ok_or_else(|| corruption(CorruptionKind::Missing(end)))?;
         let file = self
             .disk
             .open(&format!("{dir}/{no}.msg"))
-            .map_err(refused)?;
+            .map_err(rejected)?;
         let mut check = SegmentVerifier::new(start, end, seed);
         let (mut at, mut piece) = (0, vec![0; PIECE_BYTES]);
         while !check.is_done() {
-            let found = file.read_at(at, &mut piece).map_err(refused)?;
+            let found = file.read_at(at, &mut piece).map_err(rejected)?;
             check.add(&piece[..found])?;
             at += found as u64;
             if found < piece.len() {
@@ -253,7 +253,7 @@ impl Sealed {
         let content = check.finish()?;
         match record {
             Some(record) if (content.bytes, content.crc) != (record.bytes, record.crc) => {
-                Err(damage(CorruptionKind::ChecksumMismatch {
+                Err(corruption(CorruptionKind::ChecksumMismatch {
                     expected: record.crc,
                     found: content.crc,
                 }))

@@ -97,10 +97,10 @@ impl Blocking {
         &self,
         job: J,
     ) -> impl Future<Output = Result<T, JobLost>> + 'static + use<T, J> {
-        let (answer, result) = oneshot::channel();
+        let (response, result) = oneshot::channel();
         self.queue(Box::new(move || {
             // The caller may have dropped the future.
-            let _ = answer.send(job());
+            let _ = response.send(job());
         }));
         async move { result.await.map_err(|_| JobLost) }
     }
@@ -195,8 +195,8 @@ mod tests {
     #[tokio::test]
     async fn a_job_runs_even_if_its_future_is_dropped() {
         let pool = Blocking::new();
-        let (tell, told) = oneshot::channel();
+        let (tell, reported) = oneshot::channel();
         drop(pool.run(move || tell.send(7)));
-        assert_eq!(told.await, Ok(7));
+        assert_eq!(reported.await, Ok(7));
     }
 }

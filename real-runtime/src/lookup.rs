@@ -12,7 +12,7 @@ pub(crate) async fn lookup(addr: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = addr.parse() {
         return Ok(vec![addr]);
     }
-    let (tell, told) = oneshot::channel();
+    let (tell, reported) = oneshot::channel();
     let name = addr.to_owned();
     let find = move || {
         let found = name.to_socket_addrs().map(Iterator::collect);
@@ -24,6 +24,7 @@ pub(crate) async fn lookup(addr: &str) -> io::Result<Vec<SocketAddr>> {
     // EAGAIN ("would block") means something else for sockets.
     let started = thread.spawn(find);
     started.map_err(|_| io::Error::from_raw_os_error(libc::ENOMEM))?;
-    told.await
+    reported
+        .await
         .unwrap_or_else(|_| Err(io::Error::other("the lookup ended early")))
 }

@@ -42,7 +42,7 @@ impl Net for RealNet {
     /// Listens on every address that `addr` resolves to, such as both addresses of `localhost`.
     /// Otherwise another broker could bind one of them and receive some of the clients.
     async fn listen(&self, addr: &str) -> Result<RealListener, NetError> {
-        let mut refused = NetError::Failed(format!("{addr:?} resolves to no address"));
+        let mut rejected = NetError::Failed(format!("{addr:?} resolves to no address"));
         let named = lookup(addr).await.map_err(|error| net_error(&error))?;
         let (mut listeners, mut first): (Vec<TcpListener>, Option<SocketAddr>) = (Vec::new(), None);
         for mut addr in named.into_iter().collect::<BTreeSet<_>>() {
@@ -55,13 +55,13 @@ impl Net for RealNet {
                     first.get_or_insert(addr);
                     listeners.push(listener);
                 }
-                Err(error) => refused = net_error(&error),
+                Err(error) => rejected = net_error(&error),
             }
-            if refused == NetError::InUse && !any_port {
-                return Err(refused);
+            if rejected == NetError::InUse && !any_port {
+                return Err(rejected);
             }
         }
-        let addr = first.ok_or(refused)?;
+        let addr = first.ok_or(rejected)?;
         let source = Source::Port {
             listeners,
             others: Vec::new(),
@@ -447,8 +447,8 @@ mod tests {
     async fn listening_on_a_name_fails_if_one_of_its_addresses_is_in_use() {
         let taken = RealNet.listen("127.0.0.1:0").await.expect("a free port");
         let port = taken.local_addr().port();
-        let refused = RealNet.listen(&format!("localhost:{port}")).await;
-        assert_eq!(refused.map(|_| ()), Err(NetError::InUse));
+        let rejected = RealNet.listen(&format!("localhost:{port}")).await;
+        assert_eq!(rejected.map(|_| ()), Err(NetError::InUse));
     }
 
     #[tokio::test]
@@ -472,7 +472,7 @@ mod tests {
         let addr = listener.local_addr();
         let shares = listener.split(3);
         let loads: Vec<Load> = shares.iter().map(|share| Arc::clone(&share.load)).collect();
-        let (tell, mut told) = mpsc::unbounded_channel();
+        let (tell, mut reported) = mpsc::unbounded_channel();
         let cores = tokio::task::LocalSet::new();
         for (core, mut share) in shares.into_iter().enumerate() {
             let tell = tell.clone();
@@ -492,13 +492,13 @@ mod tests {
             let (mut clients, mut served) = (Vec::new(), Vec::new());
             for _ in 0..9 {
                 clients.push(TcpStream::connect(addr).await.expect("the port is bound"));
-                served.push(told.recv().await.expect("the cores accept"));
+                served.push(reported.recv().await.expect("the cores accept"));
             }
             assert_eq!(now(), [3, 3, 3]);
             served.retain(|(core, ..)| *core != 1);
             assert_eq!(now(), [3, 0, 3]);
             clients.push(TcpStream::connect(addr).await.expect("the port is bound"));
-            let (core, ..) = told.recv().await.expect("the cores accept");
+            let (core, ..) = reported.recv().await.expect("the cores accept");
             assert_eq!(core, 1, "the next one goes to the core with the fewest");
         };
         cores.run_until(check).await;

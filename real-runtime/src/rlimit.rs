@@ -7,6 +7,6 @@ pub(crate) fn limit_of(resource: libc::__rlimit_resource_t) -> Option<libc::rlim
         rlim_max: 0,
     };
     // SAFETY: `limit` outlives the call, which fills it in.
-    let asked = unsafe { libc::getrlimit(resource, &raw mut limit) };
-    (asked == 0).then_some(limit)
+    let requested = unsafe { libc::getrlimit(resource, &raw mut limit) };
+    (requested == 0).then_some(limit)
 }

@@ -27,9 +27,9 @@ impl World {
         let file = fs::File::open(self.dir.path().join("f")).expect("it is there");
         file.sync_all().expect("a healthy disk");
         // SAFETY: a plain system call on a descriptor that `file` keeps open.
-        let told =
+        let reported =
             unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-        assert_eq!(told, 0);
+        assert_eq!(reported, 0);
     }
 }
 

@@ -17,8 +17,9 @@ fn sealing_releases_space_that_a_killed_process_preallocated() {
     let file = fs::File::options().write(true).open(&path);
     let file = file.expect("it is there");
     // SAFETY: a plain system call on a descriptor that `file` keeps open.
-    let told = unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, RESERVED) };
-    assert_eq!(told, 0, "a file system that reserves space");
+    let reported =
+        unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, RESERVED) };
+    assert_eq!(reported, 0, "a file system that reserves space");
     let taken = || fs::metadata(&path).expect("it is there").blocks() * 512;
     assert!(taken() >= RESERVED.unsigned_abs());
 

@@ -23,11 +23,11 @@ const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// A liveness failure that names the broker or partition that has not recovered.
 pub async fn await_full_isr(workload: &Workload) -> Result<(), Failure> {
-    let lacks = exec::wait(FULL_ISR_TIMEOUT, || missing(workload)).await;
-    lacks.map_or(Ok(()), |lacks| {
+    let result = exec::wait(FULL_ISR_TIMEOUT, || missing(workload)).await;
+    result.map_or(Ok(()), |result| {
         let property =
             "ISR recovery: every partition has a leader and a full ISR after the faults end";
-        let what = format!("{lacks}, {FULL_ISR_TIMEOUT:?} after the last fault");
+        let what = format!("{result}, {FULL_ISR_TIMEOUT:?} after the last fault");
         Err(Failure::liveness(property, what))
     })
 }
@@ -178,8 +178,8 @@ impl Log {
     /// segment of every other replica: they have deleted those records and cannot repair it.
     fn is_repairable(&self, all: &[(u8, Self)]) -> bool {
         let has = |other: &Self, from| !std::ptr::eq(self, other) && other.first <= from;
-        let damaged = self.corrupt_from.as_ref();
-        damaged.is_none_or(|from| all.iter().any(|(_, other)| has(other, *from)))
+        let corrupt = self.corrupt_from.as_ref();
+        corrupt.is_none_or(|from| all.iter().any(|(_, other)| has(other, *from)))
     }
 
     /// Describes how the two logs differ, if they do. Log start offsets may differ, because an
@@ -229,11 +229,11 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
             batches.push(one);
         },
     );
-    let damaged = workload.cluster.first_corrupt_segment(node, &dir);
+    let corrupt = workload.cluster.first_corrupt_segment(node, &dir);
     let starts = |no| segments.iter().find(|segment| segment.no == no);
     Some(Log {
         first: segments.first().map_or(0, |segment| segment.start.0),
-        corrupt_from: damaged.and_then(starts).map(|segment| segment.start.0),
+        corrupt_from: corrupt.and_then(starts).map(|segment| segment.start.0),
         start: offsets.start.0,
         end: cursor.offset,
         high_watermark: offsets.high_watermark.0,

@@ -1,7 +1,7 @@
 //! Injects corruption at rest: a sealed segment is modified while its broker is down.
 //!
-//! [`CorruptionTracker`] tracks the segments that may still be corrupt. A segment is corrupted only if another
-//! replica has an intact copy, so repair is always possible and any data loss is a bug.
+//! [`CorruptionTracker`] tracks the segments that may still be corrupt. A segment is corrupted only
+//! if another replica has an intact copy, so repair is always possible and any data loss is a bug.
 
 use std::collections::BTreeMap;
 

@@ -115,7 +115,7 @@ pub fn doctor(only: Option<u64>) -> u8 {
             }
         }
         // Skip the first two lines: the trace version and the plan.
-        let events = |told: &RecordedRun| told.trace.get(2..).map(<[String]>::to_vec);
+        let events = |reported: &RecordedRun| reported.trace.get(2..).map(<[String]>::to_vec);
         row(
             &format!("{kind} differs under another seed"),
             events(&first) != events(&other),

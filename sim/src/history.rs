@@ -272,8 +272,8 @@ impl History {
     }
 
     fn raise_requested_log_start(&mut self, place: TopicPartition, to: i64) {
-        let asked = self.requested_log_starts.entry(place).or_default();
-        *asked = (*asked).max(to);
+        let requested = self.requested_log_starts.entry(place).or_default();
+        *requested = (*requested).max(to);
     }
 
     /// The largest log start offset of `place` that the DeleteRecords requests allow.
@@ -308,8 +308,8 @@ impl History {
 
     /// Records that a DeleteRecords response returned the log start offset `start` for `place`.
     pub fn record_log_start(&mut self, place: TopicPartition, start: i64) {
-        let told = self.acked_log_starts.entry(place).or_default();
-        *told = (*told).max(start);
+        let reported = self.acked_log_starts.entry(place).or_default();
+        *reported = (*reported).max(start);
     }
 
     /// Adds a record that is about to be sent and returns its index.

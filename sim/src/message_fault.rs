@@ -54,7 +54,7 @@ impl MessageFaults {
                 |step: &Step| matches!(&step.action, Action::Messages(one) if is_meant(&one.kind));
             plan.steps.iter().any(is_hit)
         };
-        if has(|post| matches!(post, MessageKind::Peer(_))) {
+        if has(|transport| matches!(transport, MessageKind::Peer(_))) {
             let judged = strays.clone();
             net.intercept(Framing {
                 port: PEER_PORT,
@@ -65,7 +65,7 @@ impl MessageFaults {
                 }),
             });
         }
-        if has(|post| !matches!(post, MessageKind::Peer(_))) {
+        if has(|transport| !matches!(transport, MessageKind::Peer(_))) {
             let judged = strays.clone();
             net.intercept(Framing {
                 port: PORT,
@@ -131,7 +131,7 @@ impl State {
         };
         let number = i32::from_be_bytes(number.try_into().expect("four bytes"));
         let place = (passing.connection, number);
-        let (post, broker) = if is_request {
+        let (transport, broker) = if is_request {
             (MessageKind::Request(i16::from_be_bytes(*key)), passing.to)
         } else {
             let Some(api) = self.in_flight.remove(&place) else {
@@ -140,11 +140,11 @@ impl State {
             };
             (MessageKind::Response(api), passing.from)
         };
-        let fate = self.fault_for(post, broker);
-        if let MessageKind::Request(api) = post {
+        let outcome = self.fault_for(transport, broker);
+        if let MessageKind::Request(api) = transport {
             self.in_flight.insert(place, api);
         }
-        match fate {
+        match outcome {
             None => Delivery::Normal,
             Some(MessageFault::Drop) => Delivery::Reset,
             Some(MessageFault::Duplicate) => Delivery::Duplicated,
@@ -152,16 +152,16 @@ impl State {
         }
     }
 
-    fn fault_for(&mut self, post: MessageKind, from: u8) -> Option<MessageFault> {
+    fn fault_for(&mut self, transport: MessageKind, from: u8) -> Option<MessageFault> {
         let meant = |stray: &&mut ActiveFault| {
-            stray.message.kind == post && stray.from.is_none_or(|other| other == from)
+            stray.message.kind == transport && stray.from.is_none_or(|other| other == from)
         };
         let stray = self.all.iter_mut().find(meant)?;
         stray.seen += 1;
         let MessageRule {
             after,
             count,
-            fault: fate,
+            fault: outcome,
             ..
         } = stray.message;
         if stray.seen <= after {
@@ -172,13 +172,13 @@ impl State {
                 |stray: &ActiveFault| stray.seen < stray.message.after + stray.message.count;
             self.all.retain(is_due);
         }
-        self.marks.add(match fate {
+        self.marks.add(match outcome {
             MessageFault::Drop => "message.lost",
             MessageFault::Duplicate => "message.duplicated",
             MessageFault::Delay(_) => "message.delayed",
         });
-        let what = format!("{post:?} of broker {from}: {fate:?}");
+        let what = format!("{transport:?} of broker {from}: {outcome:?}");
         self.trace.add(exec::now(), Event::Fault(what.into()));
-        Some(fate)
+        Some(outcome)
     }
 }

@@ -1,8 +1,8 @@
 //! Planted bugs (mutants), which test the checkers: the simulator must detect each of them.
 //!
 //! Some emulate an engine bug by changing the disk's guarantees, a client's behaviour or a topic's
-//! configuration. The others are sites in the engine that the runtime enables (`Runtime::planted_bug`);
-//! the production runtime never does.
+//! configuration. The others are sites in the engine that the runtime enables
+//! (`Runtime::planted_bug`); the production runtime never does.
 //!
 //! `docs/planted-bugs.md` lists the known bugs of other brokers that they model.
 

@@ -246,7 +246,8 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
             exec::sleep(*down).await;
             restart(workload, node);
         }
-        // Skip unreadable segments after a checkpoint was corrupted: see `Fault::UnreadableFiles` below.
+        // Skip unreadable segments after a checkpoint was corrupted: see `Fault::UnreadableFiles`
+        // below.
         Fault::CorruptSegment {
             how: Corruption::Unreadable,
             ..

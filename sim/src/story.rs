@@ -96,11 +96,11 @@ async fn run_failover(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs
         world.net().block(*other, old);
     }
     for value in ["only here: one", "only here: two"] {
-        let told = producer
+        let reported = producer
             .write(PARTITION, Some(old), Acks::Leader, value)
             .await;
-        if told != Ok(0) {
-            return Err(nobody(&format!("{value:?} was rejected: {told:?}")));
+        if reported != Ok(0) {
+            return Err(nobody(&format!("{value:?} was rejected: {reported:?}")));
         }
     }
     if power_fails {
@@ -152,8 +152,8 @@ async fn write(
             let leader = workload.cluster.resolve(Target::Leader(PARTITION));
             match producer.write(PARTITION, leader, Acks::All, *value).await {
                 Ok(0) => break,
-                told if exec::now() >= until => {
-                    let what = format!("{value:?}: {told:?}");
+                reported if exec::now() >= until => {
+                    let what = format!("{value:?}: {reported:?}");
                     return Err(Failure::liveness(
                         "availability: writes are acknowledged",
                         what,

@@ -119,8 +119,8 @@ impl Client {
             .with_topics(vec![wanted])
             .with_timeout_ms(timeout_ms())
             .with_validate_only(check_only);
-        let answer = self.call(&request, CREATE_TOPICS_MAX)?;
-        for result in answer.topics {
+        let response = self.call(&request, CREATE_TOPICS_MAX)?;
+        for result in response.topics {
             let what = format!("create topic {:?}", topic.name);
             ClientError::check(what, result.error_code, own(result.error_message))?;
         }
@@ -135,8 +135,8 @@ impl Client {
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![TopicName(text(name))])
             .with_timeout_ms(timeout_ms());
-        let answer = self.call(&request, DELETE_TOPICS_MAX)?;
-        for result in answer.responses {
+        let response = self.call(&request, DELETE_TOPICS_MAX)?;
+        for result in response.responses {
             let what = format!("delete topic {name:?}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
         }
@@ -154,7 +154,7 @@ impl Client {
             .with_resource_name(text(&name))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let answer = match owner {
+        let response = match owner {
             // Only the broker itself knows its static settings.
             ConfigResource::Broker(id) => {
                 let known = self.brokers()?.brokers.remove(&id);
@@ -173,7 +173,7 @@ impl Client {
             }
         };
         let mut configs = Vec::new();
-        for result in answer.results {
+        for result in response.results {
             let what = format!("show the settings of {owner}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
             configs.extend(result.configs.into_iter().map(|config| Config {
@@ -210,8 +210,8 @@ impl Client {
             .with_resource_name(text(&name))
             .with_configs(changes.iter().map(change).collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer = self.call(&request, ALTER_CONFIGS_MAX)?;
-        for result in answer.responses {
+        let response = self.call(&request, ALTER_CONFIGS_MAX)?;
+        for result in response.responses {
             let what = format!("change the settings of {owner}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
         }
@@ -230,8 +230,8 @@ impl Client {
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(timeout_ms());
-        let answer = self.call(&request, CREATE_PARTITIONS_MAX)?;
-        for result in answer.results {
+        let response = self.call(&request, CREATE_PARTITIONS_MAX)?;
+        for result in response.results {
             let what = format!("add partitions to topic {name:?}");
             ClientError::check(what, result.error_code, own(result.error_message))?;
         }
@@ -268,15 +268,18 @@ impl Client {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(timeout_ms());
-        let answer = self.call_at(&leader, &request, DELETE_RECORDS_MAX);
-        let answer = answer.map_err(|error| cluster.at_leader(topic, partition, error))?;
-        let mut answers = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-        let answer = answers.next().ok_or_else(|| ClientError::Malformed {
+        let response = self.call_at(&leader, &request, DELETE_RECORDS_MAX);
+        let response = response.map_err(|error| cluster.at_leader(topic, partition, error))?;
+        let mut responses = response
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
+        let response = responses.next().ok_or_else(|| ClientError::Malformed {
             addr: leader,
             why: "the response omits the partition".to_owned(),
         })?;
-        ClientError::check(what, answer.error_code, None)?;
-        Ok(answer.low_watermark)
+        ClientError::check(what, response.error_code, None)?;
+        Ok(response.low_watermark)
     }
 }
 

@@ -65,9 +65,9 @@ impl Client {
     /// See [`ClientError`]. The request is rejected while the broker is alive or hosts replicas.
     pub fn remove_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        let answer = self.call(&request, UNREGISTER_BROKER_MAX)?;
-        let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check("remove the broker", answer.error_code, message)
+        let response = self.call(&request, UNREGISTER_BROKER_MAX)?;
+        let message = response.error_message.map(|text| text.to_string());
+        ClientError::check("remove the broker", response.error_code, message)
     }
 
     /// Lists the brokers, including fenced ones.
@@ -76,17 +76,17 @@ impl Client {
     /// See [`ClientError`].
     pub fn brokers(&mut self) -> Result<Brokers, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-        let answer = match self.call(&request, DESCRIBE_CLUSTER_MAX) {
+        let response = match self.call(&request, DESCRIBE_CLUSTER_MAX) {
             // An older broker's request version has no `include_fenced_brokers`, so it lists only
             // live brokers.
             Err(ClientError::Malformed { .. }) => {
                 self.call(&DescribeClusterRequest::default(), DESCRIBE_CLUSTER_MAX)?
             }
-            answer => answer?,
+            response => response?,
         };
-        let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check("describe the cluster", answer.error_code, message)?;
-        let brokers = answer.brokers.into_iter().map(|broker| {
+        let message = response.error_message.map(|text| text.to_string());
+        ClientError::check("describe the cluster", response.error_code, message)?;
+        let brokers = response.brokers.into_iter().map(|broker| {
             let host = broker.host.as_str();
             let colons = host.contains(':');
             let host = if colons {
@@ -102,7 +102,7 @@ impl Client {
             (*broker.broker_id, known)
         });
         Ok(Brokers {
-            cluster_id: answer.cluster_id.to_string(),
+            cluster_id: response.cluster_id.to_string(),
             brokers: brokers.collect(),
         })
     }
@@ -131,11 +131,11 @@ impl Quorum {
         DescribeQuorumRequest::default().with_topics(vec![topic])
     }
 
-    fn read(answer: &DescribeQuorumResponse) -> Result<Self, ClientError> {
+    fn read(response: &DescribeQuorumResponse) -> Result<Self, ClientError> {
         let what = "describe the quorum";
-        let message = answer.error_message.as_ref().map(|text| text.to_string());
-        ClientError::check(what, answer.error_code, message)?;
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let message = response.error_message.as_ref().map(|text| text.to_string());
+        ClientError::check(what, response.error_code, message)?;
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partition = partitions.next().cloned().unwrap_or_default();
         ClientError::check(what, partition.error_code, None)?;
         let (voters, others) = (&partition.current_voters, &partition.observers);

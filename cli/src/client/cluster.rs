@@ -56,8 +56,8 @@ impl Client {
     /// See [`ClientError`].
     pub fn cluster(&mut self) -> Result<Cluster, ClientError> {
         let request = MetadataRequest::default().with_topics(None);
-        let answer = self.call(&request, METADATA_MAX)?;
-        let cluster = read(&answer, None)?;
+        let response = self.call(&request, METADATA_MAX)?;
+        let cluster = read(&response, None)?;
         self.discovered = cluster.brokers.values().cloned().collect();
         Ok(cluster)
     }
@@ -74,8 +74,8 @@ impl Client {
                 MetadataRequestTopic::default().with_name(Some(wanted)),
             ]))
             .with_allow_auto_topic_creation(create);
-        let answer = self.call(&request, METADATA_MAX)?;
-        let cluster = read(&answer, Some(name))?;
+        let response = self.call(&request, METADATA_MAX)?;
+        let cluster = read(&response, Some(name))?;
         self.discovered = cluster.brokers.values().cloned().collect();
         let topic = cluster.topics.get(name).cloned();
         let topic = topic.ok_or_else(|| ClientError::Rejected {
@@ -151,9 +151,9 @@ pub(super) fn partitions_text(topic: &Topic) -> String {
     }
 }
 
-fn read(answer: &MetadataResponse, wanted: Option<&str>) -> Result<Cluster, ClientError> {
+fn read(response: &MetadataResponse, wanted: Option<&str>) -> Result<Cluster, ClientError> {
     let mut cluster = Cluster::default();
-    for broker in &answer.brokers {
+    for broker in &response.brokers {
         let host = broker.host.as_str();
         let host = if host.contains(':') {
             format!("[{host}]")
@@ -164,7 +164,7 @@ fn read(answer: &MetadataResponse, wanted: Option<&str>) -> Result<Cluster, Clie
             .brokers
             .insert(*broker.node_id, format!("{host}:{}", broker.port));
     }
-    for topic in &answer.topics {
+    for topic in &response.topics {
         let name = topic
             .name
             .as_ref()

@@ -88,15 +88,15 @@ impl Connection {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("highwater"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let mut answer = self.exchange(&request, API_VERSIONS_MAX)?;
+        let mut response = self.exchange(&request, API_VERSIONS_MAX)?;
         // An older broker responds with UNSUPPORTED_VERSION (35) in version 0: retry with version
         // 0.
         let mut version = API_VERSIONS_MAX;
-        if answer.get(..2) == Some(&35i16.to_be_bytes()) {
+        if response.get(..2) == Some(&35i16.to_be_bytes()) {
             version = 0;
-            answer = self.exchange(&ApiVersionsRequest::default(), version)?;
+            response = self.exchange(&ApiVersionsRequest::default(), version)?;
         }
-        let versions = ApiVersionsResponse::decode(&mut answer, version)
+        let versions = ApiVersionsResponse::decode(&mut response, version)
             .map_err(|error| self.malformed(error.to_string()))?;
         ClientError::check("fetch the broker's API versions", versions.error_code, None)?;
         for api in versions.api_keys {
@@ -114,8 +114,9 @@ impl Connection {
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
         let version = self.version::<Q>(version_max)?;
-        let mut answer = self.exchange(request, version)?;
-        Q::Response::decode(&mut answer, version).map_err(|error| self.malformed(error.to_string()))
+        let mut response = self.exchange(request, version)?;
+        Q::Response::decode(&mut response, version)
+            .map_err(|error| self.malformed(error.to_string()))
     }
 
     /// Sends `request` without waiting for a response, for Produce with acks=0.
@@ -198,7 +199,7 @@ impl Connection {
     /// reports the reason on standard error.
     fn await_controller(&self) -> Result<(), ClientError> {
         let began = Instant::now();
-        let mut told = false;
+        let mut reported = false;
         while self.timeout > CONTROLLER_CHECK_INTERVAL && self.is_silent()? {
             let has_controller = self.has_controller();
             if !has_controller && began.elapsed() >= CONTROLLER_LIMIT {
@@ -207,7 +208,7 @@ impl Connection {
             if began.elapsed() >= self.timeout {
                 return Err(self.broken(&io::ErrorKind::TimedOut.into()));
             }
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut reported, true) {
                 let why = if has_controller {
                     "."
                 } else {
@@ -279,7 +280,7 @@ fn is_timeout(error: &io::Error) -> bool {
 }
 
 fn dial(addr: &str) -> io::Result<TcpStream> {
-    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
+    let mut rejected = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
     for addr in addr.to_socket_addrs()? {
         match TcpStream::connect_timeout(&addr, CONNECT_LIMIT) {
             Ok(stream) => {
@@ -288,10 +289,10 @@ fn dial(addr: &str) -> io::Result<TcpStream> {
                 stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(stream);
             }
-            Err(error) => refused = error,
+            Err(error) => rejected = error,
         }
     }
-    Err(refused)
+    Err(rejected)
 }
 
 /// The OS error message, without its error number and with a lowercase first letter.

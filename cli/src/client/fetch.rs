@@ -133,15 +133,16 @@ impl Client {
                     .with_timestamp(timestamp)
             };
             let name = TopicName(StrBytes::from_string(topic.name.clone()));
-            let asked = ListOffsetsTopic::default()
+            let requested = ListOffsetsTopic::default()
                 .with_name(name)
                 .with_partitions(partitions.iter().map(wanted).collect());
             let request = ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(-1))
-                .with_topics(vec![asked]);
-            let answer = self.call_at(&leader, &request, LIST_OFFSETS_MAX);
-            let answer = answer.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
-            for found in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+                .with_topics(vec![requested]);
+            let response = self.call_at(&leader, &request, LIST_OFFSETS_MAX);
+            let response =
+                response.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
+            for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 let index = found.partition_index;
                 let what = format!("look up an offset in {}-{index}", topic.name);
                 ClientError::check(what, found.error_code, None)?;
@@ -186,7 +187,7 @@ impl Client {
                     .with_log_start_offset(-1)
                     .with_partition_max_bytes(4 << 20)
             };
-            let asked = FetchTopic::default()
+            let requested = FetchTopic::default()
                 .with_topic(TopicName(StrBytes::from_string(topic.name.clone())))
                 .with_partitions(partitions.iter().map(wanted).collect());
             let request = FetchRequest::default()
@@ -195,11 +196,12 @@ impl Client {
                 .with_min_bytes(1)
                 .with_max_bytes(32 << 20)
                 .with_session_epoch(-1)
-                .with_topics(vec![asked]);
-            let answer = self.call_at(&leader, &request, FETCH_MAX);
-            let answer = answer.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
-            ClientError::check(format!("fetch {:?}", topic.name), answer.error_code, None)?;
-            for found in answer
+                .with_topics(vec![requested]);
+            let response = self.call_at(&leader, &request, FETCH_MAX);
+            let response =
+                response.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
+            ClientError::check(format!("fetch {:?}", topic.name), response.error_code, None)?;
+            for found in response
                 .responses
                 .into_iter()
                 .flat_map(|topic| topic.partitions)

@@ -76,10 +76,10 @@ impl Client {
                 broker,
                 addr,
             };
-            let answer =
+            let response =
                 self.call_coordinator(&one, &ListGroupsRequest::default(), LIST_GROUPS_MAX)?;
-            ClientError::check("list the groups", answer.error_code, None)?;
-            groups.extend(answer.groups.into_iter().map(|group| Group {
+            ClientError::check("list the groups", response.error_code, None)?;
+            groups.extend(response.groups.into_iter().map(|group| Group {
                 name: group.group_id.to_string(),
                 state: group.group_state.to_string(),
                 protocol: group.protocol_type.to_string(),
@@ -97,7 +97,7 @@ impl Client {
         let coordinator = self.coordinator(name)?;
         let id = GroupId(StrBytes::from_string(name.to_owned()));
         let request = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
-        let answer = self.call_coordinator(&coordinator, &request, DESCRIBE_GROUPS_MAX)?;
+        let response = self.call_coordinator(&coordinator, &request, DESCRIBE_GROUPS_MAX)?;
         let mut detail = GroupDetail {
             name: name.to_owned(),
             state: "Dead".to_owned(),
@@ -105,7 +105,7 @@ impl Client {
             members: Vec::new(),
             committed: BTreeMap::new(),
         };
-        for group in answer.groups {
+        for group in response.groups {
             ClientError::check(format!("describe group {name:?}"), group.error_code, None)?;
             detail.state = group.group_state.to_string();
             detail.assignor = group.protocol_data.to_string();
@@ -122,13 +122,13 @@ impl Client {
         let request = OffsetFetchRequest::default()
             .with_group_id(id)
             .with_topics(None);
-        let answer = self.call_coordinator(&coordinator, &request, OFFSET_FETCH_MAX)?;
+        let response = self.call_coordinator(&coordinator, &request, OFFSET_FETCH_MAX)?;
         ClientError::check(
             format!("read the offsets of {name:?}"),
-            answer.error_code,
+            response.error_code,
             None,
         )?;
-        for topic in answer.topics {
+        for topic in response.topics {
             for partition in topic
                 .partitions
                 .iter()
@@ -150,8 +150,8 @@ impl Client {
         let coordinator = self.coordinator(name)?;
         let id = GroupId(StrBytes::from_string(name.to_owned()));
         let request = DeleteGroupsRequest::default().with_groups_names(vec![id]);
-        let answer = self.call_coordinator(&coordinator, &request, DELETE_GROUPS_MAX)?;
-        for result in answer.results {
+        let response = self.call_coordinator(&coordinator, &request, DELETE_GROUPS_MAX)?;
+        for result in response.results {
             ClientError::check(format!("delete group {name:?}"), result.error_code, None)?;
         }
         Ok(())
@@ -183,8 +183,8 @@ impl Client {
             .with_group_id(GroupId(StrBytes::from_string(name.to_owned())))
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![wanted]);
-        let answer = self.call_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
-        for found in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        let response = self.call_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
+        for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let what = format!(
                 "set an offset of group {name:?} in {topic}-{}",
                 found.partition_index
@@ -197,11 +197,11 @@ impl Client {
     fn coordinator(&mut self, group: &str) -> Result<Coordinator, ClientError> {
         let request =
             FindCoordinatorRequest::default().with_key(StrBytes::from_string(group.to_owned()));
-        let answer = self.call(&request, FIND_COORDINATOR_MAX)?;
-        let message = answer.error_message.map(|text| text.to_string());
+        let response = self.call(&request, FIND_COORDINATOR_MAX)?;
+        let message = response.error_message.map(|text| text.to_string());
         let what = format!("find the coordinator of group {group:?}");
-        ClientError::check(what, answer.error_code, message)?;
-        let host = answer.host.as_str();
+        ClientError::check(what, response.error_code, message)?;
+        let host = response.host.as_str();
         let host = if host.contains(':') {
             format!("[{host}]")
         } else {
@@ -209,8 +209,8 @@ impl Client {
         };
         Ok(Coordinator {
             groups: format!("group {group:?}"),
-            broker: *answer.node_id,
-            addr: format!("{host}:{}", answer.port),
+            broker: *response.node_id,
+            addr: format!("{host}:{}", response.port),
         })
     }
 
@@ -222,9 +222,9 @@ impl Client {
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
-        let answer = self.call_at(&coordinator.addr, request, version_max);
-        let Err(ClientError::Connect { addr, why }) = answer else {
-            return answer;
+        let response = self.call_at(&coordinator.addr, request, version_max);
+        let Err(ClientError::Connect { addr, why }) = response else {
+            return response;
         };
         // With a single broker, no other coordinator can take over.
         let has_others = self

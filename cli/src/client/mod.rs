@@ -72,8 +72,8 @@ impl Client {
                 Err(error) => refusals.push(error),
             }
             // Move the unreachable broker to the end of the list.
-            let (answer, silent) = self.bootstrap.drain(..).partition(|other| *other != addr);
-            self.bootstrap = answer;
+            let (response, silent) = self.bootstrap.drain(..).partition(|other| *other != addr);
+            self.bootstrap = response;
             self.bootstrap.extend::<Vec<String>>(silent);
         }
         // With a single address, return its error. With several, prefer the error of a broker that
@@ -107,11 +107,11 @@ impl Client {
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
-        let answer = self.connection(addr)?.call(request, version_max);
-        if answer.is_err() {
+        let response = self.connection(addr)?.call(request, version_max);
+        if response.is_err() {
             self.connections.remove(addr);
         }
-        answer
+        response
     }
 
     fn connection(&mut self, addr: &str) -> Result<&mut Connection, ClientError> {

@@ -107,11 +107,11 @@ impl Producer {
                 .with_transactional_id(None)
                 .with_producer_id(kafka_protocol::messages::ProducerId(-1))
                 .with_producer_epoch(-1);
-            let answer = client.call(&request, INIT_PRODUCER_ID_MAX)?;
-            let why = (answer.error_code == COORDINATOR_LOAD_IN_PROGRESS)
+            let response = client.call(&request, INIT_PRODUCER_ID_MAX)?;
+            let why = (response.error_code == COORDINATOR_LOAD_IN_PROGRESS)
                 .then(|| NO_CONTROLLER.to_owned());
-            ClientError::check("get a producer id", answer.error_code, why)?;
-            identity = Some((*answer.producer_id, answer.producer_epoch));
+            ClientError::check("get a producer id", response.error_code, why)?;
+            identity = Some((*response.producer_id, response.producer_epoch));
         }
         Ok(Self {
             client,
@@ -265,23 +265,23 @@ impl Producer {
         let ready = self.client.connection(&leader);
         let ready = ready.and_then(|connection| connection.set_timeout(answer_limit));
         ready.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
-        let answer = self.client.call_at(&leader, &request, PRODUCE_MAX);
-        let answer =
-            answer.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
-        let mut answers = answer
+        let response = self.client.call_at(&leader, &request, PRODUCE_MAX);
+        let response =
+            response.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
+        let mut responses = response
             .responses
             .into_iter()
             .flat_map(|topic| topic.partition_responses);
-        let answer = answers.find(|answer| answer.index == partition);
-        let answer = answer.ok_or_else(|| ClientError::Malformed {
+        let response = responses.find(|response| response.index == partition);
+        let response = response.ok_or_else(|| ClientError::Malformed {
             addr: leader,
             why: "the response omits the partition".to_owned(),
         })?;
-        let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check(what(), answer.error_code, message)?;
+        let message = response.error_message.map(|text| text.to_string());
+        ClientError::check(what(), response.error_code, message)?;
         Ok(Written {
             partition,
-            base_offset: Some(answer.base_offset),
+            base_offset: Some(response.base_offset),
         })
     }
 }

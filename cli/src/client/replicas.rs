@@ -69,10 +69,10 @@ impl Client {
             })
             .with_topic_partitions(Some(wanted.collect()))
             .with_timeout_ms(timeout_ms());
-        let answer = self.call(&request, ELECT_LEADERS_MAX)?;
-        ClientError::check("elect leaders", answer.error_code, None)?;
+        let response = self.call(&request, ELECT_LEADERS_MAX)?;
+        ClientError::check("elect leaders", response.error_code, None)?;
         let mut outcomes = Vec::new();
-        for topic in answer.replica_election_results {
+        for topic in response.replica_election_results {
             for result in topic.partition_result {
                 let place = (topic.topic.to_string(), result.partition_id);
                 let code = match result.error_code {
@@ -112,11 +112,11 @@ impl Client {
         let request = AlterPartitionReassignmentsRequest::default()
             .with_topics(wanted.collect())
             .with_timeout_ms(timeout_ms());
-        let answer = self.call(&request, ALTER_REASSIGNMENTS_MAX)?;
-        let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check("reassign partitions", answer.error_code, message)?;
+        let response = self.call(&request, ALTER_REASSIGNMENTS_MAX)?;
+        let message = response.error_message.map(|text| text.to_string());
+        ClientError::check("reassign partitions", response.error_code, message)?;
         let mut outcomes = Vec::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             for result in topic.partitions {
                 let place = (topic.name.to_string(), result.partition_index);
                 let message = result.error_message.map(|text| text.to_string());
@@ -135,12 +135,12 @@ impl Client {
         let request = ListPartitionReassignmentsRequest::default()
             .with_topics(None)
             .with_timeout_ms(timeout_ms());
-        let answer = self.call(&request, LIST_REASSIGNMENTS_MAX)?;
-        let message = answer.error_message.map(|text| text.to_string());
-        ClientError::check("list partition reassignments", answer.error_code, message)?;
+        let response = self.call(&request, LIST_REASSIGNMENTS_MAX)?;
+        let message = response.error_message.map(|text| text.to_string());
+        ClientError::check("list partition reassignments", response.error_code, message)?;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
         let mut moves = BTreeMap::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             for partition in topic.partitions {
                 let place = (topic.name.to_string(), partition.partition_index);
                 let one = Reassignment {

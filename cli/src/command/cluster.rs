@@ -161,14 +161,14 @@ fn abbreviated_list(names: &[String]) -> String {
 
 /// Merges per-partition errors into one failure, with all messages and the first exit code.
 fn check_all(outcomes: Vec<Outcome>) -> Result<(), Failure> {
-    let refused = outcomes
+    let rejected = outcomes
         .into_iter()
         .filter_map(|(_, outcome)| outcome.err());
-    let mut refused = refused.map(Failure::from);
-    let Some(mut first) = refused.next() else {
+    let mut rejected = rejected.map(Failure::from);
+    let Some(mut first) = rejected.next() else {
         return Ok(());
     };
-    for failure in refused {
+    for failure in rejected {
         first.message = format!("{}\n{}", first.message, failure.message);
     }
     Err(first)

@@ -16,7 +16,7 @@ pub(super) fn confirmed(verb: &str, plan: &str) -> Result<bool, Failure> {
         )));
     }
     write!(io::stderr(), "{verb} {plan}? [y/N] ")?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    let mut response = String::new();
+    io::stdin().read_line(&mut response)?;
+    Ok(matches!(response.trim(), "y" | "Y" | "yes"))
 }

@@ -337,8 +337,8 @@ fn is_transient(error: &ClientError) -> bool {
         }
     );
     // A broker returns CORRUPT_MESSAGE only if no replica has an intact copy of the records.
-    let damaged = matches!(error, ClientError::Rejected { code: CORRUPT, .. });
-    !out_of_range && !damaged && (error.is_retriable() || error.is_unreachable())
+    let corrupt = matches!(error, ClientError::Rejected { code: CORRUPT, .. });
+    !out_of_range && !corrupt && (error.is_retriable() || error.is_unreachable())
 }
 
 #[cfg(test)]

@@ -159,14 +159,14 @@ impl<R: Runtime> Broker<R> {
     /// Logs that stored data is corrupt or unreadable, once however often clients read it.
     pub fn log_corrupt(&self, place: &str, error: &dyn std::error::Error) {
         let what = format!("{place}: {error}");
-        let mut told = self
+        let mut reported = self
             .logged_corruptions
             .lock()
             .expect("the lock is not poisoned");
-        if told.len() >= LOGGED_CORRUPTIONS_MAX {
-            told.clear();
+        if reported.len() >= LOGGED_CORRUPTIONS_MAX {
+            reported.clear();
         }
-        if told.insert(what.clone()) {
+        if reported.insert(what.clone()) {
             let way_out = match self.cluster.is_single_node() {
                 true => "Restore the file from a backup, or move consumers past these offsets",
                 false => "The segment will be verified and repaired from another replica",

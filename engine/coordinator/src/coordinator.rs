@@ -94,13 +94,13 @@ impl Coordinator {
                     effects.push(Effect::Respond(token, Response::Sync(Err(error))));
                 }
             }
-            Event::Heartbeat(token, beat) => {
-                let id = Arc::clone(&beat.group);
+            Event::Heartbeat(token, heartbeat) => {
+                let id = Arc::clone(&heartbeat.group);
                 let result = self.in_group(now, &id, effects, |group, step| {
-                    group.heartbeat(step, &beat)
+                    group.heartbeat(step, &heartbeat)
                 });
-                let answer = Response::Heartbeat(result.and_then(|result| result));
-                effects.push(Effect::Respond(token, answer));
+                let response = Response::Heartbeat(result.and_then(|result| result));
+                effects.push(Effect::Respond(token, response));
             }
             Event::Leave(token, leave) => self.leave(now, token, &leave, effects),
             Event::Commit(token, commit) => self.commit(now, token, &commit, effects),
@@ -161,11 +161,11 @@ impl Coordinator {
     fn join(&mut self, now: Now, token: Token, join: &Join, effects: &mut Vec<Effect>) {
         let config = &self.config;
         let session = config.session_timeout_ms_min..=config.session_timeout_ms_max;
-        let asked = u64::try_from(join.session_timeout_ms).unwrap_or(0);
+        let requested = u64::try_from(join.session_timeout_ms).unwrap_or(0);
         let exists = self.groups.contains_key(&join.group);
         let error = if join.group.is_empty() {
             Some(GroupError::InvalidGroupId)
-        } else if !session.contains(&asked) {
+        } else if !session.contains(&requested) {
             Some(GroupError::InvalidSessionTimeout)
         } else if join.protocol_type.is_empty()
             || join.protocols.is_empty()

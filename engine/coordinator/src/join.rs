@@ -100,8 +100,8 @@ impl Group {
         };
         if answer_again {
             member.renew_session(step.now.mono_ms);
-            let answer = self.join_response(&id);
-            step.respond(token, Response::Join(answer));
+            let response = self.join_response(&id);
+            step.respond(token, Response::Join(response));
             return;
         }
         member.update(join);
@@ -329,10 +329,10 @@ impl Group {
     fn announce_generation(&mut self, step: &mut Step<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
-            let answer = self.join_response(&id);
+            let response = self.join_response(&id);
             let member = self.members.get_mut(&id).expect("the member exists");
             if let Some(token) = member.awaiting_join.take() {
-                step.respond(token, Response::Join(answer));
+                step.respond(token, Response::Join(response));
                 member.renew_session(step.now.mono_ms);
             }
             member.is_new = false;

@@ -26,8 +26,8 @@ impl Group {
         member.is_pending_sync = false;
         member.renew_session(step.now.mono_ms);
         if self.state == GroupState::Stable {
-            let answer = self.sync_response(&id);
-            return step.respond(token, Response::Sync(Ok(answer)));
+            let response = self.sync_response(&id);
+            return step.respond(token, Response::Sync(Ok(response)));
         }
         if let Some(earlier) = member.awaiting_sync.replace(token) {
             step.respond(
@@ -108,8 +108,8 @@ impl Group {
             }
         }
         for (token, id) in waiting {
-            let answer = self.sync_response(&id);
-            step.respond(token, Response::Sync(Ok(answer)));
+            let response = self.sync_response(&id);
+            step.respond(token, Response::Sync(Ok(response)));
         }
     }
 

@@ -27,14 +27,14 @@ impl Group {
         let mut results = Vec::with_capacity(commit.offsets.len());
         let mut offsets = Vec::with_capacity(commit.offsets.len());
         let mut records = Vec::with_capacity(commit.offsets.len());
-        for asked in &commit.offsets {
-            if asked.metadata.len() > step.config.metadata_bytes_max {
+        for requested in &commit.offsets {
+            if requested.metadata.len() > step.config.metadata_bytes_max {
                 results.push(Err(GroupError::MetadataTooLarge));
                 continue;
             }
-            let committed = committed(asked, commit.retention_ms, step.now.wall_ms);
-            records.push(committed.record(&self.id, &asked.topic, asked.partition));
-            offsets.push((Arc::clone(&asked.topic), asked.partition, committed));
+            let committed = committed(requested, commit.retention_ms, step.now.wall_ms);
+            records.push(committed.record(&self.id, &requested.topic, requested.partition));
+            offsets.push((Arc::clone(&requested.topic), requested.partition, committed));
             results.push(Ok(()));
         }
         if records.is_empty() {
@@ -302,18 +302,18 @@ fn pending_keys<'a>(
     keys
 }
 
-fn committed(asked: &CommitOffset, retention_ms: Option<u64>, now_ms: i64) -> Committed {
+fn committed(requested: &CommitOffset, retention_ms: Option<u64>, now_ms: i64) -> Committed {
     let expires_ms = retention_ms.map(|retention_ms| {
         now_ms
             .saturating_add(i64::try_from(retention_ms).unwrap_or(i64::MAX))
             .max(0)
     });
     Committed {
-        offset: asked.offset,
-        leader_epoch: asked.leader_epoch,
-        topic_id: asked.topic_id,
+        offset: requested.offset,
+        leader_epoch: requested.leader_epoch,
+        topic_id: requested.topic_id,
         committed_ms: now_ms,
         expires_ms,
-        metadata: Arc::clone(&asked.metadata),
+        metadata: Arc::clone(&requested.metadata),
     }
 }

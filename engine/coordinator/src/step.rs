@@ -15,14 +15,14 @@ pub(crate) struct Step<'a> {
 
 impl Step<'_> {
     /// Responds to a request.
-    pub(crate) fn respond(&mut self, token: Token, answer: Response) {
-        self.effects.push(Effect::Respond(token, answer));
+    pub(crate) fn respond(&mut self, token: Token, response: Response) {
+        self.effects.push(Effect::Respond(token, response));
     }
 
     /// Rejects a JoinGroup request.
     pub(crate) fn reject_join(&mut self, token: Token, error: GroupError, member_id: &str) {
-        let refused = JoinResponse::rejected(error, member_id.into());
-        self.respond(token, Response::Join(refused));
+        let rejected = JoinResponse::rejected(error, member_id.into());
+        self.respond(token, Response::Join(rejected));
     }
 
     /// Appends `records`; `change` is applied once they are durable.

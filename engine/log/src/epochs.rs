@@ -144,15 +144,23 @@ impl LeaderEpochCache {
     /// Returns the end offset of the largest epoch `<= asked` (KIP-279, kafka rule 31). The newest
     /// epoch ends at `log_end`.
     ///
-    /// Returns `None` if `asked` is newer than all entries or the list is empty. If `asked` is
-    /// older than all entries, returns `asked` with the start offset of the oldest entry.
-    pub(crate) fn end_offset_for(&self, asked: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
-        if asked > self.newest()? {
+    /// Returns `None` if `requested` is newer than all entries or the list is empty. If `requested`
+    /// is older than all entries, returns `requested` with the start offset of the oldest entry.
+    pub(crate) fn end_offset_for(
+        &self,
+        requested: LeaderEpoch,
+        log_end: Offset,
+    ) -> Option<EpochEnd> {
+        if requested > self.newest()? {
             return None;
         }
-        let after = self.entries.partition_point(|(epoch, _)| *epoch <= asked);
+        let after = self
+            .entries
+            .partition_point(|(epoch, _)| *epoch <= requested);
         let end_offset = self.entries.get(after).map_or(log_end, |(_, start)| *start);
-        let epoch = after.checked_sub(1).map_or(asked, |at| self.entries[at].0);
+        let epoch = after
+            .checked_sub(1)
+            .map_or(requested, |at| self.entries[at].0);
         Some(EpochEnd { epoch, end_offset })
     }
 
@@ -209,8 +217,8 @@ mod tests {
         LeaderEpochCache { entries }
     }
 
-    fn end_of(epochs: &LeaderEpochCache, asked: u32) -> Option<(u32, u64)> {
-        let end = epochs.end_offset_for(LeaderEpoch(asked), Offset(100));
+    fn end_of(epochs: &LeaderEpochCache, requested: u32) -> Option<(u32, u64)> {
+        let end = epochs.end_offset_for(LeaderEpoch(requested), Offset(100));
         end.map(|end| (end.epoch.0, end.end_offset.0))
     }
 

@@ -260,10 +260,12 @@ impl ProducerState {
             // As in Kafka, a producer without state may continue at any sequence number (kafka rule
             // 77), but it must not overtake its rejected batch.
             None => {
-                let refused = self.rejected.get(&batch.id);
-                return match refused {
-                    Some(refused) if refused.blocks_sequence(batch.epoch, batch.first_sequence) => {
-                        refuse(refused.first)
+                let rejected = self.rejected.get(&batch.id);
+                return match rejected {
+                    Some(rejected)
+                        if rejected.blocks_sequence(batch.epoch, batch.first_sequence) =>
+                    {
+                        refuse(rejected.first)
                     }
                     _ => Ok(Verdict::New),
                 };

@@ -73,8 +73,8 @@ impl<F: File> BatchScanner<F> {
         self
     }
 
-    /// Whether the scan has reached the offset set by [`BatchScanner::until`]. A scan that ends earlier has
-    /// hit corruption: torn or misplaced bytes.
+    /// Whether the scan has reached the offset set by [`BatchScanner::until`]. A scan that ends
+    /// earlier has hit corruption: torn or misplaced bytes.
     pub(crate) fn reached_end(&self) -> bool {
         self.ended
     }

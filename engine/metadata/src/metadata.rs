@@ -225,7 +225,7 @@ impl<R: Runtime> Metadata<R> {
             }
         };
         let CommandOutput {
-            result: answer,
+            result: response,
             records,
             outcome: fate,
             ..
@@ -242,9 +242,9 @@ impl<R: Runtime> Metadata<R> {
         } else {
             self.confirm_lease(deadline).await?;
         }
-        match answer {
-            Ok(answer) => Ok((answer, records)),
-            Err(refused) => Err(CommitError::Rejected(refused)),
+        match response {
+            Ok(response) => Ok((response, records)),
+            Err(rejected) => Err(CommitError::Rejected(rejected)),
         }
     }
 
@@ -263,8 +263,8 @@ impl<R: Runtime> Metadata<R> {
         loop {
             let now = runtime.mono();
             let status = self.shared.quorum.status();
-            let heard = status.majority_contact(self.broker(), now);
-            if heard.is_some_and(|heard| now <= heard + LEASE) {
+            let received = status.majority_contact(self.broker(), now);
+            if received.is_some_and(|received| now <= received + LEASE) {
                 return Ok(());
             }
             if !self.is_controller() || now >= deadline {
@@ -275,9 +275,12 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Awaits `fate`, but returns an error if the disk fails first.
-    async fn unless_disk_fails<F: Future, E>(&self, fate: F) -> Result<F::Output, CommitError<E>> {
-        let mut fate = std::pin::pin!(fate);
+    /// Awaits `outcome`, but returns an error if the disk fails first.
+    async fn unless_disk_fails<F: Future, E>(
+        &self,
+        outcome: F,
+    ) -> Result<F::Output, CommitError<E>> {
+        let mut outcome = std::pin::pin!(outcome);
         loop {
             let update = {
                 let mut inner = self.shared.state_machine.lock();
@@ -286,8 +289,8 @@ impl<R: Runtime> Metadata<R> {
                 }
                 inner.wait()
             };
-            match select_biased(fate.as_mut(), update).await {
-                Either::First(fate) => return Ok(fate),
+            match select_biased(outcome.as_mut(), update).await {
+                Either::First(outcome) => return Ok(outcome),
                 Either::Second(_) => {}
             }
         }

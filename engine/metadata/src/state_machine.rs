@@ -169,9 +169,9 @@ impl MetadataStateMachine {
 /// # Errors
 /// [`ReadStateError`], which names the file.
 pub fn read_state<D: Disk>(disk: &D) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
-    let ledger = MetadataStateMachine::new(BrokerId(1), Arc::default());
-    let found = read_log(disk, &ledger)?;
-    Ok(found.then(|| ledger.state()))
+    let state_machine = MetadataStateMachine::new(BrokerId(1), Arc::default());
+    let found = read_log(disk, &state_machine)?;
+    Ok(found.then(|| state_machine.state()))
 }
 
 impl Inner {
@@ -218,9 +218,9 @@ impl Inner {
         receiver
     }
 
-    /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node leads in
-    /// `term`. The state is left unchanged unless `keep` is set. `room` checks that the given
-    /// number of bytes can be written.
+    /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node
+    /// leads in `term`. The state is left unchanged unless `keep` is set. `room` checks that the
+    /// given number of bytes can be written.
     ///
     /// # Errors
     /// The error of `room`; nothing changed.
@@ -244,17 +244,17 @@ impl Inner {
             responsive: &self.responsive,
             records: Vec::new(),
         };
-        let answer = command(&mut draft);
+        let response = command(&mut draft);
         let records: Applied = draft.records.into();
-        if answer.is_err() && keep && !records.is_empty() {
+        if response.is_err() && keep && !records.is_empty() {
             self.rebuild();
         }
-        if answer.is_err() || !keep || records.is_empty() {
+        if response.is_err() || !keep || records.is_empty() {
             // The result may depend on earlier proposals, which may still be lost, so the caller
             // must wait for them.
             let fate = self.queue.back_mut().map(Proposal::wait);
             return Ok(CommandOutput {
-                result: answer,
+                result: response,
                 records: Arc::from([]),
                 proposal: None,
                 outcome: fate,
@@ -275,7 +275,7 @@ impl Inner {
         let fate = Some(proposal.wait());
         self.queue.push_back(proposal);
         Ok(CommandOutput {
-            result: answer,
+            result: response,
             records,
             proposal: Some((self.last_ticket, payload)),
             outcome: fate,
@@ -297,12 +297,12 @@ impl Inner {
         self.pending = Some(state);
     }
 
-    /// Completes every proposal that matches `ended` with the outcome `fate`.
-    fn complete_matching(&mut self, fate: ProposalOutcome, ended: impl Fn(&Proposal) -> bool) {
+    /// Completes every proposal that matches `ended` with the outcome `outcome`.
+    fn complete_matching(&mut self, outcome: ProposalOutcome, ended: impl Fn(&Proposal) -> bool) {
         self.queue.retain_mut(|proposal| {
             let ends = ended(proposal);
             if ends {
-                proposal.complete(fate);
+                proposal.complete(outcome);
             }
             !ends
         });
@@ -324,10 +324,10 @@ impl Proposal {
         receiver
     }
 
-    fn complete(&mut self, fate: ProposalOutcome) {
+    fn complete(&mut self, outcome: ProposalOutcome) {
         for waiting in self.waiting.drain(..) {
             // The caller may have timed out.
-            let _ = waiting.send(fate);
+            let _ = waiting.send(outcome);
         }
     }
 }
@@ -441,13 +441,13 @@ mod tests {
 
     #[test]
     fn cancelled_waiters_are_removed() {
-        let ledger = MetadataStateMachine::new(BrokerId(1), Arc::default());
-        let waits = ledger.lock().wait();
+        let state_machine = MetadataStateMachine::new(BrokerId(1), Arc::default());
+        let waits = state_machine.lock().wait();
         for _ in 0..10_000 {
-            drop(ledger.lock().wait());
+            drop(state_machine.lock().wait());
         }
         assert_eq!(
-            ledger.lock().waiters.len(),
+            state_machine.lock().waiters.len(),
             2,
             "one waits, and one gave up last"
         );

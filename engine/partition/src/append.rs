@@ -258,11 +258,11 @@ impl<R: Runtime> State<R> {
 
     /// Returns the ISR size and the required size if the partition is under min ISR.
     fn isr_shortfall(&self) -> Option<(usize, usize)> {
-        let Role::Leading(leadership) = &self.role else {
+        let Role::Leading(leader_state) = &self.role else {
             return None;
         };
         let min = self.config.min_in_sync;
-        let in_sync = || leadership.isr_state().in_sync.len();
-        leadership.is_under_min_isr(min).then(|| (in_sync(), min))
+        let in_sync = || leader_state.isr_state().in_sync.len();
+        leader_state.is_under_min_isr(min).then(|| (in_sync(), min))
     }
 }

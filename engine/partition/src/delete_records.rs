@@ -24,8 +24,8 @@ impl<R: Runtime> Partition<R> {
     /// - [`OffsetError::OutOfRange`] if `to` is above the high watermark.
     /// - [`OffsetError::Offline`] if the disk is too full to make the new start durable. Consumers
     ///   no longer see the records, but a power loss may bring them back; retry.
-    /// - [`OffsetError::DeleteNotReplicated`] if a follower did not apply the deletion in time. It would
-    ///   bring the records back if it became leader.
+    /// - [`OffsetError::DeleteNotReplicated`] if a follower did not apply the deletion in time. It
+    ///   would bring the records back if it became leader.
     /// - Any error from the log.
     pub async fn delete_records(
         self: &Arc<Self>,
@@ -89,10 +89,10 @@ impl<R: Runtime> Partition<R> {
     /// leader deleted records and this broker took over before applying the deletion.
     pub fn followers_start_after(&self, from: Offset) -> Option<Offset> {
         let state = self.lock();
-        let Role::Leading(leadership) = &state.role else {
+        let Role::Leading(leader_state) = &state.role else {
             return None;
         };
-        let in_sync = leadership.isr_state().in_sync.iter();
+        let in_sync = leader_state.isr_state().in_sync.iter();
         let others = in_sync.filter(|broker| **broker != self.me.0);
         let starts = others.map(|broker| {
             state
@@ -143,7 +143,7 @@ impl<R: Runtime> State<R> {
     /// Whether the ISR is smaller than acks=all requires.
     fn is_under_min_isr(&self) -> bool {
         let min = self.config.min_in_sync;
-        matches!(&self.role, Role::Leading(leadership) if leadership.is_under_min_isr(min))
+        matches!(&self.role, Role::Leading(leader_state) if leader_state.is_under_min_isr(min))
     }
 
     /// The smallest log start offset in the maximal ISR; `None` if this broker is not the leader.
@@ -163,10 +163,12 @@ impl<R: Runtime> State<R> {
     /// The log start offsets of the other members of the maximal ISR; `None` if this broker is not
     /// the leader.
     fn starts_of_others(&self, me: BrokerId) -> Option<impl Iterator<Item = Offset>> {
-        let Role::Leading(leadership) = &self.role else {
+        let Role::Leading(leader_state) = &self.role else {
             return None;
         };
-        let others = leadership.maximal_isr().filter(move |broker| *broker != me);
+        let others = leader_state
+            .maximal_isr()
+            .filter(move |broker| *broker != me);
         // A replica that has not reported its log start may still have all records.
         Some(others.map(|broker| {
             self.follower_starts

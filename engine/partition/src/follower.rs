@@ -28,8 +28,8 @@ impl<R: Runtime> Partition<R> {
         (self.topic_id(), self.name().partition)
     }
 
-    /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns `false` if
-    /// it was already subscribed.
+    /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns
+    /// `false` if it was already subscribed.
     pub fn subscribe(&self, ready_set: &Arc<ReadySet>) -> bool {
         self.lock().subscribers.subscribe(ready_set)
     }

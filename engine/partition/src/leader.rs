@@ -32,7 +32,7 @@ impl<R: Runtime> Partition<R> {
             // records.
             return false;
         }
-        let Role::Leading(leadership) = &mut state.role else {
+        let Role::Leading(leader_state) = &mut state.role else {
             return false;
         };
         let reached = ReplicaOffsets {
@@ -40,11 +40,12 @@ impl<R: Runtime> Partition<R> {
             end: position.end,
             synced: position.synced,
         };
-        leadership.update_follower(broker, incarnation, reached, end, now);
-        let joins = !leadership.isr_state().in_sync.contains(&broker);
+        leader_state.update_follower(broker, incarnation, reached, end, now);
+        let joins = !leader_state.isr_state().in_sync.contains(&broker);
         state.log.skip_segments(position.next_segment);
         if state.follower_starts.insert(broker, position.log_start) != Some(position.log_start) {
-            // `Partition::delete_records` may be waiting for this follower's log start offset to advance.
+            // `Partition::delete_records` may be waiting for this follower's log start offset to
+            // advance.
             state.subscribers.notify(self.key());
         }
         self.advance_high_watermark(&mut state);
@@ -99,9 +100,9 @@ impl<R: Runtime> Partition<R> {
         let high_watermark = state.offsets.high_watermark;
         let place = state.log.active_segment();
         let rolled = place.start == end && position.segment_start != end;
-        let told = high_watermark.min(position.end) <= position.high_watermark
+        let reported = high_watermark.min(position.end) <= position.high_watermark
             && !position.requests_log_start();
-        if position.end == end && !rolled && told && start <= position.log_start {
+        if position.end == end && !rolled && reported && start <= position.log_start {
             return None;
         }
         let (segment, bytes) = if position.end == end {

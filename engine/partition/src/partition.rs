@@ -89,8 +89,8 @@ pub(crate) struct State<R: Runtime> {
     pub(crate) redirects: VecDeque<Redirect>,
     /// When this broker last became leader or advanced the log start offset.
     pub(crate) start_advanced_at: Duration,
-    /// [`Partition::fail_delayed_produces`] failed the delayed produces below this offset. New acks=all batches
-    /// are rejected until the high watermark reaches it.
+    /// [`Partition::fail_delayed_produces`] failed the delayed produces below this offset. New
+    /// acks=all batches are rejected until the high watermark reaches it.
     pub(crate) abandoned_below: Offset,
     pub(crate) delayed_produces: DelayedProduces,
     pub(crate) delayed_fetches: DelayedFetches,
@@ -148,8 +148,9 @@ impl<R: Runtime> fmt::Debug for Partition<R> {
 
 impl<R: Runtime> Partition<R> {
     /// Creates the replica of broker `me` on top of `log`. No request is served until
-    /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that recovery could
-    /// not prove durable are committed only after another sync: call [`Partition::sync_now`].
+    /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that
+    /// recovery could not prove durable are committed only after another sync: call
+    /// [`Partition::sync_now`].
     pub fn new(
         me: BrokerId,
         runtime: &R,

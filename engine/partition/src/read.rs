@@ -356,9 +356,9 @@ impl<R: Runtime> State<R> {
     /// previous leader may have committed more (KIP-207; kafka rule 99).
     pub(crate) fn may_lack_commits(&self) -> bool {
         let committed = self.offsets.high_watermark;
-        let lacks =
+        let result =
             |led: &LeaderState| !led.is_sole_replica() && committed < led.epoch_start_offset();
-        matches!(&self.role, Role::Leading(leadership) if lacks(leadership))
+        matches!(&self.role, Role::Leading(leader_state) if result(leader_state))
     }
 
     /// Returns the watermarks if this broker serves reads and the caller's leader epoch is current

@@ -43,17 +43,17 @@ impl<R: Runtime> Partition<R> {
             return None;
         }
         let mut state = self.lock();
-        if fence.is_some_and(|asked| asked != state.epoch) {
+        if fence.is_some_and(|requested| requested != state.epoch) {
             // The read that follows reports the epoch mismatch.
             return None;
         }
-        let Role::Leading(leadership) = &state.role else {
+        let Role::Leading(leader_state) = &state.role else {
             return None;
         };
-        let in_sync = &leadership.isr_state().in_sync;
+        let in_sync = &leader_state.isr_state().in_sync;
         let has = |broker: &&BrokerId| {
             let start = state.follower_starts.get(*broker);
-            let reached = leadership.follower_offsets(**broker);
+            let reached = leader_state.follower_offsets(**broker);
             in_sync.contains(*broker)
                 && start.is_some_and(|start| *start <= from)
                 && reached.is_some_and(|reached| reached.end >= from)

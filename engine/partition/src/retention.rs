@@ -30,9 +30,9 @@ impl<R: Runtime> Partition<R> {
             // Followers roll at the same offsets as the leader.
             return;
         }
-        let damaged =
+        let corrupt =
             std::mem::take(&mut state.is_active_segment_corrupt) && state.has_other_replicas();
-        if damaged {
+        if corrupt {
             let no = state.log.active_segment().no;
             if state.log.roll(now_ms).is_ok_and(|rolled| rolled) {
                 self.suspect(&mut state, no);

@@ -85,10 +85,10 @@ impl<R: Runtime> Partition<R> {
             state.log.expect_old_producers(ProducerId(i64::MAX));
         }
         match &mut state.role {
-            Role::Leading(leadership) if same_epoch => {
-                let before = leadership.isr_state().in_sync.clone();
-                leadership.update_isr_state(self.isr_state(wanted));
-                self.mark_isr_change(&before, &leadership.isr_state().in_sync);
+            Role::Leading(leader_state) if same_epoch => {
+                let before = leader_state.isr_state().in_sync.clone();
+                leader_state.update_isr_state(self.isr_state(wanted));
+                self.mark_isr_change(&before, &leader_state.isr_state().in_sync);
                 self.advance_high_watermark(&mut state);
             }
             Role::Resigned {
@@ -103,11 +103,12 @@ impl<R: Runtime> Partition<R> {
 
     /// Records a coverage mark when the ISR shrinks or expands while this broker is the leader.
     fn mark_isr_change(&self, before: &[BrokerId], now: &[BrokerId]) {
-        let lacks = |one: &[BrokerId], other: &[BrokerId]| other.iter().any(|id| !one.contains(id));
-        if lacks(now, before) {
+        let result =
+            |one: &[BrokerId], other: &[BrokerId]| other.iter().any(|id| !one.contains(id));
+        if result(now, before) {
             self.runtime.mark("isr.shrunk");
         }
-        if lacks(before, now) {
+        if result(before, now) {
             self.runtime.mark("isr.expanded");
         }
     }
@@ -160,8 +161,8 @@ impl<R: Runtime> Partition<R> {
             true => Offset::ZERO,
             false => end,
         };
-        let leadership = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
-        if leadership.is_sole_replica() {
+        let leader_state = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
+        if leader_state.is_sole_replica() {
             let committed = match state.config.fsync {
                 true => state.log.synced().max(state.log.start()),
                 false => end,
@@ -185,7 +186,7 @@ impl<R: Runtime> Partition<R> {
                 self.runtime.mark("partition.leads-uncommitted");
             }
         }
-        state.role = Role::Leading(leadership);
+        state.role = Role::Leading(leader_state);
         if matches!(state.status, Status::Offline(_)) {
             // The disk is still offline: another replica must lead, or this one in a newer epoch.
             let is_last = wanted.in_sync.len() == 1 && wanted.eligible.is_empty();
@@ -253,12 +254,12 @@ impl<R: Runtime> Partition<R> {
     /// this disk lost, and the leader must not write different records at those offsets. From
     /// `ask_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
     pub(crate) fn resign(&self, state: &mut State<R>, ask_at: Duration) {
-        if let Role::Leading(leadership) = &state.role
-            && !leadership.is_sole_replica()
+        if let Role::Leading(leader_state) = &state.role
+            && !leader_state.is_sole_replica()
         {
             self.runtime.mark("partition.resigned");
             state.role = Role::Resigned {
-                partition_epoch: leadership.isr_state().epoch,
+                partition_epoch: leader_state.isr_state().epoch,
                 ask_at,
             };
             // The batches will be committed if the next leader has them. Producers retry there.
@@ -302,13 +303,14 @@ impl<R: Runtime> Partition<R> {
         let (high_watermark, lag_max) = (state.offsets.high_watermark, state.config.lag_max);
         let leader_epoch = state.epoch;
         let (partition_epoch, in_sync) = match &mut state.role {
-            Role::Leading(leadership) => {
+            Role::Leading(leader_state) => {
                 let lag = (lag_max, now);
-                let wanted = leadership.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
+                let wanted =
+                    leader_state.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
                 if self.runtime.planted_bug("bug.pending-isr-ignored") {
-                    leadership.on_rejected(now);
+                    leader_state.on_rejected(now);
                 }
-                (leadership.isr_state().epoch, wanted)
+                (leader_state.isr_state().epoch, wanted)
             }
             Role::Resigned {
                 partition_epoch,
@@ -332,24 +334,24 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Handles the outcome of the last AlterIsr request sent in leader epoch `epoch`.
-    pub fn on_alter_isr_outcome(&self, epoch: LeaderEpoch, answer: AlterIsrOutcome) {
+    pub fn on_alter_isr_outcome(&self, epoch: LeaderEpoch, response: AlterIsrOutcome) {
         let mut state = self.lock();
         let now = self.runtime.mono();
         if state.epoch != epoch {
             return;
         }
-        if let Role::Leading(leadership) = &mut state.role {
-            match answer {
+        if let Role::Leading(leader_state) = &mut state.role {
+            match response {
                 AlterIsrOutcome::AwaitMetadata => {}
-                AlterIsrOutcome::Rejected => leadership.on_rejected(now),
+                AlterIsrOutcome::Rejected => leader_state.on_rejected(now),
                 // Planted bug: a missing response is treated as a rejection, although the
                 // controller may have committed the change.
                 AlterIsrOutcome::NoResponse
                     if self.runtime.planted_bug("bug.timeout-means-rejected") =>
                 {
-                    leadership.on_rejected(now);
+                    leader_state.on_rejected(now);
                 }
-                AlterIsrOutcome::NoResponse => leadership.on_no_response(now),
+                AlterIsrOutcome::NoResponse => leader_state.on_no_response(now),
             }
         }
         // A rejected member no longer holds back the high watermark.
@@ -359,10 +361,10 @@ impl<R: Runtime> Partition<R> {
     /// Discards the follower state of `broker`, which was fenced or has restarted.
     pub fn forget_replica(&self, broker: BrokerId) {
         let mut state = self.lock();
-        if let Role::Leading(leadership) = &mut state.role
-            && !leadership.is_sole_replica()
+        if let Role::Leading(leader_state) = &mut state.role
+            && !leader_state.is_sole_replica()
         {
-            leadership.remove_follower(broker);
+            leader_state.remove_follower(broker);
             self.advance_high_watermark(&mut state);
         }
     }
@@ -392,7 +394,7 @@ impl<R: Runtime> Partition<R> {
     /// Whether another ISR member could lead instead of this broker. Always true on a follower.
     pub fn has_other_isr_members(&self) -> bool {
         match &self.lock().role {
-            Role::Leading(leadership) => leadership.isr_state().in_sync.len() > 1,
+            Role::Leading(leader_state) => leader_state.isr_state().in_sync.len() > 1,
             Role::Following(_) => true,
             Role::Idle | Role::Resigned { .. } => false,
         }
@@ -402,7 +404,7 @@ impl<R: Runtime> Partition<R> {
     /// leader.
     pub fn with_leader_state<T>(&self, look: impl FnOnce(&LeaderState) -> T) -> Option<T> {
         match &self.lock().role {
-            Role::Leading(leadership) => Some(look(leadership)),
+            Role::Leading(leader_state) => Some(look(leader_state)),
             Role::Idle | Role::Resigned { .. } | Role::Following(_) => None,
         }
     }
@@ -440,11 +442,11 @@ impl<R: Runtime> Partition<R> {
     /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
     /// Kafka: `maybeIncrementLeaderHW`.
     pub(crate) fn advance_high_watermark(&self, state: &mut State<R>) {
-        let Role::Leading(leadership) = &state.role else {
+        let Role::Leading(leader_state) = &state.role else {
             return;
         };
         let (by_sync, min) = (state.config.fsync, state.config.min_in_sync);
-        let now = match leadership.is_sole_replica() {
+        let now = match leader_state.is_sole_replica() {
             // The clock matters only where replicas may lag.
             true => Duration::ZERO,
             false => self.runtime.mono(),
@@ -457,7 +459,7 @@ impl<R: Runtime> Partition<R> {
             true => 1,
             false => min,
         };
-        let mut committed = leadership.committed(own, by_sync, min, (state.config.lag_max, now));
+        let mut committed = leader_state.committed(own, by_sync, min, (state.config.lag_max, now));
         if self.runtime.planted_bug("bug.leader-commits-alone") {
             committed = Some(own.counted(by_sync));
         }
@@ -490,8 +492,9 @@ impl<R: Runtime> State<R> {
             .values()
             .filter_map(|(_, asked_at)| *asked_at);
         let began = self.sync_began.into_iter().chain(reads).min();
-        let has_successor = |leadership: &LeaderState| leadership.isr_state().in_sync.len() > 1;
-        let could_go = matches!(&self.role, Role::Leading(leadership) if has_successor(leadership));
+        let has_successor = |leader_state: &LeaderState| leader_state.isr_state().in_sync.len() > 1;
+        let could_go =
+            matches!(&self.role, Role::Leading(leader_state) if has_successor(leader_state));
         let Some(began) = began.filter(|began| could_go && now >= *began + lag_max / 2) else {
             self.hang_seen = None;
             return None;
@@ -503,7 +506,7 @@ impl<R: Runtime> State<R> {
     /// Whether the partition has replicas on other brokers.
     pub(crate) fn has_other_replicas(&self) -> bool {
         match &self.role {
-            Role::Leading(leadership) => !leadership.is_sole_replica(),
+            Role::Leading(leader_state) => !leader_state.is_sole_replica(),
             Role::Following(_) | Role::Resigned { .. } => true,
             Role::Idle => false,
         }

@@ -34,7 +34,7 @@ impl<R: Runtime> Partition<R> {
     pub fn unreported_segments(&self, known: &[SealedSegment]) -> Option<UnreportedSegments> {
         let state = self.lock();
         let leads =
-            matches!(&state.role, Role::Leading(leadership) if !leadership.is_sole_replica());
+            matches!(&state.role, Role::Leading(leader_state) if !leader_state.is_sole_replica());
         if !leads || state.status != Status::Online {
             return None;
         }
@@ -125,10 +125,10 @@ impl<R: Runtime> Partition<R> {
     pub fn stuck_at(&self) -> Option<Offset> {
         let state = self.lock();
         let leads = matches!(state.role, Role::Leading(_)) && state.status == Status::Online;
-        let refused = state.unreadable_at.filter(|_| leads)?;
-        let is_uncommitted = refused >= state.offsets.high_watermark && refused < state.log.end();
+        let rejected = state.unreadable_at.filter(|_| leads)?;
+        let is_uncommitted = rejected >= state.offsets.high_watermark && rejected < state.log.end();
         // The device may have failed only once, and the segment may have been repaired since.
-        (is_uncommitted && state.log.replica_read(refused, 1).is_err()).then_some(refused)
+        (is_uncommitted && state.log.replica_read(rejected, 1).is_err()).then_some(rejected)
     }
 
     /// Removes and returns the segments that may be corrupt. The caller must verify them.

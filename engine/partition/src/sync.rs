@@ -326,7 +326,7 @@ impl<R: Runtime> Partition<R> {
         }
         state.record_loss(&report);
         let committed = state.offsets.high_watermark;
-        if !matches!(&state.role, Role::Leading(leadership) if leadership.is_sole_replica()) {
+        if !matches!(&state.role, Role::Leading(leader_state) if leader_state.is_sole_replica()) {
             // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
             // the rest.
             state.end_before_loss = state.end_before_loss.max(Some(had));

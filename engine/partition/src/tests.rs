@@ -226,8 +226,8 @@ fn acks_all_is_rejected_after_an_isolated_leader_failed_its_delayed_produces() {
     leader.fail_delayed_produces();
     leader.fail_delayed_produces();
     assert_eq!(rt.block_on(ack), Ok(Err(AckError::Isolated)));
-    let refused = append(&leader, 1, "b").expect_err("the leader is isolated");
-    assert!(matches!(refused, ProduceError::NotLeader), "{refused}");
+    let rejected = append(&leader, 1, "b").expect_err("the leader is isolated");
+    assert!(matches!(rejected, ProduceError::NotLeader), "{rejected}");
     assert!(exchange(&leader, &follower));
     rt.advance(SYNC * 9);
     exchange(&leader, &follower);
@@ -404,8 +404,8 @@ fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
     rt.disk().set_free(500);
     let long = "b".repeat(400);
     let mut batches = [batch(1, "b"), batch(2, &long)];
-    let refused = partition.append_all(&mut batches, NOW_MS);
-    refused.expect_err("the second one does not fit");
+    let rejected = partition.append_all(&mut batches, NOW_MS);
+    rejected.expect_err("the second one does not fit");
     assert_eq!(rt.marked("partition.append-rolled-back"), 1);
     let newest = partition.with_log(|log| log.epoch_newest());
     assert_eq!(newest, Some(LeaderEpoch(2)));
@@ -467,11 +467,15 @@ fn reopened(
     (Partition::new(me, rt, None, log, config()), report)
 }
 
-/// Applies `damage` to the only segment of broker 2's replica and reopens the replica.
-fn corrupted(rt: &TestRuntime, replica: TestPartition, damage: impl FnOnce(&str)) -> TestPartition {
+/// Applies `corruption` to the only segment of broker 2's replica and reopens the replica.
+fn corrupted(
+    rt: &TestRuntime,
+    replica: TestPartition,
+    corruption: impl FnOnce(&str),
+) -> TestPartition {
     let checkpoint = replica.with_log(Log::checkpoint);
     drop(replica);
-    damage("orders-0/0.msg");
+    corruption("orders-0/0.msg");
     let (replica, report) = reopened(rt, TWO, checkpoint);
     assert!(report.missing.is_some(), "synced records are gone");
     replica.record_loss(&report);

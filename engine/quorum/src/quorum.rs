@@ -131,7 +131,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
             truncation: found.as_ref().and_then(|found| found.truncation.clone()),
         };
         let shared = Arc::new(Shared::new());
-        let (started, answer) = oneshot::channel();
+        let (started, response) = oneshot::channel();
         let draws = runtime.clone();
         let task = Task::new(Parts {
             runtime: runtime.clone(),
@@ -147,7 +147,9 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
             started,
         });
         runtime.spawn("quorum", task.run());
-        answer.await.expect("the task reports its startup result")?;
+        response
+            .await
+            .expect("the task reports its startup result")?;
         let quorum = Self {
             shared,
             machine: PhantomData,
@@ -171,8 +173,8 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         });
     }
 
-    /// Delivers a message that node `from` sent with [`Transport::send`]. `message` may be arbitrary
-    /// bytes.
+    /// Delivers a message that node `from` sent with [`Transport::send`]. `message` may be
+    /// arbitrary bytes.
     pub fn receive(&self, from: BrokerId, message: Bytes) {
         self.shared.push(|batch| batch.add_message(from, message));
     }
@@ -184,10 +186,10 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
     /// # Errors
     /// [`ChangeError`].
     pub async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.shared
             .push(|batch| batch.changes.push((change, sender)));
-        answer.await.unwrap_or(Err(ChangeError::Stopped))
+        response.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
     /// Transfers leadership to `to`, which must be a voter. Proposals are held meanwhile. This node

@@ -1,8 +1,8 @@
 //! Implements [`Consensus`] with the `raft` crate (raft-rs), which only this module uses.
 //!
 //! raft-rs panics when a message contradicts its log, and draws election timeouts from system
-//! randomness. [`Raft::admits`] filters out such messages, and [`Raft::override_election_timeout`] overrides the
-//! timeouts. `docs/adr/0013-metadata-quorum.md` describes how each problem was found.
+//! randomness. [`Raft::admits`] filters out such messages, and [`Raft::override_election_timeout`]
+//! overrides the timeouts. `docs/adr/0013-metadata-quorum.md` describes how each problem was found.
 
 mod convert;
 mod memory;
@@ -417,11 +417,11 @@ impl Consensus for Raft {
                 self.snapshots.insert(message.to, self.ticks);
             }
             let is_answer = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
-            let letter = envelope_of(message);
+            let envelope = envelope_of(message);
             if (leads || is_answer) && !is_bound {
-                work.messages.push(letter);
+                work.messages.push(envelope);
             } else {
-                work.held_messages.push(letter);
+                work.held_messages.push(envelope);
             }
         }
         Some(work)

@@ -54,15 +54,15 @@ impl Status {
             return None;
         }
         let voters = self.members.iter().filter(|member| member.is_voter);
-        let heard = |member: &Member| match member.id == me {
+        let received = |member: &Member| match member.id == me {
             true => Some(now),
             false => member.last_contact,
         };
-        let mut heard: Vec<Option<Duration>> = voters.map(heard).collect();
-        heard.sort_unstable();
+        let mut received: Vec<Option<Duration>> = voters.map(received).collect();
+        received.sort_unstable();
         // This voter and those with a later contact form a majority.
-        let last = heard.len().checked_sub(1)?;
-        heard[last / 2]
+        let last = received.len().checked_sub(1)?;
+        received[last / 2]
     }
 }
 
@@ -72,16 +72,16 @@ mod tests {
 
     #[test]
     fn majority_contact_is_the_oldest_contact_within_the_latest_majority() {
-        let heard = |me: u32, heard: &[Option<u64>]| {
-            let member = |(id, heard): (u32, &Option<u64>)| Member {
+        let received = |me: u32, received: &[Option<u64>]| {
+            let member = |(id, received): (u32, &Option<u64>)| Member {
                 id: BrokerId(id),
                 is_voter: true,
                 matched: None,
-                last_contact: heard.map(Duration::from_secs),
+                last_contact: received.map(Duration::from_secs),
             };
             let mut status = Status {
                 leader: Some(BrokerId(9)),
-                members: (1..).zip(heard).map(member).collect(),
+                members: (1..).zip(received).map(member).collect(),
                 ..Status::default()
             };
             let now = Duration::from_secs(9);
@@ -90,12 +90,15 @@ mod tests {
             let at = status.majority_contact(BrokerId(me), now);
             at.map(|at| at.as_secs())
         };
-        assert_eq!(heard(1, &[None]), Some(9), "a sole voter");
-        assert_eq!(heard(1, &[None, Some(3)]), Some(3));
-        assert_eq!(heard(1, &[None, None, None]), None);
-        assert_eq!(heard(2, &[Some(3), None, Some(5)]), Some(5));
-        assert_eq!(heard(1, &[None, Some(8), None, Some(5)]), Some(5));
-        assert_eq!(heard(1, &[None, Some(8), Some(7), None, Some(5)]), Some(7));
-        assert_eq!(heard(1, &[]), None, "no voter is known");
+        assert_eq!(received(1, &[None]), Some(9), "a sole voter");
+        assert_eq!(received(1, &[None, Some(3)]), Some(3));
+        assert_eq!(received(1, &[None, None, None]), None);
+        assert_eq!(received(2, &[Some(3), None, Some(5)]), Some(5));
+        assert_eq!(received(1, &[None, Some(8), None, Some(5)]), Some(5));
+        assert_eq!(
+            received(1, &[None, Some(8), Some(7), None, Some(5)]),
+            Some(7)
+        );
+        assert_eq!(received(1, &[]), None, "no voter is known");
     }
 }

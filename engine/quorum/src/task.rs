@@ -189,8 +189,8 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             }
         }
         self.held.extend(batch.proposals);
-        for (change, answer) in batch.changes {
-            self.begin_change(change, answer);
+        for (change, response) in batch.changes {
+            self.begin_change(change, response);
         }
         if let Some(to) = batch.transfer {
             self.consensus.transfer(to);
@@ -199,19 +199,19 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         self.stops.extend(batch.stops);
     }
 
-    fn begin_change(&mut self, change: Change, answer: oneshot::Sender<Result<(), ChangeError>>) {
+    fn begin_change(&mut self, change: Change, response: oneshot::Sender<Result<(), ChangeError>>) {
         let begun = match self.writes.is_failing() {
             true => Err(ChangeError::Busy),
             false => self.consensus.change(change),
         };
         match begun {
-            Ok(Some(at)) => self.applier.change_proposed(at, answer),
+            Ok(Some(at)) => self.applier.change_proposed(at, response),
             Ok(None) => self.changed.push(Changed {
                 index: self.applier.applied().index,
-                reply: answer,
+                reply: response,
             }),
             // The caller may have dropped its receiver.
-            Err(error) => drop(answer.send(Err(error))),
+            Err(error) => drop(response.send(Err(error))),
         }
     }
 
@@ -348,8 +348,8 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 Err(why) => return self.halt(why, OTHER_VERSION),
             }
         }
-        for letter in work.messages {
-            self.send(letter);
+        for envelope in work.messages {
+            self.send(envelope);
         }
         promises.extend(work.held_messages.into_iter().map(HeldOutput::Message));
         let lacking = Unwritten {
@@ -360,19 +360,19 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         self.writes.note(work.number, lacking, promises);
     }
 
-    fn send(&self, mut letter: Envelope) {
-        match &mut letter.message.content {
+    fn send(&self, mut envelope: Envelope) {
+        match &mut envelope.message.content {
             // The snapshot is taken now, from the state machine's latest state.
             Content::Snapshot(base) => *base = self.snapshot(),
             Content::Vote { incarnation, .. } => {
-                *incarnation = self.applier.machine().incarnation(letter.to);
+                *incarnation = self.applier.machine().incarnation(envelope.to);
             }
             Content::Heartbeat { sent_us, .. } => {
                 *sent_us = u64::try_from(self.runtime.mono().as_micros()).unwrap_or(0);
             }
             _ => {}
         }
-        self.transport.send(letter.to, letter.message.encode());
+        self.transport.send(envelope.to, envelope.message.encode());
     }
 
     fn publish_status(&self) {

@@ -1,4 +1,5 @@
-//! Computes [`BatchFacts::wire_len`]: the size of a stored batch as one uncompressed Kafka v2 batch.
+//! Computes [`BatchFacts::wire_len`]: the size of a stored batch as one uncompressed Kafka v2
+//! batch.
 //!
 //! Source: Kafka documentation, "Message Format". The tests of `highwater-protocol-kafka` compare
 //! the result with the output of its encoder.

@@ -384,8 +384,8 @@ impl LeaderState {
 
     /// The maximal ISR: the committed ISR plus the members of a pending change (KIP-497).
     pub fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
-        let asked = self.pending_isr.iter().flatten().map(|(broker, _)| broker);
-        let added = asked.filter(|broker| !self.isr_state.in_sync.contains(broker));
+        let requested = self.pending_isr.iter().flatten().map(|(broker, _)| broker);
+        let added = requested.filter(|broker| !self.isr_state.in_sync.contains(broker));
         self.isr_state.in_sync.iter().chain(added).copied()
     }
 

@@ -43,12 +43,12 @@ mod tests {
 
         /// Like OffsetForLeaderEpoch (kafka rule 31): an epoch older than all records is returned
         /// unchanged.
-        fn end_for(&self, asked: LeaderEpoch) -> Option<EpochEnd> {
+        fn end_for(&self, requested: LeaderEpoch) -> Option<EpochEnd> {
             let newest = self.0.last()?.0;
-            let known: Vec<_> = self.0.iter().filter(|run| run.0 <= asked.0).collect();
-            let epoch = known.last().map_or(asked, |run| LeaderEpoch(run.0));
+            let known: Vec<_> = self.0.iter().filter(|run| run.0 <= requested.0).collect();
+            let epoch = known.last().map_or(requested, |run| LeaderEpoch(run.0));
             let end = Offset(known.iter().map(|run| run.1).sum());
-            (asked.0 <= newest).then_some(EpochEnd {
+            (requested.0 <= newest).then_some(EpochEnd {
                 epoch,
                 end_offset: end,
             })
@@ -108,18 +108,18 @@ mod tests {
                     let Some((newest, _)) = log.0.last().copied() else {
                         break;
                     };
-                    let asked = LeaderEpoch(newest);
+                    let requested = LeaderEpoch(newest);
                     // A real leader's current epoch is newer than any in a follower's log. It
                     // responds with the latest epoch of its records, which ends at its log end.
                     let newest = leader.0.last().map_or(0, |run| run.0);
-                    let told = leader.end_for(asked).unwrap_or(EpochEnd {
+                    let reported = leader.end_for(requested).unwrap_or(EpochEnd {
                         epoch: LeaderEpoch(newest),
                         end_offset: leader.end(),
                     });
-                    if told.epoch == asked && told.end_offset >= log.end() {
+                    if reported.epoch == requested && reported.end_offset >= log.end() {
                         break;
                     }
-                    let to = truncation_offset(told, log.end_for(told.epoch), log.end());
+                    let to = truncation_offset(reported, log.end_for(reported.epoch), log.end());
                     assert!(to < log.end(), "each round must truncate");
                     log.truncate(to);
                 }

@@ -67,8 +67,8 @@ async fn create(
         .with_topics(topics)
         .with_timeout_ms(1000);
     client.send(ApiKey::CreateTopics, version, &request).await;
-    let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, version).await;
-    answer
+    let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, version).await;
+    response
         .topics
         .iter()
         .map(|topic| (topic.name.to_string(), topic.error_code))
@@ -100,8 +100,8 @@ fn created_topics_serve_at_once_in_every_version_and_survive_a_power_loss() {
         let mut client = Client::connect(&world, &address).await;
         for version in 2..=7 {
             let topics = vec![topic(&format!("v{version}"), 2).with_replication_factor(1)];
-            let made = create(&mut client, version, topics).await;
-            assert_eq!(made, [(format!("v{version}"), 0)]);
+            let created = create(&mut client, version, topics).await;
+            assert_eq!(created, [(format!("v{version}"), 0)]);
             let produced = client
                 .produce(&format!("v{version}"), &batch_of(&["a"]))
                 .await;
@@ -132,8 +132,8 @@ fn created_topics_serve_at_once_in_every_version_and_survive_a_power_loss() {
                     )
                 })
                 .collect();
-            let made: Vec<(String, usize)> = (2..=7).map(|nth| (format!("v{nth}"), 2)).collect();
-            assert_eq!(seen, made, "version {version}");
+            let created: Vec<(String, usize)> = (2..=7).map(|nth| (format!("v{nth}"), 2)).collect();
+            assert_eq!(seen, created, "version {version}");
             assert_eq!(all.brokers[0].port, 9092);
             assert_eq!(all.topics[0].partitions[0].leader_id, BrokerId(1));
         }
@@ -155,18 +155,18 @@ fn create_topics_returns_the_partition_count_topic_id_and_configs() {
         let topics = vec![with_config(topic("t", -1), "retention.ms", Some("5"))];
         let request = CreateTopicsRequest::default().with_topics(topics);
         client.send(ApiKey::CreateTopics, 7, &request).await;
-        let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 7).await;
-        let made = &answer.topics[0];
+        let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 7).await;
+        let created = &response.topics[0];
         assert_eq!(
             (
-                made.error_code,
-                made.num_partitions,
-                made.replication_factor
+                created.error_code,
+                created.num_partitions,
+                created.replication_factor
             ),
             (0, 3, 1)
         );
-        assert!(!made.topic_id.is_nil());
-        let configs = made.configs.as_ref().expect("configs in the response");
+        assert!(!created.topic_id.is_nil());
+        let configs = created.configs.as_ref().expect("configs in the response");
         let retention = configs
             .iter()
             .find(|one| one.name.as_str() == "retention.ms");
@@ -176,7 +176,7 @@ fn create_topics_returns_the_partition_count_topic_id_and_configs() {
             (Some("5"), 1)
         );
         let known = metadata(&mut client, 12, Some(&["t"])).await;
-        assert_eq!(known.topics[0].topic_id, made.topic_id);
+        assert_eq!(known.topics[0].topic_id, created.topic_id);
     });
 }
 
@@ -219,12 +219,12 @@ fn invalid_topics_get_kafkas_error_codes() {
                 40,
             ),
         ] {
-            let answers = create(&mut client, 5, vec![new.clone()]).await;
-            assert_eq!(answers[0].1, code, "{new:?}");
+            let responses = create(&mut client, 5, vec![new.clone()]).await;
+            assert_eq!(responses[0].1, code, "{new:?}");
         }
         let twice = vec![topic("t", 1), topic("t", 2), topic("u", 1)];
-        let answers = create(&mut client, 5, twice).await;
-        assert_eq!(answers, [("t".to_owned(), 42), ("u".to_owned(), 0)]);
+        let responses = create(&mut client, 5, twice).await;
+        assert_eq!(responses, [("t".to_owned(), 42), ("u".to_owned(), 0)]);
         let known = metadata(&mut client, 5, None).await;
         assert_eq!(known.topics.len(), 2, "rejected topics are not created");
     });
@@ -241,8 +241,8 @@ fn validate_only_creates_nothing() {
             .with_topics(topics)
             .with_validate_only(true);
         client.send(ApiKey::CreateTopics, 4, &request).await;
-        let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 4).await;
-        assert_eq!(answer.topics[0].error_code, 0);
+        let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 4).await;
+        assert_eq!(response.topics[0].error_code, 0);
         assert_eq!(
             metadata(&mut client, 5, Some(&["t"])).await.topics[0].error_code,
             3
@@ -257,12 +257,16 @@ fn metadata_auto_creates_topics_only_if_client_and_broker_allow_it() {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
         let names = ["new", "a/b", "new"];
-        let asked = metadata(&mut client, 8, Some(&names)).await;
-        let codes: Vec<i16> = asked.topics.iter().map(|topic| topic.error_code).collect();
+        let requested = metadata(&mut client, 8, Some(&names)).await;
+        let codes: Vec<i16> = requested
+            .topics
+            .iter()
+            .map(|topic| topic.error_code)
+            .collect();
         assert_eq!(codes, [3, 17], "a duplicate name gets one entry");
-        let made = metadata(&mut client, 1, Some(&names)).await;
+        let created = metadata(&mut client, 1, Some(&names)).await;
         assert_eq!(
-            made.topics[0].error_code, 0,
+            created.topics[0].error_code, 0,
             "the topic is created and available at once"
         );
         assert_eq!(client.produce("new", &batch_of(&["a"])).await.error_code, 0);
@@ -297,8 +301,8 @@ fn topics_are_found_by_id_and_unknown_ids_get_100() {
         let other = uuid::Uuid::from_bytes([9; 16]);
         let request = MetadataRequest::default().with_topics(Some(vec![by_id(id), by_id(other)]));
         client.send(ApiKey::Metadata, 12, &request).await;
-        let answer: MetadataResponse = client.receive(ApiKey::Metadata, 12).await;
-        let mut found: Vec<(i16, Option<String>)> = answer
+        let response: MetadataResponse = client.receive(ApiKey::Metadata, 12).await;
+        let mut found: Vec<(i16, Option<String>)> = response
             .topics
             .iter()
             .map(|topic| {
@@ -330,8 +334,13 @@ fn a_deleted_and_recreated_topic_is_empty_and_has_a_new_id() {
             let topics = names.into_iter().map(name).collect();
             let request = DeleteTopicsRequest::default().with_topic_names(topics);
             client.send(ApiKey::DeleteTopics, version, &request).await;
-            let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, version).await;
-            let got: Vec<i16> = answer.responses.iter().map(|one| one.error_code).collect();
+            let response: DeleteTopicsResponse =
+                client.receive(ApiKey::DeleteTopics, version).await;
+            let got: Vec<i16> = response
+                .responses
+                .iter()
+                .map(|one| one.error_code)
+                .collect();
             assert_eq!(got, codes, "version {version}");
         }
         assert_eq!(
@@ -356,8 +365,12 @@ fn a_deleted_and_recreated_topic_is_empty_and_has_a_new_id() {
         ];
         let request = DeleteTopicsRequest::default().with_topics(topics);
         client.send(ApiKey::DeleteTopics, 6, &request).await;
-        let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 6).await;
-        let mut codes: Vec<i16> = answer.responses.iter().map(|one| one.error_code).collect();
+        let response: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 6).await;
+        let mut codes: Vec<i16> = response
+            .responses
+            .iter()
+            .map(|one| one.error_code)
+            .collect();
         codes.sort_unstable();
         assert_eq!(codes, [0, 42, 42, 100]);
     });
@@ -381,8 +394,9 @@ fn topic_deletion_can_be_disabled_and_the_offsets_topic_cannot_be_deleted() {
         for (version, code) in [(2, 42), (3, 73)] {
             let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
             client.send(ApiKey::DeleteTopics, version, &request).await;
-            let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, version).await;
-            assert_eq!(answer.responses[0].error_code, code, "version {version}");
+            let response: DeleteTopicsResponse =
+                client.receive(ApiKey::DeleteTopics, version).await;
+            assert_eq!(response.responses[0].error_code, code, "version {version}");
         }
     });
     let world = TestRuntime::new(2);
@@ -395,8 +409,8 @@ fn topic_deletion_can_be_disabled_and_the_offsets_topic_cannot_be_deleted() {
         let request =
             DeleteTopicsRequest::default().with_topic_names(vec![name("__consumer_offsets")]);
         client.send(ApiKey::DeleteTopics, 3, &request).await;
-        let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 3).await;
-        assert_eq!(answer.responses[0].error_code, 42);
+        let response: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 3).await;
+        assert_eq!(response.responses[0].error_code, 42);
     });
 }
 
@@ -434,9 +448,9 @@ fn partitions_are_added_and_serve() {
             client
                 .send(ApiKey::CreatePartitions, version, &request)
                 .await;
-            let answer: CreatePartitionsResponse =
+            let response: CreatePartitionsResponse =
                 client.receive(ApiKey::CreatePartitions, version).await;
-            let got: Vec<i16> = answer.results.iter().map(|one| one.error_code).collect();
+            let got: Vec<i16> = response.results.iter().map(|one| one.error_code).collect();
             assert_eq!(got, codes, "version {version}");
         }
         let known = metadata(&mut client, 5, Some(&["t"])).await;
@@ -449,9 +463,13 @@ async fn alter(client: &mut Client, resources: Vec<AlterConfigsResource>) -> Vec
     client
         .send(ApiKey::IncrementalAlterConfigs, 1, &request)
         .await;
-    let answer: IncrementalAlterConfigsResponse =
+    let response: IncrementalAlterConfigsResponse =
         client.receive(ApiKey::IncrementalAlterConfigs, 1).await;
-    answer.responses.iter().map(|one| one.error_code).collect()
+    response
+        .responses
+        .iter()
+        .map(|one| one.error_code)
+        .collect()
 }
 
 fn change(kind: i8, of: &str, ops: &[(&str, i8, Option<&str>)]) -> AlterConfigsResource {
@@ -478,9 +496,9 @@ async fn told(client: &mut Client, kind: i8, of: &str, key: &str) -> (Option<Str
         .with_include_synonyms(true)
         .with_include_documentation(true);
     client.send(ApiKey::DescribeConfigs, 4, &request).await;
-    let answer: DescribeConfigsResponse = client.receive(ApiKey::DescribeConfigs, 4).await;
-    assert_eq!(answer.results[0].error_code, 0);
-    let one = &answer.results[0].configs[0];
+    let response: DescribeConfigsResponse = client.receive(ApiKey::DescribeConfigs, 4).await;
+    assert_eq!(response.results[0].error_code, 0);
+    let one = &response.results[0].configs[0];
     assert!(
         one.documentation
             .as_ref()
@@ -612,8 +630,9 @@ fn legacy_alter_configs_replaces_all_configs_of_a_topic() {
                 .with_configs(vec![config]);
             let request = AlterConfigsRequest::default().with_resources(vec![resource]);
             client.send(ApiKey::AlterConfigs, version, &request).await;
-            let answer: AlterConfigsResponse = client.receive(ApiKey::AlterConfigs, version).await;
-            assert_eq!(answer.responses[0].error_code, 0);
+            let response: AlterConfigsResponse =
+                client.receive(ApiKey::AlterConfigs, version).await;
+            assert_eq!(response.responses[0].error_code, 0);
             assert_eq!(
                 told(&mut client, TOPIC, "t", key).await,
                 (Some("5".to_owned()), 1)
@@ -665,9 +684,9 @@ fn describe_topic_partitions_resumes_at_the_cursor() {
             client
                 .send(ApiKey::DescribeTopicPartitions, 0, &request)
                 .await;
-            let answer: DescribeTopicPartitionsResponse =
+            let response: DescribeTopicPartitionsResponse =
                 client.receive(ApiKey::DescribeTopicPartitions, 0).await;
-            let page: Vec<String> = answer
+            let page: Vec<String> = response
                 .topics
                 .iter()
                 .flat_map(|topic| {
@@ -679,7 +698,7 @@ fn describe_topic_partitions_resumes_at_the_cursor() {
                 })
                 .collect();
             pages.push(page.join(" "));
-            match answer.next_cursor {
+            match response.next_cursor {
                 Some(next) => cursor = Some((next.topic_name.to_string(), next.partition_index)),
                 None => break,
             }
@@ -693,9 +712,13 @@ fn describe_topic_partitions_resumes_at_the_cursor() {
         client
             .send(ApiKey::DescribeTopicPartitions, 0, &request)
             .await;
-        let answer: DescribeTopicPartitionsResponse =
+        let response: DescribeTopicPartitionsResponse =
             client.receive(ApiKey::DescribeTopicPartitions, 0).await;
-        let codes: Vec<i16> = answer.topics.iter().map(|topic| topic.error_code).collect();
+        let codes: Vec<i16> = response
+            .topics
+            .iter()
+            .map(|topic| topic.error_code)
+            .collect();
         assert_eq!(codes, [17, 0, 3], "sorted by name");
     });
 }
@@ -713,28 +736,29 @@ fn a_single_node_cluster_describes_its_broker_and_log_directory() {
             client
                 .send(ApiKey::DescribeCluster, version, &request)
                 .await;
-            let answer: DescribeClusterResponse =
+            let response: DescribeClusterResponse =
                 client.receive(ApiKey::DescribeCluster, version).await;
-            assert_eq!((answer.error_code, answer.cluster_id.len()), (0, 22));
+            assert_eq!((response.error_code, response.cluster_id.len()), (0, 22));
             assert_eq!(
-                (answer.controller_id, answer.brokers.len()),
+                (response.controller_id, response.brokers.len()),
                 (BrokerId(1), 1)
             );
         }
         for (endpoint, code) in [(2, 114), (3, 115)] {
             let request = DescribeClusterRequest::default().with_endpoint_type(endpoint);
             client.send(ApiKey::DescribeCluster, 1, &request).await;
-            let answer: DescribeClusterResponse = client.receive(ApiKey::DescribeCluster, 1).await;
-            assert_eq!(answer.error_code, code);
+            let response: DescribeClusterResponse =
+                client.receive(ApiKey::DescribeCluster, 1).await;
+            assert_eq!(response.error_code, code);
         }
         for version in 1..=4 {
             let request = DescribeLogDirsRequest::default().with_topics(None);
             client
                 .send(ApiKey::DescribeLogDirs, version, &request)
                 .await;
-            let answer: DescribeLogDirsResponse =
+            let response: DescribeLogDirsResponse =
                 client.receive(ApiKey::DescribeLogDirs, version).await;
-            let topic = &answer.results[0].topics[0];
+            let topic = &response.results[0].topics[0];
             assert_eq!(topic.name, name("t"));
             assert!(topic.partitions[0].partition_size > 0);
         }
@@ -742,9 +766,9 @@ fn a_single_node_cluster_describes_its_broker_and_log_directory() {
         client
             .send(ApiKey::ListPartitionReassignments, 0, &request)
             .await;
-        let answer: ListPartitionReassignmentsResponse =
+        let response: ListPartitionReassignmentsResponse =
             client.receive(ApiKey::ListPartitionReassignments, 0).await;
-        assert!(answer.topics.is_empty());
+        assert!(response.topics.is_empty());
     });
 }
 
@@ -777,12 +801,12 @@ fn a_partition_that_hit_a_full_disk_is_created_once_space_is_free() {
         let mut missing = Vec::new();
         for free in (50..1500).step_by(50) {
             // Enough space for the metadata record, but not always for the partition's segment.
-            let made = format!("u{free}");
+            let created = format!("u{free}");
             disk.set_free(free);
-            let code = create(&mut client, 5, vec![topic(&made, 1)]).await[0].1;
+            let code = create(&mut client, 5, vec![topic(&created, 1)]).await[0].1;
             disk.set_free(1 << 30);
-            if code == 0 && client.produce(&made, &batch_of(&["a"])).await.error_code == 56 {
-                missing.push(made);
+            if code == 0 && client.produce(&created, &batch_of(&["a"])).await.error_code == 56 {
+                missing.push(created);
             }
         }
         assert!(

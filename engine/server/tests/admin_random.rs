@@ -52,14 +52,14 @@ async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
                 .with_replication_factor(1);
             let request = CreateTopicsRequest::default().with_topics(vec![new]);
             client.send(ApiKey::CreateTopics, 5, &request).await;
-            let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
-            (answer.topics[0].error_code == 0).then_some(Some(1))
+            let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
+            (response.topics[0].error_code == 0).then_some(Some(1))
         }
         1 => {
             let request = DeleteTopicsRequest::default().with_topic_names(vec![name(&topic)]);
             client.send(ApiKey::DeleteTopics, 5, &request).await;
-            let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 5).await;
-            (answer.responses[0].error_code == 0).then_some(None)
+            let response: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 5).await;
+            (response.responses[0].error_code == 0).then_some(None)
         }
         _ => {
             let count = 2 + (world.draw("test") % 3) as i32;
@@ -69,9 +69,9 @@ async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
                 .with_assignments(None);
             let request = CreatePartitionsRequest::default().with_topics(vec![grown]);
             client.send(ApiKey::CreatePartitions, 2, &request).await;
-            let answer: CreatePartitionsResponse =
+            let response: CreatePartitionsResponse =
                 client.receive(ApiKey::CreatePartitions, 2).await;
-            (answer.results[0].error_code == 0).then_some(Some(count))
+            (response.results[0].error_code == 0).then_some(Some(count))
         }
     };
     let mut model = model.borrow_mut();
@@ -87,9 +87,9 @@ async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
 async fn check(seed: u64, client: &mut Client, model: &Model) {
     let request = MetadataRequest::default().with_topics(None);
     client.send(ApiKey::Metadata, 9, &request).await;
-    let answer: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
+    let response: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
     let mut seen: BTreeMap<String, i32> = BTreeMap::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         let name = topic.name.as_ref().expect("named").to_string();
         let produced = client.produce(&name, &batch_of(&["a"])).await;
         assert_eq!(
@@ -165,8 +165,8 @@ fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
         advertised: ("127.0.0.1".to_owned(), 9092),
         tail_bytes: 0,
     };
-    let refused = world.block_on(highwater_server::Server::start(world.clone(), config));
-    let error = refused.err().expect("the metadata is missing");
+    let rejected = world.block_on(highwater_server::Server::start(world.clone(), config));
+    let error = rejected.err().expect("the metadata is missing");
     assert!(
         matches!(&error, StartError::MetadataMissing { dir } if dir == "t-0"),
         "{error}"

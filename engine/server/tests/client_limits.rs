@@ -42,13 +42,13 @@ fn a_request_with_two_batches_for_one_partition_is_rejected_entirely() {
         let twice: [&[&[i32]]; 3] = [&[&[0, 0]], &[&[0], &[0]], &[&[1, 0], &[2, 1]]];
         for topics in twice {
             client.send_batches("t", topics, &batch, -1).await;
-            let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
-            assert_eq!(answer.responses.len(), topics.len());
-            for (answer, topic) in answer.responses.iter().zip(topics) {
-                let partitions = answer.partition_responses.iter();
-                let told: Vec<_> = partitions.map(|one| (one.index, one.error_code)).collect();
-                let refused: Vec<_> = topic.iter().map(|at| (*at, INVALID_REQUEST)).collect();
-                assert_eq!(told, refused);
+            let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+            assert_eq!(response.responses.len(), topics.len());
+            for (response, topic) in response.responses.iter().zip(topics) {
+                let partitions = response.partition_responses.iter();
+                let reported: Vec<_> = partitions.map(|one| (one.index, one.error_code)).collect();
+                let rejected: Vec<_> = topic.iter().map(|at| (*at, INVALID_REQUEST)).collect();
+                assert_eq!(reported, rejected);
             }
         }
         client.send_batches("t", &[&[0, 0]], &batch, 0).await;
@@ -76,9 +76,9 @@ fn other_tasks_run_between_batches_that_decompress_to_a_large_size() {
                 yield_now().await;
             }
         });
-        let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
-        let mut answers = answer.responses.iter();
-        assert!(answers.all(|topic| {
+        let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+        let mut responses = response.responses.iter();
+        assert!(responses.all(|topic| {
             topic
                 .partition_responses
                 .iter()
@@ -118,9 +118,9 @@ fn incomplete_requests_use_bounded_memory_and_delay_others_only_briefly() {
         for (len, limit) in [(1_000_000, 1), (16 << 20, 15)] {
             let batch = batch_of(&[&"x".repeat(len)]);
             let produced = honest.produce("t", &batch);
-            let answer = timeout(&world, Duration::from_secs(limit), produced).await;
-            let answer = answer.expect("it is served in time");
-            assert_eq!(answer.error_code, 0, "{len} bytes");
+            let response = timeout(&world, Duration::from_secs(limit), produced).await;
+            let response = response.expect("it is served in time");
+            assert_eq!(response.error_code, 0, "{len} bytes");
         }
     });
 }

@@ -193,9 +193,9 @@ async fn create(client: &mut Client, topic: CreatableTopic) {
         .with_topics(vec![topic])
         .with_timeout_ms(10_000);
     client.send(ApiKey::CreateTopics, 7, &request).await;
-    let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 7).await;
-    let answer = &answer.topics[0];
-    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+    let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 7).await;
+    let response = &response.topics[0];
+    assert_eq!(response.error_code, 0, "{:?}", response.error_message);
 }
 
 fn partition(node: &Node, topic: &str) -> PartitionState {
@@ -223,8 +223,8 @@ fn an_acks_all_record_survives_a_leader_crash_and_the_old_leader_rejoins() {
         let before = partition(&nodes[0], "t");
         assert_eq!(before.in_sync.len(), 3, "{before:?}");
         let mut client = client_of_leader(&world, &nodes, "t").await;
-        let answer = client.produce("t", &batch_of(&["a", "b"])).await;
-        assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+        let response = client.produce("t", &batch_of(&["a", "b"])).await;
+        assert_eq!((response.error_code, response.base_offset), (0, 0));
         let leader = before.leader.expect("a leader");
         let dead = nodes.remove(leader.0 as usize - 1);
         drop(dead.broker);
@@ -235,8 +235,8 @@ fn an_acks_all_record_survives_a_leader_crash_and_the_old_leader_rejoins() {
         })
         .await;
         let mut client = client_of_leader(&world, &nodes, "t").await;
-        let answer = client.produce("t", &batch_of(&["c"])).await;
-        assert_eq!((answer.error_code, answer.base_offset), (0, 2));
+        let response = client.produce("t", &batch_of(&["c"])).await;
+        assert_eq!((response.error_code, response.base_offset), (0, 2));
         let read = client.read("t", 0).await;
         let expected = [(0, "a"), (1, "b"), (2, "c")];
         assert_eq!(read, expected.map(|(at, value)| (at, value.to_owned())));
@@ -284,8 +284,8 @@ fn acks_all_succeeds_while_the_isr_is_at_min_isr() {
         })
         .await;
         let mut client = client_of_leader(&world, &nodes, "t").await;
-        let answer = client.produce("t", &batch_of(&["a"])).await;
-        assert_eq!(answer.error_code, 0);
+        let response = client.produce("t", &batch_of(&["a"])).await;
+        assert_eq!(response.error_code, 0);
     });
 }
 
@@ -328,8 +328,8 @@ fn a_leader_rejects_acks_all_below_the_controllers_min_isr() {
         );
         // An ISR of one meets the leader's `min.insync.replicas`, but not the controller's.
         let mut client = Client::connect(&world, "10.0.0.1:9092").await;
-        let answer = client.produce("u", &batch_of(&["a"])).await;
-        assert_eq!(answer.error_code, 19, "NOT_ENOUGH_REPLICAS");
+        let response = client.produce("u", &batch_of(&["a"])).await;
+        assert_eq!(response.error_code, 19, "NOT_ENOUGH_REPLICAS");
     });
 }
 
@@ -356,8 +356,12 @@ fn a_produce_request_to_a_follower_is_forwarded_to_the_leader() {
         let leader = partition(&nodes[0], "t").leader.expect("a leader");
         for (at, node) in (0..).zip(1..=3) {
             let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
-            let answer = client.produce("t", &batch_of(&["a"])).await;
-            assert_eq!((answer.error_code, answer.base_offset), (0, at), "{leader}");
+            let response = client.produce("t", &batch_of(&["a"])).await;
+            assert_eq!(
+                (response.error_code, response.base_offset),
+                (0, at),
+                "{leader}"
+            );
         }
         // With acks=0, the producer may disconnect before the leader has the batch.
         for node in 1..=3 {
@@ -474,8 +478,8 @@ fn a_wiped_member_of_a_running_cluster_does_not_bootstrap_another() {
         let runtime = lost.runtime.kill();
         wipe(&runtime);
         let started = highwater_server::Server::start(runtime.clone(), config(1, 1)).await;
-        let refused = started.map(drop).expect_err("no peers are configured");
-        assert!(matches!(refused, StartError::EmptyMember), "{refused}");
+        let rejected = started.map(drop).expect_err("no peers are configured");
+        assert!(matches!(rejected, StartError::EmptyMember), "{rejected}");
         let node = highwater_server::Server::start(runtime.kill(), config(1, 3)).await;
         node.expect("it joins once its peers are configured");
     });
@@ -511,9 +515,9 @@ fn wiped_nodes_bootstrap_no_second_cluster_in_any_startup_order() {
                     started
                 });
             for started in starts.collect::<Vec<_>>() {
-                let refused = timeout(&world, LIMIT, started).await.expect("startup ends");
-                let refused = refused.expect("a result").expect_err("a second cluster");
-                assert!(matches!(refused, StartError::EmptyMember), "{refused}");
+                let rejected = timeout(&world, LIMIT, started).await.expect("startup ends");
+                let rejected = rejected.expect("a result").expect_err("a second cluster");
+                assert!(matches!(rejected, StartError::EmptyMember), "{rejected}");
             }
         });
     }
@@ -580,8 +584,8 @@ fn a_broker_that_lost_its_disk_rejoins_the_quorum_and_catches_up() {
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         let mut client = client_of_leader(&world, &nodes, "t").await;
-        let answer = client.produce("t", &batch_of(&["a", "b"])).await;
-        assert_eq!(answer.error_code, 0);
+        let response = client.produce("t", &batch_of(&["a", "b"])).await;
+        assert_eq!(response.error_code, 0);
         let lost = nodes.remove(2);
         drop(lost.broker);
         let runtime = lost.runtime.kill();
@@ -598,8 +602,8 @@ fn a_broker_that_lost_its_disk_rejoins_the_quorum_and_catches_up() {
 /// Fetches partition 0 of topic `t` as a consumer in `rack` that has read up to `from` in leader
 /// epoch 0.
 async fn fetch_near(client: &mut Client, rack: &str, from: i64) -> PartitionData {
-    let mut answer = fetch_in(client, (0, -1), rack, from).await;
-    answer.responses.remove(0).partitions.remove(0)
+    let mut response = fetch_in(client, (0, -1), rack, from).await;
+    response.responses.remove(0).partitions.remove(0)
 }
 
 /// Like [`fetch_near`], in the fetch session `session` (id and epoch).
@@ -647,9 +651,9 @@ fn every_response_of_a_fetch_session_names_the_preferred_read_replica() {
         // returns no records.
         for (epoch, from) in [(1, 1), (2, 2)] {
             let rack = format!("rack{follower}");
-            let answer = fetch_in(&mut leader, (id, epoch), &rack, from).await;
-            let told = answer.responses.first().map(|topic| &topic.partitions[0]);
-            let referred = told.map(|data| data.preferred_read_replica.0);
+            let response = fetch_in(&mut leader, (id, epoch), &rack, from).await;
+            let reported = response.responses.first().map(|topic| &topic.partitions[0]);
+            let referred = reported.map(|data| data.preferred_read_replica.0);
             assert_eq!(referred, Some(follower.0.cast_signed()), "epoch {epoch}");
         }
     });

@@ -32,8 +32,8 @@ async fn create(client: &mut Client, topic: &str) -> i16 {
         .with_topics(vec![topic])
         .with_timeout_ms(1000);
     client.send(ApiKey::CreateTopics, 5, &request).await;
-    let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
-    answer.topics[0].error_code
+    let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
+    response.topics[0].error_code
 }
 
 async fn delete(client: &mut Client, topic: &str) -> i16 {
@@ -41,8 +41,8 @@ async fn delete(client: &mut Client, topic: &str) -> i16 {
         .with_topic_names(vec![name(topic)])
         .with_timeout_ms(1000);
     client.send(ApiKey::DeleteTopics, 5, &request).await;
-    let answer: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 5).await;
-    answer.responses[0].error_code
+    let response: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 5).await;
+    response.responses[0].error_code
 }
 
 /// Sends DeleteRecords. Returns the error code and the log start offset.
@@ -57,16 +57,16 @@ async fn trim(client: &mut Client, topic: &str, to: i64) -> (i16, i64) {
         .with_topics(vec![topic])
         .with_timeout_ms(1000);
     client.send(ApiKey::DeleteRecords, 2, &request).await;
-    let answer: DeleteRecordsResponse = client.receive(ApiKey::DeleteRecords, 2).await;
-    let part = &answer.topics[0].partitions[0];
+    let response: DeleteRecordsResponse = client.receive(ApiKey::DeleteRecords, 2).await;
+    let part = &response.topics[0].partitions[0];
     (part.error_code, part.low_watermark)
 }
 
 async fn exists(client: &mut Client, topic: &str) -> bool {
     let request = MetadataRequest::default().with_topics(None);
     client.send(ApiKey::Metadata, 9, &request).await;
-    let answer: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
-    let mut names = answer.topics.iter().flat_map(|topic| &topic.name);
+    let response: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
+    let mut names = response.topics.iter().flat_map(|topic| &topic.name);
     names.any(|name| name.as_str() == topic)
 }
 
@@ -82,8 +82,8 @@ async fn commit(client: &mut Client, offset: i64) -> i16 {
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     client.send(ApiKey::OffsetCommit, 5, &request).await;
-    let answer: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 5).await;
-    answer.topics[0].partitions[0].error_code
+    let response: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 5).await;
+    response.topics[0].partitions[0].error_code
 }
 
 /// For many amounts of free space: a topic that was created on a full disk works once space is
@@ -98,10 +98,10 @@ fn a_topic_partly_created_on_a_full_disk_works_once_space_is_free() {
             let mut client = Client::connect(&world, &address).await;
             assert_eq!(create(&mut client, "t").await, NONE);
             world.disk().set_free(free);
-            let made = create(&mut client, "u").await;
+            let created = create(&mut client, "u").await;
             let committed = commit(&mut client, 1).await;
             let exists = exists(&mut client, "u").await;
-            assert_eq!(made == NONE, exists, "{free} bytes free");
+            assert_eq!(created == NONE, exists, "{free} bytes free");
             world.disk().set_free(1 << 30);
             world.sleep(Duration::from_secs(6)).await;
             if exists {
@@ -120,12 +120,12 @@ fn a_topic_partly_created_on_a_full_disk_works_once_space_is_free() {
 fn a_topic_reported_as_unknown_does_not_reappear() {
     for failures in 1..=8 {
         let world = TestRuntime::new(u64::from(failures));
-        let told = world.block_on(async {
+        let reported = world.block_on(async {
             let (_broker, _, address) = start(&world).await;
             let mut client = Client::connect(&world, &address).await;
             world.disk().fail_syncs(failures);
-            let made = create(&mut client, "t").await;
-            assert!([NONE, KAFKA_STORAGE_ERROR].contains(&made), "{made}");
+            let created = create(&mut client, "t").await;
+            assert!([NONE, KAFKA_STORAGE_ERROR].contains(&created), "{created}");
             delete(&mut client, "t").await
         });
         let world = world.power_loss(Tear {
@@ -137,7 +137,7 @@ fn a_topic_reported_as_unknown_does_not_reappear() {
             let (_broker, _, address) = start(&world).await;
             let mut client = Client::connect(&world, &address).await;
             let exists = exists(&mut client, "t").await;
-            match told {
+            match reported {
                 NONE | UNKNOWN_TOPIC_OR_PARTITION => assert!(!exists, "{failures} failed syncs"),
                 undecided => assert_eq!(undecided, KAFKA_STORAGE_ERROR),
             }
@@ -207,8 +207,8 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
         let acked = client.produce("t", &batch_of(&["a"])).await;
         assert_eq!(acked.error_code, NONE);
         world.disk().fail_syncs(1);
-        let refused = client.produce("t", &batch_of(&["b"])).await;
-        assert_eq!(refused.error_code, REQUEST_TIMED_OUT);
+        let rejected = client.produce("t", &batch_of(&["b"])).await;
+        assert_eq!(rejected.error_code, REQUEST_TIMED_OUT);
     });
     let world = world.kill();
     world.disk().set_free(0);
@@ -308,20 +308,20 @@ fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for _ in 0..5 {
             world.disk().fail_appends(1);
-            let refused = client.produce("t", &batch_of(&["a"])).await;
-            assert_eq!(refused.error_code, REQUEST_TIMED_OUT);
+            let rejected = client.produce("t", &batch_of(&["a"])).await;
+            assert_eq!(rejected.error_code, REQUEST_TIMED_OUT);
             world.sleep(Duration::from_secs(2)).await;
-            told.extend(world.take_log());
+            reported.extend(world.take_log());
         }
-        told.retain(|line| line.starts_with("partition t-0"));
+        reported.retain(|line| line.starts_with("partition t-0"));
         assert!(
-            told.len() == 2
-                && told[0].contains("is offline until it recovers: cannot append")
-                && told[1].contains("recovered"),
-            "{told:#?}"
+            reported.len() == 2
+                && reported[0].contains("is offline until it recovers: cannot append")
+                && reported[1].contains("recovered"),
+            "{reported:#?}"
         );
     });
 }

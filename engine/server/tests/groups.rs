@@ -58,12 +58,12 @@ async fn send_join(client: &mut Client, version: i16, member_id: &str) {
 
 async fn join(client: &mut Client, version: i16, member_id: &str) -> JoinGroupResponse {
     send_join(client, version, member_id).await;
-    let answer: JoinGroupResponse = client.receive(ApiKey::JoinGroup, version).await;
-    if answer.error_code == 79 {
-        send_join(client, version, &answer.member_id).await;
+    let response: JoinGroupResponse = client.receive(ApiKey::JoinGroup, version).await;
+    if response.error_code == 79 {
+        send_join(client, version, &response.member_id).await;
         return client.receive(ApiKey::JoinGroup, version).await;
     }
-    answer
+    response
 }
 
 async fn sync(client: &mut Client, version: i16, joined: &JoinGroupResponse) -> SyncGroupResponse {
@@ -117,8 +117,8 @@ async fn commit(
         .with_member_id(member.map_or_else(StrBytes::new, |member| member.member_id.clone()))
         .with_topics(vec![topic]);
     client.send(ApiKey::OffsetCommit, version, &request).await;
-    let answer: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, version).await;
-    answer.topics[0].partitions[0].error_code
+    let response: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, version).await;
+    response.topics[0].partitions[0].error_code
 }
 
 /// Returns the error code (of the group or the partition) and the committed offset of partition 0.
@@ -140,9 +140,9 @@ async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64)
             .with_topics(Some(vec![topic]))
     };
     client.send(ApiKey::OffsetFetch, version, &request).await;
-    let answer: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, version).await;
+    let response: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, version).await;
     if version >= 8 {
-        let group = &answer.groups[0];
+        let group = &response.groups[0];
         let offset = group
             .topics
             .first()
@@ -150,9 +150,9 @@ async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64)
         return (group.error_code, offset);
     }
     // While the coordinator is loading, the response lists no topics.
-    let partition = answer.topics.first().map(|topic| &topic.partitions[0]);
-    partition.map_or((answer.error_code, -2), |partition| {
-        let code = answer.error_code.max(partition.error_code);
+    let partition = response.topics.first().map(|topic| &topic.partitions[0]);
+    partition.map_or((response.error_code, -2), |partition| {
+        let code = response.error_code.max(partition.error_code);
         (code, partition.committed_offset)
     })
 }
@@ -177,14 +177,14 @@ async fn find(client: &mut Client, version: i16) -> (i16, i32) {
     client
         .send(ApiKey::FindCoordinator, version, &request)
         .await;
-    let answer: FindCoordinatorResponse = client.receive(ApiKey::FindCoordinator, version).await;
+    let response: FindCoordinatorResponse = client.receive(ApiKey::FindCoordinator, version).await;
     if version >= 4 {
         return (
-            answer.coordinators[0].error_code,
-            answer.coordinators[0].port,
+            response.coordinators[0].error_code,
+            response.coordinators[0].port,
         );
     }
-    (answer.error_code, answer.port)
+    (response.error_code, response.port)
 }
 
 const NO_DELAY: &[(&str, &str)] = &[("group.initial.rebalance.delay.ms", "0")];
@@ -231,9 +231,9 @@ async fn leave(client: &mut Client, version: i16, joined: &JoinGroupResponse) {
         request.with_member_id(joined.member_id.clone())
     };
     client.send(ApiKey::LeaveGroup, version, &request).await;
-    let answer: LeaveGroupResponse = client.receive(ApiKey::LeaveGroup, version).await;
-    assert_eq!(answer.error_code, 0);
-    assert!(answer.members.iter().all(|member| member.error_code == 0));
+    let response: LeaveGroupResponse = client.receive(ApiKey::LeaveGroup, version).await;
+    assert_eq!(response.error_code, 0);
+    assert!(response.members.iter().all(|member| member.error_code == 0));
 }
 
 #[test]
@@ -443,9 +443,9 @@ fn groups_are_listed_described_and_deleted() {
             let request =
                 DescribeGroupsRequest::default().with_groups(vec![group(), GroupId(text("no"))]);
             client.send(ApiKey::DescribeGroups, version, &request).await;
-            let answer: DescribeGroupsResponse =
+            let response: DescribeGroupsResponse =
                 client.receive(ApiKey::DescribeGroups, version).await;
-            let (known, unknown) = (&answer.groups[0], &answer.groups[1]);
+            let (known, unknown) = (&response.groups[0], &response.groups[1]);
             assert_eq!(
                 (&*known.group_state, &*known.protocol_data),
                 ("Stable", "range")
@@ -459,12 +459,12 @@ fn groups_are_listed_described_and_deleted() {
         }
         let delete = DeleteGroupsRequest::default().with_groups_names(vec![group()]);
         client.send(ApiKey::DeleteGroups, 2, &delete).await;
-        let answer: DeleteGroupsResponse = client.receive(ApiKey::DeleteGroups, 2).await;
-        assert_eq!(answer.results[0].error_code, 68);
+        let response: DeleteGroupsResponse = client.receive(ApiKey::DeleteGroups, 2).await;
+        assert_eq!(response.results[0].error_code, 68);
         leave(&mut client, 3, &joined).await;
         client.send(ApiKey::DeleteGroups, 1, &delete).await;
-        let answer: DeleteGroupsResponse = client.receive(ApiKey::DeleteGroups, 1).await;
-        assert_eq!(answer.results[0].error_code, 0);
+        let response: DeleteGroupsResponse = client.receive(ApiKey::DeleteGroups, 1).await;
+        assert_eq!(response.results[0].error_code, 0);
     });
 }
 
@@ -499,20 +499,20 @@ fn producer_ids_are_never_reused_even_after_a_power_loss() {
                         .with_producer_epoch(-1)
                 };
                 client.send(ApiKey::InitProducerId, version, &request).await;
-                let answer: InitProducerIdResponse =
+                let response: InitProducerIdResponse =
                     client.receive(ApiKey::InitProducerId, version).await;
-                assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
+                assert_eq!((response.error_code, response.producer_epoch), (0, 0));
                 assert!(
-                    seen.insert(answer.producer_id.0),
+                    seen.insert(response.producer_id.0),
                     "{:?} twice",
-                    answer.producer_id
+                    response.producer_id
                 );
             }
             let request = InitProducerIdRequest::default()
                 .with_transactional_id(Some(TransactionalId(text("x"))));
             client.send(ApiKey::InitProducerId, 2, &request).await;
-            let answer: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 2).await;
-            assert_eq!((answer.error_code, answer.producer_id.0), (53, -1));
+            let response: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 2).await;
+            assert_eq!((response.error_code, response.producer_id.0), (53, -1));
         });
         world = world.power_loss(Tear {
             unit: 1,
@@ -599,8 +599,8 @@ async fn make(client: &mut Client, topic: &str, partitions: i32) {
         .with_topics(vec![topic])
         .with_timeout_ms(1000);
     client.send(ApiKey::CreateTopics, 5, &request).await;
-    let answer: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
-    assert_eq!(answer.topics[0].error_code, 0);
+    let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 5).await;
+    assert_eq!(response.topics[0].error_code, 0);
 }
 
 /// Commits `offset` with large metadata for every partition. Returns the highest error code.
@@ -620,8 +620,8 @@ async fn commit_many(client: &mut Client, topic: &str, partitions: i32, offset: 
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     client.send(ApiKey::OffsetCommit, 5, &request).await;
-    let answer: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 5).await;
-    let codes = answer.topics[0].partitions.iter();
+    let response: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 5).await;
+    let codes = response.topics[0].partitions.iter();
     codes.map(|part| part.error_code).max().expect("some")
 }
 
@@ -633,8 +633,8 @@ async fn committed_many(client: &mut Client, topic: &str, partitions: i32) -> Ve
         .with_group_id(group())
         .with_topics(Some(vec![topic]));
     client.send(ApiKey::OffsetFetch, 5, &request).await;
-    let answer: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, 5).await;
-    let mut parts: Vec<(i32, i64)> = answer.topics[0]
+    let response: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, 5).await;
+    let mut parts: Vec<(i32, i64)> = response.topics[0]
         .partitions
         .iter()
         .map(|part| (part.partition_index, part.committed_offset))

@@ -117,8 +117,8 @@ impl Talk {
             .with_member_id(joined.member_id)
             .with_group_instance_id(instance)
             .with_assignments(vec![share]);
-        let answer: SyncGroupResponse = self.ask(client, ApiKey::SyncGroup, 3, &sync).await?;
-        self.synced += usize::from(answer.error_code == 0);
+        let response: SyncGroupResponse = self.ask(client, ApiKey::SyncGroup, 3, &sync).await?;
+        self.synced += usize::from(response.error_code == 0);
         Some(())
     }
 
@@ -132,10 +132,10 @@ impl Talk {
         let mut body = BytesMut::new();
         request.encode(&mut body, version).expect("it encodes");
         client.write(frame(key, version, &body)).await;
-        let mut answer = timeout(&self.world, PATIENCE, client.frame()).await??;
+        let mut response = timeout(&self.world, PATIENCE, client.frame()).await??;
         let header = key.response_header_version(version);
-        ResponseHeader::decode(&mut answer, header).expect("a header");
-        Some(T::decode(&mut answer, version).expect("a body"))
+        ResponseHeader::decode(&mut response, header).expect("a header");
+        Some(T::decode(&mut response, version).expect("a body"))
     }
 
     async fn go_on(&mut self, address: &str) {
@@ -144,14 +144,14 @@ impl Talk {
         let topic = client.metadata("t").await.topics.remove(0);
         self.ids = vec![topic.topic_id.into_bytes(), [0; 16]];
         for _ in 0..REQUESTS {
-            let answered = if self.draw(MEANT) == 0 {
+            let responded = if self.draw(MEANT) == 0 {
                 self.mean_it(&mut client).await
             } else {
                 client.write(self.request()).await;
-                let answer = timeout(&self.world, PATIENCE, client.frame()).await;
-                answer.flatten().map(drop)
+                let response = timeout(&self.world, PATIENCE, client.frame()).await;
+                response.flatten().map(drop)
             };
-            if answered.is_none() {
+            if responded.is_none() {
                 client = Client::connect(&self.world, address).await;
             }
         }

@@ -71,8 +71,8 @@ fn batches_in_flight_on_one_connection_share_a_sync() {
             client.send_batch("t", &batch_of(&[value]), -1).await;
         }
         for offset in 0..5 {
-            let answer = client.produced().await;
-            assert_eq!((answer.error_code, answer.base_offset), (0, offset));
+            let response = client.produced().await;
+            assert_eq!((response.error_code, response.base_offset), (0, offset));
         }
         let took = world.mono() - before;
         assert!(
@@ -161,11 +161,11 @@ fn producers_continue_after_a_power_loss_that_lost_all_their_records() {
         client.make("t").await;
         let request = InitProducerIdRequest::default().with_transactional_id(None);
         client.send(ApiKey::InitProducerId, 2, &request).await;
-        let answer: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 2).await;
-        let id = answer.producer_id.0;
+        let response: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 2).await;
+        let id = response.producer_id.0;
         for sequence in 0..3 {
-            let answer = client.produce("t", &batch(id, sequence)).await;
-            assert_eq!(answer.error_code, 0);
+            let response = client.produce("t", &batch(id, sequence)).await;
+            assert_eq!(response.error_code, 0);
         }
         id
     });
@@ -176,8 +176,8 @@ fn producers_continue_after_a_power_loss_that_lost_all_their_records() {
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &in_memory).await;
         let mut client = Client::connect(&world, &address).await;
-        let answer = client.produce("t", &batch(id, 3)).await;
-        assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+        let response = client.produce("t", &batch(id, 3)).await;
+        assert_eq!((response.error_code, response.base_offset), (0, 0));
     });
 }
 
@@ -201,8 +201,8 @@ fn records_of_a_topic_that_restored_metadata_lacks_are_kept() {
             let mut client = Client::connect(&world, &address).await;
             if run > 0 {
                 client.make("t").await;
-                let answer = client.produce("t", &batch_of(&["a"])).await;
-                assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+                let response = client.produce("t", &batch_of(&["a"])).await;
+                assert_eq!((response.error_code, response.base_offset), (0, 0));
             }
             broker.stop().await.expect("it stops cleanly");
         });
@@ -294,10 +294,10 @@ fn non_kafka_clients_do_not_flood_the_log() {
         assert_eq!(rejected().len(), 1);
         world.sleep(Duration::from_secs(10)).await;
         stranger().await;
-        let told = rejected();
+        let reported = rejected();
         assert!(
-            told.len() == 1 && told[0].field("suppressed") == Some("99"),
-            "{told:?}"
+            reported.len() == 1 && reported[0].field("suppressed") == Some("99"),
+            "{reported:?}"
         );
     });
 }

@@ -98,7 +98,8 @@ impl FileInner {
         }
     }
 
-    /// Records that the file was unlinked. `removed` keeps it open until the last handle is dropped.
+    /// Records that the file was unlinked. `removed` keeps it open until the last handle is
+    /// dropped.
     pub(super) fn set_removed(&self, removed: Option<Removed>) {
         self.descriptor.set_path(None);
         let mut slot = self.removed.lock().unwrap_or_else(PoisonError::into_inner);

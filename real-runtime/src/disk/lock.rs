@@ -108,7 +108,7 @@ fn open(path: &Path) -> io::Result<(File, bool)> {
             let file = options.create(true).truncate(false).open(path)?;
             Ok((file, false))
         }
-        made => Ok((made?, true)),
+        created => Ok((created?, true)),
     }
 }
 

@@ -65,14 +65,14 @@ impl Map {
             let count = (first + pages - page).min(RESIDENT_PAGES);
             let place = self.raw.as_ptr().wrapping_add(page * page_bytes);
             // SAFETY: the pages belong to the live map, and `states` has an entry for each.
-            let told = unsafe {
+            let reported = unsafe {
                 libc::mincore(
                     place.cast_mut().cast(),
                     count * page_bytes,
                     states.as_mut_ptr(),
                 )
             };
-            told != 0 || states[..count].iter().all(|state| state & 1 == 1)
+            reported != 0 || states[..count].iter().all(|state| state & 1 == 1)
         })
     }
 

@@ -359,12 +359,12 @@ impl Disk for RealDisk {
         path: &str,
         content: Bytes,
     ) -> impl Future<Output = Result<(), DiskError>> + 'static {
-        let refused = self.check_writable("publish", path);
+        let rejected = self.check_writable("publish", path);
         let (absolute, path) = (self.absolute(path), path.to_owned());
         let publishing = Arc::clone(&self.inner.publishing);
         let pool = self.sync_pool_for(&path).clone();
         async move {
-            refused?;
+            rejected?;
             let done = pool.run(move || {
                 let published = publishing.publish(&absolute, &content);
                 published.map_err(|error| disk_error("publish", &path, &error))

@@ -72,14 +72,14 @@ pub(super) fn run(
     })?;
     let nodes = ports::nodes(dir.path(), count)?;
     let settings = members::with_replicas(settings, usize::from(count));
-    let seats: Result<Vec<LocalBroker>, ProcessError> = (1..=count)
+    let local_brokers: Result<Vec<LocalBroker>, ProcessError> = (1..=count)
         .map(|number| LocalBroker::new(number, count, &settings, &dir, &nodes))
         .collect();
     let (tell, update) = mpsc::unbounded_channel();
     let service = LocalCluster {
         directory: &dir,
         settings,
-        brokers: seats?,
+        brokers: local_brokers?,
         event_sender: tell,
         events: update,
         ready,
@@ -133,8 +133,8 @@ impl LocalBroker {
             ("listeners", nth(&known.listeners, number)?),
         ];
         if !known.advertised_listeners.is_empty() {
-            let told = nth(&known.advertised_listeners, number)?;
-            own.push(("advertised.listeners", told));
+            let reported = nth(&known.advertised_listeners, number)?;
+            own.push(("advertised.listeners", reported));
         }
         let own = own.iter().map(|(key, value)| (*key, value.as_str()));
         let settings = settings.clone().overridden_by(own);
@@ -161,12 +161,12 @@ impl LocalBroker {
         tell: &mpsc::UnboundedSender<(u8, BrokerEvent)>,
     ) -> Result<(), ProcessError> {
         let (number, plan, dir) = (self.number, self.plan.clone(), self.directory.clone());
-        let (orders, heard) = watch::channel(BrokerCommand::Serve);
+        let (orders, received) = watch::channel(BrokerCommand::Serve);
         self.commands = orders;
         let tell = tell.clone();
         let life = move || {
-            let up = |seated| drop(tell.send((number, BrokerEvent::Up(Box::new(seated)))));
-            let ended = run_broker(number, &plan, &dir, heard, up);
+            let up = |info| drop(tell.send((number, BrokerEvent::Up(Box::new(info)))));
+            let ended = run_broker(number, &plan, &dir, received, up);
             // The receiver lives as long as the process.
             let _ = tell.send((number, BrokerEvent::Ended(ended)));
         };
@@ -177,8 +177,8 @@ impl LocalBroker {
     }
 
     /// Pins the port that the OS assigned, so that clients find the broker again after a restart.
-    fn keep_port(&mut self, seated: &BrokerInfo) {
-        if let Some(bound) = seated.bound.first() {
+    fn keep_port(&mut self, info: &BrokerInfo) {
+        if let Some(bound) = info.bound.first() {
             let bound = bound.to_string();
             let settings = self.plan.settings.clone();
             let settings = settings.overridden_by([("listeners", bound.as_str())]);
@@ -224,13 +224,13 @@ fn run_broker(
     number: u8,
     plan: &NodeConfig,
     dir: &Path,
-    heard: watch::Receiver<BrokerCommand>,
+    received: watch::Receiver<BrokerCommand>,
     up: impl FnOnce(BrokerInfo),
 ) -> Result<(), ProcessError> {
     let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
     let runtime = RealRuntime::for_node(disk, Some(BrokerId(number.into())));
     let runtime = runtime.map_err(|error| start_error::random_failed(&error))?;
-    let ended = runtime::on_core(serve(plan, &runtime, dir, heard, up));
+    let ended = runtime::on_core(serve(plan, &runtime, dir, received, up));
     ended.map_err(|error| start_error::event_loop_failed(&error))?
 }
 
@@ -238,7 +238,7 @@ async fn serve(
     plan: &NodeConfig,
     runtime: &RealRuntime,
     dir: &Path,
-    mut heard: watch::Receiver<BrokerCommand>,
+    mut received: watch::Receiver<BrokerCommand>,
     up: impl FnOnce(BrokerInfo),
 ) -> Result<(), ProcessError> {
     let shown = dir.display().to_string();
@@ -246,7 +246,7 @@ async fn serve(
         biased;
         node = Node::start(plan, runtime, &shown) => node?,
         // The broker is not serving yet, so a clean shutdown would gain nothing.
-        _ = heard.wait_for(|order| *order != BrokerCommand::Serve) => return Ok(()),
+        _ = received.wait_for(|order| *order != BrokerCommand::Serve) => return Ok(()),
     };
     up(BrokerInfo {
         bound: node.bound.clone(),
@@ -260,7 +260,9 @@ async fn serve(
             .to_string(),
         report: std::mem::take(&mut node.report),
     });
-    let order = heard.wait_for(|order| *order != BrokerCommand::Serve).await;
+    let order = received
+        .wait_for(|order| *order != BrokerCommand::Serve)
+        .await;
     match order.map(|order| *order) {
         Ok(BrokerCommand::Stop) => node.stop().await,
         // Drop the node without a clean shutdown: unwritten data is lost, as in a crash.
@@ -315,13 +317,13 @@ impl LocalCluster<'_> {
 
     /// Starts every broker and waits until all are serving.
     async fn start(&mut self) -> Result<Vec<BrokerInfo>, ProcessError> {
-        for seat in &mut self.brokers {
-            seat.start(&self.event_sender)?;
+        for local_broker in &mut self.brokers {
+            local_broker.start(&self.event_sender)?;
         }
         let mut up: Vec<Option<BrokerInfo>> = self.brokers.iter().map(|_| None).collect();
         while up.iter().any(Option::is_none) {
             match self.events.recv().await {
-                Some((number, BrokerEvent::Up(seated))) => up[index_of(number)] = Some(*seated),
+                Some((number, BrokerEvent::Up(info))) => up[index_of(number)] = Some(*info),
                 Some((number, BrokerEvent::Ended(ended))) => {
                     self.brokers[index_of(number)].join();
                     ended?;
@@ -329,8 +331,8 @@ impl LocalCluster<'_> {
                 None => unreachable!("this struct holds a sender"),
             }
         }
-        for (seat, seated) in self.brokers.iter_mut().zip(up.iter().flatten()) {
-            seat.keep_port(seated);
+        for (local_broker, info) in self.brokers.iter_mut().zip(up.iter().flatten()) {
+            local_broker.keep_port(info);
         }
         Ok(up.into_iter().flatten().collect())
     }
@@ -371,17 +373,17 @@ impl LocalCluster<'_> {
     fn handle_input(&mut self, line: &str) {
         let count = self.brokers.len();
         let number: Option<usize> = line.parse().ok();
-        let seat = number.and_then(|number| self.brokers.get_mut(number.checked_sub(1)?));
-        match seat {
+        let local_broker = number.and_then(|number| self.brokers.get_mut(number.checked_sub(1)?));
+        match local_broker {
             None if line.is_empty() => {}
             None => banner::line(&format!(
                 "{line:?} is not a broker id: type a number from 1 to {count}."
             )),
-            Some(seat) if seat.thread.is_some() => {
-                seat.commands.send_replace(BrokerCommand::Crash);
+            Some(local_broker) if local_broker.thread.is_some() => {
+                local_broker.commands.send_replace(BrokerCommand::Crash);
             }
-            Some(seat) => {
-                if let Err(failure) = seat.start(&self.event_sender) {
+            Some(local_broker) => {
+                if let Err(failure) = local_broker.start(&self.event_sender) {
                     banner::line(&failure.to_string());
                 }
             }
@@ -390,11 +392,15 @@ impl LocalCluster<'_> {
 
     /// Sends `order` to every broker and waits until all have exited.
     async fn end(&mut self, order: BrokerCommand) -> Result<(), ProcessError> {
-        for seat in &self.brokers {
-            seat.commands.send_replace(order);
+        for local_broker in &self.brokers {
+            local_broker.commands.send_replace(order);
         }
         let mut all = Ok(());
-        while self.brokers.iter().any(|seat| seat.thread.is_some()) {
+        while self
+            .brokers
+            .iter()
+            .any(|local_broker| local_broker.thread.is_some())
+        {
             let update = self.events.recv().await;
             let (number, update) = update.expect("this struct holds a sender");
             if let BrokerEvent::Ended(ended) = update {

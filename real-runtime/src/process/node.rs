@@ -157,13 +157,13 @@ async fn rejecting_connections<T>(
 ) -> T {
     let doors = listeners.iter_mut();
     let mut doors: Vec<_> = doors
-        .map(|door| Box::pin(reject_connections(door)))
+        .map(|listener| Box::pin(reject_connections(listener)))
         .collect();
     let mut start = pin!(start);
     poll_fn(|cx| {
-        for door in &mut doors {
+        for listener in &mut doors {
             // This future never completes.
-            let _ = door.as_mut().poll(cx);
+            let _ = listener.as_mut().poll(cx);
         }
         start.as_mut().poll(cx)
     })

@@ -128,8 +128,11 @@ mod tests {
         assert_eq!(nodes(dir.path(), 3).expect("free ports"), three);
         let four = nodes(dir.path(), 4).expect("free ports");
         assert!(four.starts_with(&format!("{three},4@")), "{four}");
-        let refused = nodes(dir.path(), 3).expect_err("it holds four");
-        assert!(refused.message.contains("contains 4 brokers"), "{refused}");
+        let rejected = nodes(dir.path(), 3).expect_err("it holds four");
+        assert!(
+            rejected.message.contains("contains 4 brokers"),
+            "{rejected}"
+        );
     }
 
     #[test]
@@ -143,8 +146,8 @@ mod tests {
             ("node-4", true),
             ("x", true),
         ] {
-            let refused = reject_local_cluster_directory(&world.path().join(name));
-            assert_eq!(refused.is_ok(), is_free, "{name:?}");
+            let rejected = reject_local_cluster_directory(&world.path().join(name));
+            assert_eq!(rejected.is_ok(), is_free, "{name:?}");
         }
     }
 

@@ -106,8 +106,8 @@ fn hangup_is_ignored() -> bool {
     // SAFETY: an all-zero `sigaction` is valid, and the call below only fills it in.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     // SAFETY: with a null new action the call changes nothing, and `action` outlives it.
-    let asked = unsafe { libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut action) };
-    asked == 0 && action.sa_sigaction == libc::SIG_IGN
+    let requested = unsafe { libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut action) };
+    requested == 0 && action.sa_sigaction == libc::SIG_IGN
 }
 
 #[cfg(test)]

@@ -12,26 +12,26 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.final_state.logs {
         let topic = &evidence.plan.topics[usize::from(place.topic)];
         let start = log.log_start;
-        let told = evidence
+        let reported = evidence
             .history
             .acked_log_starts
             .get(place)
             .copied()
             .unwrap_or(0);
-        if evidence.is_durable(*place) && start < told {
+        if evidence.is_durable(*place) && start < reported {
             return Err(Failure::safety(
                 "DeleteRecords durability: deleted records never reappear",
-                format!("{place}: log start offset {start}, DeleteRecords returned {told}"),
+                format!("{place}: log start offset {start}, DeleteRecords returned {reported}"),
             ));
         }
-        let asked = evidence.history.start_max(*place);
-        if start <= asked || topic.retention_bytes.is_some() {
+        let requested = evidence.history.start_max(*place);
+        if start <= requested || topic.retention_bytes.is_some() {
             continue;
         }
         let Some(retention_ms) = topic.retention_ms else {
             return Err(Failure::safety(
                 "no early deletion: DeleteRecords deletes only the requested records",
-                format!("{place}: log start offset {start}, deletion requested up to {asked}"),
+                format!("{place}: log start offset {start}, deletion requested up to {requested}"),
             ));
         };
         let sent = evidence.history.sent.get(place).into_iter().flatten();
@@ -45,7 +45,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 && sent.timestamp > young
                 && sent
                     .offset
-                    .is_some_and(|offset| offset >= asked && offset < start)
+                    .is_some_and(|offset| offset >= requested && offset < start)
         });
         if let Some(missed) = missed.next() {
             return Err(Failure::safety(

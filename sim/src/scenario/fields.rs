@@ -112,13 +112,13 @@ impl<'a> Fields<'a> {
 
     /// Rejects keys that the parser did not look up.
     pub fn done(&self) -> Result<(), String> {
-        let asked = self.known_keys.borrow();
+        let requested = self.known_keys.borrow();
         let mut unasked = self
             .table
             .keys()
-            .filter(|key| !asked.contains(&key.as_str()));
+            .filter(|key| !requested.contains(&key.as_str()));
         match unasked.next() {
-            Some(key) => Err(unknown(self.table_name, key, &asked)),
+            Some(key) => Err(unknown(self.table_name, key, &requested)),
             None => Ok(()),
         }
     }

@@ -248,7 +248,7 @@ fn message(fields: &Fields<'_>) -> Result<MessageRule, String> {
     let meant = fields
         .table("match")?
         .ok_or("a message fault needs a match table")?;
-    let post = parse_message_kind(&meant)?;
+    let transport = parse_message_kind(&meant)?;
     let from = meant.text("from")?;
     let from = from.map(|text| parse_target(&text)).transpose()?;
     let after = meant.number("after")?.unwrap_or(0) as u32;
@@ -256,21 +256,21 @@ fn message(fields: &Fields<'_>) -> Result<MessageRule, String> {
     meant.done()?;
     let late = fields.time("delay")?;
     let (lost, twice) = (fields.flag("lost")?, fields.flag("duplicate")?);
-    let fate = match (late, lost, twice) {
+    let outcome = match (late, lost, twice) {
         (Some(late), None, None) => MessageFault::Delay(late),
         (None, Some(true), None) => MessageFault::Drop,
         (None, None, Some(true)) => MessageFault::Duplicate,
         _ => return Err("a message fault needs exactly one of delay, lost, duplicate".to_owned()),
     };
-    if fate == MessageFault::Duplicate && matches!(post, MessageKind::Response(_)) {
+    if outcome == MessageFault::Duplicate && matches!(transport, MessageKind::Response(_)) {
         return Err("a response to a client cannot be duplicated".to_owned());
     }
     Ok(MessageRule {
-        kind: post,
+        kind: transport,
         from,
         after,
         count,
-        fault: fate,
+        fault: outcome,
     })
 }
 

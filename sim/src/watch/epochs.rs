@@ -154,10 +154,10 @@ mod tests {
                 partitions: vec![partition],
             };
             let mut truth = MetadataState::default();
-            let made = MetadataRecord::TopicCreated {
+            let created = MetadataRecord::TopicCreated {
                 topic: topic.into(),
             };
-            truth.apply(&made).expect("it is the first one");
+            truth.apply(&created).expect("it is the first one");
             truth
         };
         let mut epochs = Epochs::default();

@@ -48,14 +48,14 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
         ];
         let shape = (plan.partitions, i16::from(plan.replicas));
         loop {
-            let told = create(&mut route, &name, shape, &configs).await;
-            match told {
+            let reported = create(&mut route, &name, shape, &configs).await;
+            match reported {
                 Ok(0 | TOPIC_ALREADY_EXISTS) => break,
                 Ok(code) => workload.log("admin", format!("cannot create {name}: {code}")),
                 Err(ref error) => workload.log_error("admin", error),
             }
             if exec::now() - began > Duration::from_secs(30) {
-                let what = format!("{name}, last response {told:?}");
+                let what = format!("{name}, last response {reported:?}");
                 return Err(Failure::liveness(
                     "availability: CreateTopics succeeds in the absence of faults",
                     what,

@@ -125,10 +125,10 @@ impl Consumer {
     /// no error.
     async fn round(&mut self) -> bool {
         let version = self.workload.plan.fetch_version;
-        let (mut asked, mut went_well) = self.plan_fetches().await;
+        let (mut requested, mut went_well) = self.plan_fetches().await;
         // Send all requests before awaiting the first response.
         let mut open = Vec::new();
-        while let Some((broker, parts)) = asked.pop_first() {
+        while let Some((broker, parts)) = requested.pop_first() {
             let wait_ms = if self.workload.cluster.is_single_node() {
                 300
             } else {
@@ -171,7 +171,7 @@ impl Consumer {
 
     /// Returns the partitions to fetch, by broker, and whether every partition has a known leader.
     async fn plan_fetches(&mut self) -> (BTreeMap<u8, Vec<FetchPosition>>, bool) {
-        let (mut asked, mut went_well) = (BTreeMap::<u8, Vec<FetchPosition>>::new(), true);
+        let (mut requested, mut went_well) = (BTreeMap::<u8, Vec<FetchPosition>>::new(), true);
         let places: Vec<TopicPartition> = self.cursors.keys().copied().collect();
         for place in places {
             let left_out = !chance(&mut self.rng, 800);
@@ -200,7 +200,7 @@ impl Consumer {
                         cursor.log_start = (0, exec::now());
                     }
                     let offset = cursor.next;
-                    asked.entry(broker).or_default().push(FetchPosition {
+                    requested.entry(broker).or_default().push(FetchPosition {
                         topic_partition: place,
                         offset,
                         epoch,
@@ -212,7 +212,7 @@ impl Consumer {
                 }
             }
         }
-        (asked, went_well)
+        (requested, went_well)
     }
 
     /// Handles a lost connection to `broker`. Always returns false, the result of the round.

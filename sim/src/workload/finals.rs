@@ -123,12 +123,12 @@ async fn read_log(
             .records
             .last()
             .map_or(log.log_start, |record| record.offset + 1);
-        let asked = FetchPosition {
+        let requested = FetchPosition {
             topic_partition: place,
             offset: next,
             epoch: -1,
         };
-        let request = fetch_request(&[asked], 1 << 20, 100);
+        let request = fetch_request(&[requested], 1 << 20, 100);
         let version = workload.plan.fetch_version;
         let (_, response) = route.call_leader(place, version, &request).await?;
         let part = response

@@ -179,13 +179,13 @@ impl Member {
             return Ok(None);
         }
         let leader = parts[1].parse().unwrap_or(u64::MAX);
-        let told = self
+        let reported = self
             .workload
             .history
             .borrow_mut()
             .group
             .synced(generation, leader);
-        if let Err(other) = told {
+        if let Err(other) = reported {
             self.workload.fail(Failure::safety(
                 "group assignment: each generation has exactly one assignment",
                 format!("generation {generation}: assignments {other} and {leader}"),

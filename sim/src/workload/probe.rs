@@ -26,14 +26,14 @@ pub(super) async fn run(workload: &Rc<Workload>) -> Result<(), Failure> {
     for place in workload.partitions() {
         loop {
             let value = format!("probe {number} of {place}");
-            let told = producer.write(place, None, Acks::All, value).await;
+            let reported = producer.write(place, None, Acks::All, value).await;
             number += 1;
-            if told == Ok(0) {
+            if reported == Ok(0) {
                 break;
             }
-            workload.log("probe", format!("{place}: {told:?}"));
+            workload.log("probe", format!("{place}: {reported:?}"));
             if exec::now() >= until {
-                let what = format!("{place}: {told:?} after {LIMIT:?}");
+                let what = format!("{place}: {reported:?} after {LIMIT:?}");
                 let property = "availability: every partition accepts writes after the faults end";
                 return Err(Failure::liveness(property, what));
             }

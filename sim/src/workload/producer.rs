@@ -154,15 +154,15 @@ impl Producer {
 
     /// Creates batches, sends the queued ones and handles all responses.
     async fn round(&mut self) {
-        let mut asked = VecDeque::new();
+        let mut requested = VecDeque::new();
         let mut refused = false;
         for turn in 0..self.plan.window {
-            refused |= !self.send_next(&mut asked).await;
-            if turn == 0 && asked.is_empty() {
+            refused |= !self.send_next(&mut requested).await;
+            if turn == 0 && requested.is_empty() {
                 break;
             }
         }
-        while let Some(one) = asked.pop_front() {
+        while let Some(one) = requested.pop_front() {
             let (broker, version) = (one.broker, self.plan.version);
             let answer = self
                 .route
@@ -174,7 +174,7 @@ impl Producer {
             match taken {
                 Ok(accepted) => refused |= !accepted,
                 Err(error) => {
-                    self.on_disconnect(broker, &error, &mut asked);
+                    self.on_disconnect(broker, &error, &mut requested);
                     refused = true;
                 }
             }
@@ -189,7 +189,7 @@ impl Producer {
 
     /// Sends the next queued batch of each partition to its leader. Returns whether there was no
     /// error.
-    async fn send_next(&mut self, asked: &mut VecDeque<InFlightRequest>) -> bool {
+    async fn send_next(&mut self, requested: &mut VecDeque<InFlightRequest>) -> bool {
         let mut parts: BTreeMap<u8, Vec<(TopicPartition, usize, Bytes)>> = BTreeMap::new();
         let mut went_well = true;
         let places: Vec<TopicPartition> = self.queues.keys().copied().collect();
@@ -224,13 +224,13 @@ impl Producer {
         for (broker, parts) in parts {
             let request = produce_request(&parts, self.plan.acks_all, self.timeout_ms());
             match self.route.send(broker, self.plan.version, &request).await {
-                Ok(correlation) => asked.push_back(InFlightRequest {
+                Ok(correlation) => requested.push_back(InFlightRequest {
                     broker,
                     correlation,
                     batches: parts.iter().map(|part| (part.0, part.1)).collect(),
                 }),
                 Err(error) => {
-                    self.on_disconnect(broker, &error, asked);
+                    self.on_disconnect(broker, &error, requested);
                     went_well = false;
                 }
             }

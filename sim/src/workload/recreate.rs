@@ -78,11 +78,11 @@ pub(super) async fn run(workload: Rc<Workload>) {
 /// the run ends first.
 async fn until_done(workload: &Workload, route: &mut Router, make: bool) -> bool {
     while workload.phase.get() != Phase::Done {
-        let told = match make {
+        let reported = match make {
             true => create(route, TOPIC, (1, workload.replication()), &[]).await,
             false => delete(route, TOPIC).await,
         };
-        match told {
+        match reported {
             // TOPIC_ALREADY_EXISTS and UNKNOWN_TOPIC_OR_PARTITION mean that an earlier attempt
             // succeeded.
             Ok(0) => return true,
@@ -215,12 +215,12 @@ async fn read_all(route: &mut Router) -> Result<Option<(Duration, Vec<Vec<u8>>)>
     let mut values = Vec::new();
     let mut next = 0;
     loop {
-        let asked = FetchPosition {
+        let requested = FetchPosition {
             topic_partition: TopicPartition::RECREATED,
             offset: next,
             epoch: -1,
         };
-        let request = fetch_topic(TOPIC, asked, 1 << 20, 50);
+        let request = fetch_topic(TOPIC, requested, 1 << 20, 50);
         let (_, response) = route
             .call_leader(TopicPartition::RECREATED, 10, &request)
             .await?;
@@ -271,6 +271,6 @@ fn compare(workload: &Workload, began: Duration, values: &[Vec<u8>]) -> Option<S
         (_, Some(old)) => format!("{} reappeared: {old:?}", text(&old.0)),
         (None, None) => return None,
     };
-    let made = (recreated.create_sent_at, since);
-    Some(format!("{wrong}, the topic was created during {made:?}"))
+    let created = (recreated.create_sent_at, since);
+    Some(format!("{wrong}, the topic was created during {created:?}"))
 }

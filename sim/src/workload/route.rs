@@ -145,7 +145,7 @@ impl Router {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let broker = self.any_broker();
-        let (connects, answers) = self.workload.timeouts();
+        let (connects, responses) = self.workload.timeouts();
         if !self.metadata_clients.contains_key(&broker) {
             let address = format!("10.0.0.{broker}:{PORT}");
             let guide = Client::connect(&self.workload.net, &address, &self.name, connects);
@@ -155,11 +155,11 @@ impl Router {
             .metadata_clients
             .get_mut(&broker)
             .expect("inserted above");
-        let answer = guide.call(version, request, answers).await;
-        if answer.is_err() {
+        let response = guide.call(version, request, responses).await;
+        if response.is_err() {
             self.metadata_clients.remove(&broker);
         }
-        answer
+        response
     }
 
     /// Picks a random broker, preferring one that already has a metadata connection.
@@ -213,7 +213,7 @@ impl Router {
     /// Drops the connection to `broker` and all cache entries that point to it.
     pub fn disconnect(&mut self, broker: u8) {
         self.clients.remove(&broker);
-        self.forwarder = self.forwarder.filter(|door| *door != broker);
+        self.forwarder = self.forwarder.filter(|listener| *listener != broker);
         self.leaders.retain(|_, leader| leader.broker != broker);
         self.coordinators.retain(|_, other| *other != broker);
     }
@@ -265,11 +265,11 @@ impl Router {
     ) -> Result<R::Response, ClientError> {
         let limit = self.workload.timeouts().1;
         let client = self.clients.get_mut(&broker).ok_or(ClientError::Closed)?;
-        let answer = client.receive::<R>(version, correlation, limit).await;
-        if answer.is_err() {
+        let response = client.receive::<R>(version, correlation, limit).await;
+        if response.is_err() {
             self.disconnect(broker);
         }
-        answer
+        response
     }
 
     async fn call<R: Request>(

@@ -88,8 +88,8 @@ impl SingleProducer {
             None => self.route.leader(place).await?.broker,
             Some(broker) => broker,
         };
-        let asked = self.route.send(broker, 9, &request).await?;
-        let response = self.route.receive::<ProduceRequest>(broker, 9, asked);
+        let requested = self.route.send(broker, 9, &request).await?;
+        let response = self.route.receive::<ProduceRequest>(broker, 9, requested);
         let response = response.await?;
         let topic = response.responses.first();
         let part = topic.and_then(|topic| topic.partition_responses.first());

@@ -105,11 +105,8 @@ fn skip_drained(client: &mut Client, due: &mut Vec<(String, Partition)>) -> Resu
     if due.is_empty() {
         return Ok(false);
     }
-    let (all, standing) = (due.len(), View::of(client)?.states);
-    for (id, _) in standing
-        .iter()
-        .filter(|(_, is)| **is == BrokerState::Drained)
-    {
+    let (all, status) = (due.len(), View::of(client)?.states);
+    for (id, _) in status.iter().filter(|(_, is)| **is == BrokerState::Drained) {
         let before = due.len();
         due.retain(|(_, partition)| partition.replicas.first() != Some(id));
         if due.len() < before {

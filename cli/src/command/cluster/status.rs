@@ -132,9 +132,9 @@ fn unavailable_nodes(view: &View, quorum: &Quorum) -> Vec<i32> {
     let voters = quorum.members.values().filter(|member| member.is_voter);
     let is_frail = nodes.len() > 2 && voters.count() < 3;
     let is_absent = |id: &i32| {
-        let standing = view.states.get(id);
+        let status = view.states.get(id);
         let votes = quorum.members.get(id).is_some_and(|member| member.is_voter);
-        matches!(standing, None | Some(BrokerState::Fenced)) || is_frail && !votes
+        matches!(status, None | Some(BrokerState::Fenced)) || is_frail && !votes
     };
     nodes.into_iter().filter(is_absent).collect()
 }
@@ -163,7 +163,7 @@ fn state(view: &View, quorum: &Quorum, id: i32) -> Option<&'static str> {
     match view.states.get(&id)? {
         // Without a controller, the broker's liveness is unknown.
         BrokerState::Unreachable if quorum.leader < 0 => Some("unreachable"),
-        standing => Some(standing.label()),
+        status => Some(status.label()),
     }
 }
 

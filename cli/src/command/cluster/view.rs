@@ -53,19 +53,19 @@ impl View {
     /// See [`ClientError`].
     pub(super) fn of(client: &mut Client) -> Result<Self, ClientError> {
         let mut brokers = client.brokers()?;
-        let (mut standing, mut listed) = (BTreeMap::new(), BTreeSet::new());
+        let (mut status, mut listed) = (BTreeMap::new(), BTreeSet::new());
         for (id, broker) in &brokers.brokers {
             let is = match broker.is_fenced {
                 true => BrokerState::Fenced,
                 false => broker_state(client, *id, &mut listed)?,
             };
-            standing.insert(*id, is);
+            status.insert(*id, is);
         }
-        if standing.values().any(|is| *is == BrokerState::Unreachable) {
+        if status.values().any(|is| *is == BrokerState::Unreachable) {
             // A broker that has just died will be fenced shortly.
             thread::sleep(FENCING_DELAY);
             brokers = client.brokers()?;
-            for (id, is) in &mut standing {
+            for (id, is) in &mut status {
                 let broker = brokers.brokers.get(id);
                 if *is == BrokerState::Unreachable && broker.is_none_or(|broker| broker.is_fenced) {
                     *is = BrokerState::Fenced;
@@ -74,7 +74,7 @@ impl View {
         }
         Ok(Self {
             brokers,
-            states: standing,
+            states: status,
             listed,
             topics: client.cluster()?,
         })

@@ -258,12 +258,12 @@ fn only(here: &Replicas, there: &Replicas) -> Vec<String> {
 /// [`diff`] starts at the later of the two first segments. If one log lacks earlier records that
 /// the other has, this function reports them as the first difference.
 fn compare_heads(found: &mut Comparison, left: LogHead, right: LogHead) {
-    let lacks = |here: LogHead, there: LogHead| {
+    let result = |here: LogHead, there: LogHead| {
         let at = here.log_start.max(there.log_start).max(there.first);
         (at < here.first && at < found.end).then_some(at)
     };
-    let in_left = lacks(left, right).map(|at| (at, Side::Left));
-    let lacking = in_left.or_else(|| lacks(right, left).map(|at| (at, Side::Right)));
+    let in_left = result(left, right).map(|at| (at, Side::Left));
+    let lacking = in_left.or_else(|| result(right, left).map(|at| (at, Side::Right)));
     if let Some((offset, side)) = lacking {
         found.start = offset;
         let what = DifferenceKind::Missing(side);

@@ -54,11 +54,11 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
             row
         })
         .collect();
-    let damage: Vec<String> = all.iter().filter_map(corruption_text).collect();
+    let corruption: Vec<String> = all.iter().filter_map(corruption_text).collect();
     let segments: Vec<Value> = all.iter().map(to_json).collect();
     let header = ["partition", "segment", "from", "to", "verdict"];
     output::print(args.output, &json!({"segments": segments}), &header, &rows)?;
-    if damage.is_empty() {
+    if corruption.is_empty() {
         return Ok(());
     }
     Err(Failure {
@@ -68,7 +68,7 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
              from another replica. To repair a stopped broker: highwater log repair {} --from \
              OTHER_DATA_DIR",
             args.directory.display(),
-            damage.join("\n  "),
+            corruption.join("\n  "),
             args.directory.display(),
         ),
     })
@@ -108,10 +108,10 @@ fn verdict(one: &Compared) -> &'static str {
 
 /// Describes a segment's corruption in one sentence; `None` if the segment is intact.
 pub(super) fn corruption_text(one: &Compared) -> Option<String> {
-    let damage = one.corruption.as_ref()?;
+    let corruption = one.corruption.as_ref()?;
     let (dir, start, end) = (&one.directory, one.start, one.end);
     Some(match one.no {
-        Some(no) => format!("{dir}/{no}.msg: {damage}"),
+        Some(no) => format!("{dir}/{no}.msg: {corruption}"),
         None => format!("{dir}: the records [{start}, {end}) are missing (file not found)"),
     })
 }

@@ -100,32 +100,37 @@ impl<R: Runtime> Broker<R> {
     ///
     /// Accepting it would make the later incarnation look like an old copy of the data directory. A
     /// broker that really runs on an old copy retries.
-    fn is_superseded(&self, asked: &Registration) -> bool {
+    fn is_superseded(&self, requested: &Registration) -> bool {
         let now = self.runtime.mono();
         let timeout = Duration::from_millis(self.settings().session_timeout_ms);
         let sessions = self.broker_sessions();
-        sessions.brokers.get(&asked.node).is_some_and(|session| {
-            let is_known = session.incarnation == asked.incarnation
-                || asked.after.contains(&session.incarnation);
-            !asked.after.is_empty() && !is_known && now < session.last_heartbeat_at + timeout
-        })
+        sessions
+            .brokers
+            .get(&requested.node)
+            .is_some_and(|session| {
+                let is_known = session.incarnation == requested.incarnation
+                    || requested.after.contains(&session.incarnation);
+                !requested.after.is_empty()
+                    && !is_known
+                    && now < session.last_heartbeat_at + timeout
+            })
     }
 
     /// Handles [`Call::Heartbeat`], and commits a change if the broker's fenced or leaving state
     /// changes. The response reports whether the lease is renewed and whether the broker may shut
     /// down.
-    pub(crate) async fn handle_heartbeat(self: &Arc<Self>, beat: Heartbeat) -> Reply {
+    pub(crate) async fn handle_heartbeat(self: &Arc<Self>, heartbeat: Heartbeat) -> Reply {
         let state = self.metadata.state();
-        let known = state.broker(beat.node).cloned();
-        let Some(known) = known.filter(|known| known.incarnation == beat.incarnation) else {
+        let known = state.broker(heartbeat.node).cloned();
+        let Some(known) = known.filter(|known| known.incarnation == heartbeat.incarnation) else {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
         };
         drop(state);
         self.activate_controller();
-        let noted = self.record_heartbeat(beat);
+        let noted = self.record_heartbeat(heartbeat);
         // If this fails, the next heartbeat retries it.
-        let _ = self.ensure_member(beat.node).await;
-        let update = self.metadata.mark_responsive(beat.node) || noted.first_time;
+        let _ = self.ensure_member(heartbeat.node).await;
+        let update = self.metadata.mark_responsive(heartbeat.node) || noted.first_time;
         // While the broker is being fenced, its heartbeats neither unfence it nor renew its lease.
         let fenced = (known.fenced || noted.is_being_fenced) && !noted.caught_up;
         let (is_given_up, hangs) = self.stalled_disk_actions(noted.stalled_for);
@@ -133,33 +138,33 @@ impl<R: Runtime> Broker<R> {
             self.runtime.mark("broker.disk-stalled");
             warn!(
                 self.runtime,
-                broker = beat.node.0,
+                broker = heartbeat.node.0,
                 "the disk of broker {} has written no metadata for {} s: moving its leaderships \
                  away until it recovers",
-                beat.node,
+                heartbeat.node,
                 noted.stalled_for.as_secs()
             );
         }
-        let leaving = beat.leaving || hangs;
+        let leaving = heartbeat.leaving || hangs;
         if leaving && !known.leaving {
             self.mark_unresponsive_brokers();
         }
         let log_status = |what| {
             info!(
                 self.runtime,
-                broker = beat.node.0,
+                broker = heartbeat.node.0,
                 "broker {} {what}",
-                beat.node
+                heartbeat.node
             );
         };
-        if beat.leaving && !known.leaving {
+        if heartbeat.leaving && !known.leaving {
             log_status("is shutting down: moving its leaderships away");
         } else if known.fenced && !fenced {
             log_status("is unfenced");
         }
         let changed = if known.fenced != fenced || known.leaving != leaving {
             self.metadata
-                .change_broker(beat.node, fenced, leaving)
+                .change_broker(heartbeat.node, fenced, leaving)
                 .await
         } else if update {
             // Elections may have waited until this broker was known to be alive.
@@ -171,7 +176,7 @@ impl<R: Runtime> Broker<R> {
             // Elections may still be pending. Treat the next heartbeat as the first one, so that it
             // retries them.
             let mut sessions = self.broker_sessions();
-            if let Some(session) = sessions.brokers.get_mut(&beat.node) {
+            if let Some(session) = sessions.brokers.get_mut(&heartbeat.node) {
                 session.is_responsive = false;
             }
             return commit_rejection(error);
@@ -183,30 +188,30 @@ impl<R: Runtime> Broker<R> {
         }
         Reply::HeartbeatAck {
             fenced: fenced || is_given_up,
-            may_leave: beat.leaving && !self.metadata.has_movable_leaders(beat.node),
+            may_leave: heartbeat.leaving && !self.metadata.has_movable_leaders(heartbeat.node),
         }
     }
 
     /// Records the heartbeat in the broker's session, and wakes the tasks that wait for metadata
     /// propagation.
-    fn record_heartbeat(&self, beat: Heartbeat) -> HeartbeatStatus {
+    fn record_heartbeat(&self, heartbeat: Heartbeat) -> HeartbeatStatus {
         let status = self.metadata.quorum().status();
         let mut members = status.members.iter();
-        let member = members.find(|member| member.id == beat.node);
+        let member = members.find(|member| member.id == heartbeat.node);
         // A broker that is not a quorum member yet is sent no metadata, so its disk is not behind.
         let written = member.and_then(|member| member.matched);
         let written = written.unwrap_or(u64::MAX);
         let now = self.runtime.mono();
         let applied = self.metadata.applied();
         let mut sessions = self.broker_sessions();
-        let fresh = Session::new(beat.incarnation, now, applied);
-        let session = sessions.brokers.entry(beat.node).or_insert(fresh);
-        if session.incarnation != beat.incarnation {
+        let fresh = Session::new(heartbeat.incarnation, now, applied);
+        let session = sessions.brokers.entry(heartbeat.node).or_insert(fresh);
+        if session.incarnation != heartbeat.incarnation {
             session.unfence_index = applied;
         }
-        session.incarnation = beat.incarnation;
+        session.incarnation = heartbeat.incarnation;
         session.last_heartbeat_at = now;
-        session.published = beat.published;
+        session.published = heartbeat.published;
         let hangs_for = session.stalled_for(written, status.commit, now);
         let first_time = !std::mem::replace(&mut session.is_responsive, true);
         let caught_up = session.published >= session.unfence_index;

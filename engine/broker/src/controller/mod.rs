@@ -38,8 +38,8 @@ const NO_CONTROLLER_LOG_DELAY: Duration = Duration::from_secs(5);
 /// Backoff between leadership transfer attempts by a controller that cannot write to its disk.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Interval between calls of [`Broker::fail_all_delayed_produces`] while this broker's lease is expired. A
-/// batch waits at least this long for replication before it fails.
+/// Interval between calls of [`Broker::fail_all_delayed_produces`] while this broker's lease is
+/// expired. A batch waits at least this long for replication before it fails.
 const FAIL_PRODUCES_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Timeout for probing a broker.
@@ -86,24 +86,24 @@ impl<R: Runtime> Broker<R> {
     /// expired, and transfers quorum leadership if this node leads the quorum and cannot write to
     /// its disk.
     pub(crate) async fn run_controller(self: Arc<Self>) {
-        let mut let_go_at = Duration::ZERO;
-        let mut grip = ApplyProgress::default();
+        let mut fail_produces_at = Duration::ZERO;
+        let mut progress = ApplyProgress::default();
         let mut control = ControllerPresence::Present;
-        let mut is_cut_off = false;
+        let mut is_isolated = false;
         while !self.is_stopping() {
             let slept_at = self.runtime.mono();
             self.runtime.sleep(TICK).await;
-            if self.lease_expired() != is_cut_off {
-                is_cut_off = !is_cut_off;
+            if self.lease_expired() != is_isolated {
+                is_isolated = !is_isolated;
                 self.frontends
-                    .notify(|frontend| frontend.lease_changed(is_cut_off));
+                    .notify(|frontend| frontend.lease_changed(is_isolated));
             }
-            if is_cut_off && slept_at >= let_go_at {
-                let_go_at = slept_at + FAIL_PRODUCES_INTERVAL;
+            if is_isolated && slept_at >= fail_produces_at {
+                fail_produces_at = slept_at + FAIL_PRODUCES_INTERVAL;
                 self.fail_all_delayed_produces();
             }
             self.log_controller_presence(&mut control, slept_at);
-            self.resign_controller_if_stalled(&mut grip, slept_at);
+            self.resign_controller_if_stalled(&mut progress, slept_at);
             if !self.metadata.is_controller() {
                 let mut sessions = self.broker_sessions();
                 sessions.term = 0;
@@ -153,25 +153,25 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Transfers quorum leadership if this node is the leader and cannot write to its disk.
-    fn resign_controller_if_stalled(&self, grip: &mut ApplyProgress, now: Duration) {
+    fn resign_controller_if_stalled(&self, progress: &mut ApplyProgress, now: Duration) {
         let status = self.metadata.quorum().status();
         let leads = status.leader == Some(self.metadata.broker());
-        if !leads || status.applied != grip.applied.0 || status.applied == status.commit {
-            grip.applied = (status.applied, now);
+        if !leads || status.applied != progress.applied.0 || status.applied == status.commit {
+            progress.applied = (status.applied, now);
         }
         // The quorum commits entries, but this leader's disk writes neither complete nor fail. If
         // the first entry of its term is among them, it is not the controller yet, but it prevents
         // the election of another one.
         let session = Duration::from_millis(self.settings().session_timeout_ms);
-        let hangs = now >= grip.applied.1 + session;
+        let hangs = now >= progress.applied.1 + session;
         let can_decide = !hangs && self.metadata.has_space();
-        if leads && !can_decide && now >= grip.next_transfer_at {
+        if leads && !can_decide && now >= progress.next_transfer_at {
             // This node cannot commit metadata. Another voter may be able to.
             self.runtime.mark(match hangs {
                 true => "controller.disk-stalled",
                 false => "controller.low-space",
             });
-            grip.next_transfer_at = now + TRANSFER_BACKOFF;
+            progress.next_transfer_at = now + TRANSFER_BACKOFF;
             self.transfer_quorum_leadership();
         }
     }
@@ -204,8 +204,8 @@ impl<R: Runtime> Broker<R> {
         // Until the commit index is known, no heartbeat can unfence the broker.
         let_in_at(u64::MAX);
         self.mark_unresponsive_brokers();
-        // Fails while no majority is reachable. [`Broker::run_controller`] retries if the session is still
-        // expired.
+        // Fails while no majority is reachable. [`Broker::run_controller`] retries if the session
+        // is still expired.
         let _ = self.metadata.change_broker(broker, true, false).await;
         let_in_at(self.metadata.applied());
     }
@@ -284,8 +284,8 @@ impl<R: Runtime> Broker<R> {
         let sessions = self.broker_sessions();
         let silent = |broker: &&Arc<BrokerState>| {
             let session = sessions.brokers.get(&broker.id);
-            let heard = session.map_or(Duration::ZERO, |session| session.last_heartbeat_at);
-            broker.id != me && !broker.fenced && now.saturating_sub(heard) > limit
+            let received = session.map_or(Duration::ZERO, |session| session.last_heartbeat_at);
+            broker.id != me && !broker.fenced && now.saturating_sub(received) > limit
         };
         state
             .brokers()

@@ -75,7 +75,7 @@ mod tests {
     fn a_disk_stall_is_measured_from_the_last_awaited_commit_that_was_written() {
         let ms = Duration::from_millis;
         let mut session = Session::new(1, ms(0), 0);
-        let told = [
+        let reported = [
             (0, 5, 100),
             (4, 6, 200),
             (4, 9, 900),
@@ -83,7 +83,8 @@ mod tests {
             (5, 9, 1_400),
             (9, 9, 1_500),
         ];
-        let hangs = told.map(|(written, commit, at)| session.stalled_for(written, commit, ms(at)));
+        let hangs =
+            reported.map(|(written, commit, at)| session.stalled_for(written, commit, ms(at)));
         assert_eq!(hangs, [0, 100, 800, 0, 400, 0].map(ms));
     }
 
@@ -96,10 +97,10 @@ mod tests {
         sessions.brokers.insert(BrokerId(1), session(1_000));
         sessions.brokers.insert(BrokerId(2), session(5_000));
         sessions.discount_pause(ms(3_500), ms(5_000));
-        let heard = sessions
+        let received = sessions
             .brokers
             .values()
             .map(|session| session.last_heartbeat_at);
-        assert_eq!(heard.collect::<Vec<_>>(), [ms(4_500), ms(5_000)]);
+        assert_eq!(received.collect::<Vec<_>>(), [ms(4_500), ms(5_000)]);
     }
 }

@@ -143,7 +143,7 @@ fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
     let mut others = members.iter().filter(|one| one.id != node);
     let is_there = |one: &Member| {
         one.last_contact
-            .is_some_and(|heard| now <= heard + LIVENESS_WINDOW)
+            .is_some_and(|received| now <= received + LIVENESS_WINDOW)
     };
     others.clone().filter(|one| one.is_voter).count() > 1 || others.any(is_there)
 }
@@ -162,11 +162,11 @@ mod tests {
 
     #[test]
     fn a_second_voter_is_promoted_only_if_a_third_node_is_alive() {
-        let member = |id, is_voter, heard: Option<u64>| Member {
+        let member = |id, is_voter, received: Option<u64>| Member {
             id: BrokerId(id),
             is_voter,
             matched: Some(1),
-            last_contact: heard.map(Duration::from_secs),
+            last_contact: received.map(Duration::from_secs),
         };
         let (me, new) = (member(1, true, None), member(2, false, Some(99)));
         let may = |other: &[Member]| {

@@ -17,7 +17,8 @@ use crate::lifecycle::start::StartReport;
 /// How many recovered logs are fsynced concurrently: half of the disk's sync threads.
 const RECOVERY_SYNCS: usize = 4;
 
-/// After opening logs for `OPEN_LIMIT`, the task yields to other tasks of this core for `YIELD_TIME`.
+/// After opening logs for `OPEN_LIMIT`, the task yields to other tasks of this core for
+/// `YIELD_TIME`.
 const OPEN_LIMIT: Duration = Duration::from_millis(50);
 const YIELD_TIME: Duration = Duration::from_millis(1);
 
@@ -27,7 +28,7 @@ impl<R: Runtime> Broker<R> {
         let mut rested = self.runtime.mono();
         let state = self.metadata.state();
         let mut catalog = Catalog::default();
-        let mut made = Vec::new();
+        let mut created = Vec::new();
         for topic in state.topics() {
             let settings = self.metadata.topic_settings(topic);
             let mut entry = TopicEntry {
@@ -48,7 +49,7 @@ impl<R: Runtime> Broker<R> {
                     self.runtime.sleep(YIELD_TIME).await;
                     rested = self.runtime.mono();
                 }
-                made.extend(partition.clone());
+                created.extend(partition.clone());
                 entry
                     .partitions
                     .push(partition.map_or(HostedPartition::Offline, HostedPartition::Online));
@@ -56,13 +57,13 @@ impl<R: Runtime> Broker<R> {
             report.topics += 1;
             catalog.put(entry);
         }
-        report.partitions = made.len();
+        report.partitions = created.len();
         let is_whole = |partition: &Arc<Partition<R>>| partition.status() == Status::Online;
-        if report.offline.is_empty() && made.iter().all(is_whole) {
+        if report.offline.is_empty() && created.iter().all(is_whole) {
             self.page_cache.mark_trusted(self.runtime.disk());
         }
         *self.catalog.lock().expect("the lock is not poisoned") = Arc::new(catalog);
-        self.sync_recovered(made);
+        self.sync_recovered(created);
     }
 
     /// Fsyncs recovered logs in the background, a few at a time, to leave disk bandwidth for new
@@ -179,8 +180,10 @@ impl<R: Runtime> Broker<R> {
                     }
                     Some(Err(error)) => Err(error),
                     None => {
-                        let made = self.create_log(name, options.topic_id, options.config);
-                        made.await.map(|(log, _)| (log, RecoveryReport::default()))
+                        let created = self.create_log(name, options.topic_id, options.config);
+                        created
+                            .await
+                            .map(|(log, _)| (log, RecoveryReport::default()))
                     }
                 }
             }
@@ -189,8 +192,8 @@ impl<R: Runtime> Broker<R> {
             // its directory was replaced externally, and an empty log must not be mistaken for a
             // complete one.
             Err(LogError::OtherTopic { .. }) if !had_records(&options) => {
-                let made = self.create_log(name, options.topic_id, options.config);
-                made.await.map(|(mut log, _)| {
+                let created = self.create_log(name, options.topic_id, options.config);
+                created.await.map(|(mut log, _)| {
                     let next = self.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
                     (log, RecoveryReport::default())

@@ -15,9 +15,9 @@ use crate::publisher::topics::partition_name;
 impl<R: Runtime> Broker<R> {
     /// Tries to open every assigned replica that is offline.
     pub(crate) async fn retry_offline_partitions(self: &Arc<Self>) {
-        let lacks =
+        let result =
             |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(HostedPartition::is_offline);
-        if self.disk_is_full() || !self.catalog().topics().any(lacks) {
+        if self.disk_is_full() || !self.catalog().topics().any(result) {
             return;
         }
         // Blocks topic creation and deletion in the meantime.
@@ -26,7 +26,7 @@ impl<R: Runtime> Broker<R> {
             return;
         }
         let (state, catalog) = (self.metadata.state(), self.catalog());
-        for entry in catalog.topics().filter(|entry| lacks(entry)) {
+        for entry in catalog.topics().filter(|entry| result(entry)) {
             let Some(topic) = state.topic_by_id(entry.id) else {
                 continue;
             };

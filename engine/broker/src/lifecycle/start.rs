@@ -255,7 +255,8 @@ impl<R: Runtime> Broker<R> {
 }
 
 /// Opens the metadata. If there is none yet, discovery decides whether this node bootstraps a
-/// cluster or joins one. The returned [`PeerDispatcher`] serves peer requests until the broker does.
+/// cluster or joins one. The returned [`PeerDispatcher`] serves peer requests until the broker
+/// does.
 async fn open_metadata<R: Runtime>(
     runtime: &R,
     me: BrokerId,
@@ -289,12 +290,13 @@ async fn open_metadata<R: Runtime>(
             peers.set_cluster_id(state.cluster_id());
         }
     }
-    let post: Arc<dyn Transport> = match &peers {
+    let transport: Arc<dyn Transport> = match &peers {
         Some(peers) => Arc::new(QuorumTransport(Arc::clone(peers))),
         None => Arc::new(NoTransport),
     };
     let (statics, on) = (config.settings.clone(), runtime.clone());
-    let (metadata, recovery) = Metadata::open_with_transport(on, statics, options, post).await?;
+    let (metadata, recovery) =
+        Metadata::open_with_transport(on, statics, options, transport).await?;
     if let Some(cut) = recovery.truncation {
         let (path, at, bytes) = (cut.path, cut.at, cut.bytes);
         warn!(
@@ -338,8 +340,8 @@ async fn start_peers<R: Runtime>(
     for (node, address) in config.nodes.iter().filter(|(node, _)| *node != me) {
         peers.set_address(*node, address);
     }
-    let answers = serve(runtime.clone(), identity, listener, Arc::clone(gate));
-    runtime.spawn("peers", answers);
+    let responses = serve(runtime.clone(), identity, listener, Arc::clone(gate));
+    runtime.spawn("peers", responses);
     Ok(peers)
 }
 

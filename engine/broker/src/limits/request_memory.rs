@@ -30,7 +30,8 @@ const TIME_MIN: Duration = Duration::from_secs(60);
 /// requests, within [`TIME_MIN`].
 const SPEED_MIN: usize = 32 << 10;
 
-/// A client whose request blocks others must send [`BLOCKING_BYTES_MIN`] in each window of this length.
+/// A client whose request blocks others must send [`BLOCKING_BYTES_MIN`] in each window of this
+/// length.
 const BLOCKING_WINDOW: Duration = Duration::from_secs(3);
 
 /// See [`BLOCKING_WINDOW`]: 1 MiB a second.
@@ -58,7 +59,8 @@ struct Pool {
     next: u64,
 }
 
-/// What a connection does next with a partial request. Afterwards it calls [`PartialRequest::next`] again.
+/// What a connection does next with a partial request. Afterwards it calls [`PartialRequest::next`]
+/// again.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     /// Read once, with this timeout.

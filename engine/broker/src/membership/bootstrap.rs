@@ -201,9 +201,9 @@ impl<R: Runtime> Broker<R> {
                     Ok(Reply::Joined) => {
                         // If this node retried too soon, the controller would conclude that it had
                         // lost its disk again.
-                        let heard =
+                        let received =
                             timeout(&self.runtime, JOIN_TIMEOUT, self.await_cluster_id()).await;
-                        if heard.is_none() && unreachable_log.allows(self.runtime.mono()) {
+                        if received.is_none() && unreachable_log.allows(self.runtime.mono()) {
                             error!(
                                 self.runtime,
                                 "{address} added this node to the quorum, but no node reaches it \

@@ -35,10 +35,10 @@ impl<R: Runtime> Broker<R> {
         let now = self.runtime.mono();
         let members = self.metadata.quorum().status().members;
         let known = members.iter().find(|member| member.id == controller)?;
-        let heard = known
+        let received = known
             .last_contact
-            .is_some_and(|heard| now <= heard + SILENT_MAX);
-        heard.then_some(controller)
+            .is_some_and(|received| now <= received + SILENT_MAX);
+        received.then_some(controller)
     }
 
     /// Renews the lease after the controller acknowledged a heartbeat or registration that was sent
@@ -73,8 +73,8 @@ impl<R: Runtime> Broker<R> {
     fn controller_lease_deadline(&self, now: Duration) -> Duration {
         let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
         let status = self.metadata.quorum().status();
-        let heard = status.majority_contact(self.metadata.broker(), now);
-        heard.map_or(Duration::ZERO, |heard| heard + half)
+        let received = status.majority_contact(self.metadata.broker(), now);
+        received.map_or(Duration::ZERO, |received| received + half)
     }
 
     /// Replaces the lease that an earlier controller granted with this controller's own.

@@ -94,7 +94,8 @@ impl<R: Runtime> Broker<R> {
     /// `limit`. An idempotent `call` is resent as soon as there is a new controller.
     ///
     /// # Errors
-    /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been executed.
+    /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been
+    /// executed.
     pub async fn call_controller(
         self: &Arc<Self>,
         call: Call,
@@ -128,17 +129,17 @@ impl<R: Runtime> Broker<R> {
                 (Some(controller), _) if controller == me => {
                     // A controller that has lost its majority may wait long for a commit.
                     let caller = self.local_caller();
-                    let answer = self.handle_peer_call(&caller, call.clone());
-                    let answer = timeout(&self.runtime, left, answer).await;
-                    Some(answer.ok_or(ControllerCallError::NoMajority)?)
+                    let response = self.handle_peer_call(&caller, call.clone());
+                    let response = timeout(&self.runtime, left, response).await;
+                    Some(response.ok_or(ControllerCallError::NoMajority)?)
                 }
                 (Some(controller), Some(peers)) => {
-                    let answer = peers.call(controller, call.clone(), left);
-                    let answered = match is_idempotent(&call) {
-                        true => select_biased(answer, self.await_new_controller(believed)).await,
-                        false => Either::First(answer.await),
+                    let response = peers.call(controller, call.clone(), left);
+                    let responded = match is_idempotent(&call) {
+                        true => select_biased(response, self.await_new_controller(believed)).await,
+                        false => Either::First(response.await),
                     };
-                    match answered {
+                    match responded {
                         Either::First(Ok(reply)) => Some(reply),
                         Either::First(Err(error)) if error.may_have_executed() => {
                             return Err(error.into());

@@ -87,7 +87,7 @@ impl<R: Runtime> Broker<R> {
                 voter,
             } => self.add_member(from, node, &address, voter).await,
             Call::Register(registration) => self.handle_registration(from, registration).await,
-            Call::Heartbeat(beat) => self.handle_heartbeat(beat).await,
+            Call::Heartbeat(heartbeat) => self.handle_heartbeat(heartbeat).await,
             Call::AlterIsr(changes) => self.handle_alter_isr(from, changes).await,
             Call::ProducerIds => match self.metadata.allocate_producer_ids().await {
                 Ok((first, end)) => Reply::ProducerIds { first, end },
@@ -154,10 +154,10 @@ impl<R: Runtime> Broker<R> {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
         }
         match self.metadata.alter_isr(from.node, &changes).await {
-            Ok(answers) => Reply::Altered(
-                answers
+            Ok(responses) => Reply::Altered(
+                responses
                     .into_iter()
-                    .map(|answer| answer.map_err(alter_isr_error_code))
+                    .map(|response| response.map_err(alter_isr_error_code))
                     .collect(),
             ),
             Err(error) => commit_rejection(error),
@@ -165,8 +165,8 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-pub(crate) fn alter_isr_error_code(refused: AlterIsrError) -> AlterIsrErrorCode {
-    match refused {
+pub(crate) fn alter_isr_error_code(rejected: AlterIsrError) -> AlterIsrErrorCode {
+    match rejected {
         AlterIsrError::Unknown => AlterIsrErrorCode::Unknown,
         AlterIsrError::Fenced => AlterIsrErrorCode::Fenced,
         AlterIsrError::Outdated => AlterIsrErrorCode::Outdated,

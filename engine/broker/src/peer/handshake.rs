@@ -40,8 +40,8 @@ impl From<NetError> for Failed {
 }
 
 impl From<HandshakeError> for Failed {
-    fn from(refusal: HandshakeError) -> Self {
-        Self::Rejected(refusal)
+    fn from(rejection: HandshakeError) -> Self {
+        Self::Rejected(rejection)
     }
 }
 

@@ -95,13 +95,13 @@ async fn link<R: Runtime>(runtime: R, me: Identity, wanted: ConnectRequest) {
             return;
         }
     };
-    let made = runtime.mono();
+    let created = runtime.mono();
     spawn_keepalive(&runtime, Arc::clone(&wire));
     run_caller(&wire, dialed).await;
     let now = runtime.mono();
     // A node that accepts connections and closes them immediately gets the same backoff as one that
     // accepts none.
-    if now.saturating_sub(made) < BACKOFF_MAX {
+    if now.saturating_sub(created) < BACKOFF_MAX {
         pause.grow(now);
     } else {
         pause.clear();

@@ -61,7 +61,7 @@ impl<I: Reader> Input<I> {
     ///
     /// # Errors
     /// [`CloseReason`]: drop the connection.
-    pub(super) async fn frame(&mut self, mut heard: impl FnMut()) -> Result<Bytes, CloseReason> {
+    pub(super) async fn frame(&mut self, mut received: impl FnMut()) -> Result<Bytes, CloseReason> {
         loop {
             let mut needed = PEER_LEN_BYTES;
             if let Some(prefix) = self.bytes.first_chunk() {
@@ -78,7 +78,7 @@ impl<I: Reader> Input<I> {
             self.read(missing, room)
                 .await
                 .map_err(|_| CloseReason::Closed)?;
-            heard();
+            received();
         }
     }
 

@@ -77,7 +77,7 @@ mod tests {
             step(&mut pulse);
             match pulse.tick() {
                 TickOutcome::Healthy | TickOutcome::Ping => {}
-                beat => return (tick, beat),
+                heartbeat => return (tick, heartbeat),
             }
         }
         (100, TickOutcome::Healthy)
@@ -106,10 +106,10 @@ mod tests {
     fn an_unused_connection_pings_until_it_has_been_idle_for_a_minute() {
         // Every other tick sees the ping that the previous tick sent.
         let mut pinged = false;
-        let (ticks, beat) = ends(|pulse| {
+        let (ticks, heartbeat) = ends(|pulse| {
             pinged = !pinged;
             (pulse.received, pulse.wrote) = (true, !pinged);
         });
-        assert_eq!((ticks, beat), (31, TickOutcome::Idle));
+        assert_eq!((ticks, heartbeat), (31, TickOutcome::Idle));
     }
 }

@@ -51,9 +51,9 @@ impl<R: Runtime> Link<R> {
         call: Call,
         limit: Duration,
     ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
-        let asked = self.send_call(call);
+        let requested = self.send_call(call);
         let runtime = self.runtime.clone();
-        async move { asked?.response(&runtime, limit).await }
+        async move { requested?.response(&runtime, limit).await }
     }
 
     /// Like [`Link::call`], but waits up to `limit_max` while a large response keeps arriving.
@@ -66,9 +66,9 @@ impl<R: Runtime> Link<R> {
         limit: Duration,
         limit_max: Duration,
     ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
-        let asked = self.send_call(call);
+        let requested = self.send_call(call);
         let runtime = self.runtime.clone();
-        async move { asked?.bulk_response(&runtime, limit, limit_max).await }
+        async move { requested?.bulk_response(&runtime, limit, limit_max).await }
     }
 
     fn send_call(&self, call: Call) -> Result<PendingCall, PeerError> {

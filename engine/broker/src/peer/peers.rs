@@ -161,9 +161,9 @@ impl<R: Runtime> Peers<R> {
         call: Call,
         limit: Duration,
     ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
-        let asked = self.send_call(to, call);
+        let requested = self.send_call(to, call);
         let runtime = self.runtime.clone();
-        async move { asked?.response(&runtime, limit).await }
+        async move { requested?.response(&runtime, limit).await }
     }
 
     /// Sends one call to whichever node listens at `address`, over a new connection. `limit`
@@ -180,11 +180,11 @@ impl<R: Runtime> Peers<R> {
         let message = Message::new(&Frame::Call { id: 0, call })?;
         let dialed = dial(&self.runtime, &self.me, address, None, limit).await?;
         let wire = Arc::new(Wire::new(address.to_owned(), false));
-        let mut answer = pin!(wire.send_call(message)?.response(&self.runtime, limit));
-        match select_biased(answer.as_mut(), run_caller(&wire, dialed)).await {
-            Either::First(answer) => answer,
+        let mut response = pin!(wire.send_call(message)?.response(&self.runtime, limit));
+        match select_biased(response.as_mut(), run_caller(&wire, dialed)).await {
+            Either::First(response) => response,
             // The connection has closed, so the response or its error is ready.
-            Either::Second(()) => answer.await,
+            Either::Second(()) => response.await,
         }
     }
 
@@ -277,7 +277,7 @@ impl<R: Runtime> Peers<R> {
         match self.wire(to)?.send_call(message.clone()) {
             // The connection closed after the lookup, and nothing of this call was sent.
             Err(PeerError::Broken { .. }) => self.wire(to)?.send_call(message),
-            asked => asked,
+            requested => requested,
         }
     }
 

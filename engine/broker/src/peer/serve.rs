@@ -30,8 +30,8 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent handshakes. Beyond it, the oldest connections are closed.
 const HANDSHAKES_MAX: u64 = 256;
 
-/// Under a low descriptor limit, one handshake is allowed for this many open files, so that they fit
-/// into the reserve of descriptors. A whole cluster must still be able to connect at once.
+/// Under a low descriptor limit, one handshake is allowed for this many open files, so that they
+/// fit into the reserve of descriptors. A whole cluster must still be able to connect at once.
 const FILES_PER_HANDSHAKE: u64 = 16;
 const HANDSHAKES_MIN: u64 = 16;
 

@@ -313,8 +313,8 @@ impl PendingCall {
 }
 
 impl PendingCall {
-    /// Like [`PendingCall::response`], but waits up to `limit_max` while a large response is arriving
-    /// over a slow link.
+    /// Like [`PendingCall::response`], but waits up to `limit_max` while a large response is
+    /// arriving over a slow link.
     ///
     /// # Errors
     /// See [`PeerError`].

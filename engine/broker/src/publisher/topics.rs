@@ -106,7 +106,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     async fn reconcile_topics(&self, topics: Vec<Arc<Topic>>) {
-        let (mut changed, mut made, mut moved) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut changed, mut created, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for topic in topics {
             let settings = self.metadata.topic_settings(&topic);
             if let Some(entry) = self.catalog().with_id(topic.id) {
@@ -135,7 +135,7 @@ impl<R: Runtime> Broker<R> {
                     }
                     (HostedPartition::None, true) => {
                         let place = self.create_partition(&entry, index, state).await;
-                        made.extend(place.online().cloned());
+                        created.extend(place.online().cloned());
                         entry.partitions[index] = place;
                         differs = true;
                     }
@@ -161,8 +161,8 @@ impl<R: Runtime> Broker<R> {
             }
         }
         // Starts all syncs before it waits for the first one.
-        made.iter().for_each(Partition::flush);
-        for partition in &made {
+        created.iter().for_each(Partition::flush);
+        for partition in &created {
             partition.sync_now().await;
         }
         if !changed.is_empty() {

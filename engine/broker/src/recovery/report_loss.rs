@@ -82,12 +82,12 @@ impl<R: Runtime> Broker<R> {
 
     /// Retries `call` until the controller has committed it, however long there is no controller.
     ///
-    /// Returns false if the broker is stopping, or after [`ATTEMPTS_MAX`] unexpected responses, such
-    /// as those of an older controller.
+    /// Returns false if the broker is stopping, or after [`ATTEMPTS_MAX`] unexpected responses,
+    /// such as those of an older controller.
     pub(crate) async fn report_until_committed(self: &Arc<Self>, call: &Call) -> bool {
-        let (mut answer, mut failed) = (String::new(), 0);
+        let (mut response, mut failed) = (String::new(), 0);
         while failed < ATTEMPTS_MAX {
-            answer = match self.call_controller(call.clone(), CALL_LIMIT).await {
+            response = match self.call_controller(call.clone(), CALL_LIMIT).await {
                 Ok(Reply::Registered { .. }) => return true,
                 // These never count as failures: this broker must not be unfenced as if its
                 // replicas had all committed records.
@@ -113,7 +113,7 @@ impl<R: Runtime> Broker<R> {
         }
         error!(
             self.runtime,
-            "cannot report this broker's data loss to the controller: {answer}"
+            "cannot report this broker's data loss to the controller: {response}"
         );
         false
     }
@@ -126,8 +126,8 @@ impl<R: Runtime> Broker<R> {
         known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))
     }
 
-    /// Handles [`Call::Lost`] and [`Call::Unreadable`] on the controller: commits the loss that `from`
-    /// reports.
+    /// Handles [`Call::Lost`] and [`Call::Unreadable`] on the controller: commits the loss that
+    /// `from` reports.
     pub(crate) async fn handle_data_loss(
         &self,
         from: &Caller,

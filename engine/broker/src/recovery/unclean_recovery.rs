@@ -146,8 +146,8 @@ impl<R: Runtime> Broker<R> {
         peers.call(other, call, RESPONSE_TIMEOUT).await.ok()
     }
 
-    /// Handles [`Call::LogEndOffsets`]. Rejects the request until this broker has reported its data loss to
-    /// the controller: no replica may yield to one that is about to leave the ISR and ELR.
+    /// Handles [`Call::LogEndOffsets`]. Rejects the request until this broker has reported its data
+    /// loss to the controller: no replica may yield to one that is about to leave the ISR and ELR.
     pub(crate) fn handle_log_end_offsets(&self, keys: &[PartitionKey]) -> Reply {
         if !self.cluster.serves_end_offsets.load(Ordering::Acquire) {
             let why = "the node is opening its logs".to_owned();

@@ -172,15 +172,15 @@ impl<R: Runtime> Broker<R> {
         no: SegmentNo,
     ) -> bool {
         let mut found = self.verify_segment(partition, no, Duration::ZERO).await;
-        if let Some(Err(damage)) = &found
-            && matches!(damage.reason, CorruptionKind::Disk(_))
+        if let Some(Err(corruption)) = &found
+            && matches!(corruption.reason, CorruptionKind::Disk(_))
         {
             // The I/O error may be transient.
             self.runtime.sleep(READ_PAUSE).await;
             found = self.verify_segment(partition, no, Duration::ZERO).await;
         }
         let record = self.recorded_segment(partition, no);
-        let damage = match (found, record) {
+        let corruption = match (found, record) {
             (None, _) | (Some(Ok(_)), None) => return true,
             (Some(Ok(content)), Some(record)) => match checksum_mismatch(&content, &record) {
                 None => return true,
@@ -199,9 +199,9 @@ impl<R: Runtime> Broker<R> {
                 // The header was rebuilt, so the checksum cannot match the metadata (see
                 // [`Broker::rebuild_with_new_checksum`]). A follower does not report the new one.
                 Some(_) if lacks_creation_time(partition, no) => return true,
-                Some(damage) => damage,
+                Some(corruption) => corruption,
             },
-            (Some(Err(damage)), _) => damage,
+            (Some(Err(corruption)), _) => corruption,
         };
         partition.distrust(no);
         self.runtime.mark("segment.corrupt");
@@ -220,7 +220,7 @@ impl<R: Runtime> Broker<R> {
                             self.runtime,
                             topic = %name.topic,
                             partition = name.partition,
-                            "{name}/{no}.msg was {damage}; repaired from broker {replica}{front}"
+                            "{name}/{no}.msg was {corruption}; repaired from broker {replica}{front}"
                         );
                         return true;
                     }
@@ -228,7 +228,7 @@ impl<R: Runtime> Broker<R> {
                 }
             }
         }
-        if let Some(start) = partition.followers_start_after(damage.from)
+        if let Some(start) = partition.followers_start_after(corruption.from)
             && partition
                 .delete_records(Some(start), CHUNK_TIMEOUT)
                 .await
@@ -239,13 +239,13 @@ impl<R: Runtime> Broker<R> {
                 self.runtime,
                 topic = %name.topic,
                 partition = name.partition,
-                "{name}/{no}.msg is {damage}; all other replicas have deleted the records before \
+                "{name}/{no}.msg is {corruption}; all other replicas have deleted the records before \
                  offset {start}, so this broker deleted them too"
             );
             let range = partition.sealed_range(no);
             return range.is_none_or(|(_, end)| end <= start);
         }
-        self.log_unrepaired(partition, no, &damage, &why);
+        self.log_unrepaired(partition, no, &corruption, &why);
         false
     }
 
@@ -253,7 +253,7 @@ impl<R: Runtime> Broker<R> {
         &self,
         partition: &Partition<R>,
         no: SegmentNo,
-        damage: &Corruption,
+        corruption: &Corruption,
         why: &str,
     ) {
         let name = partition.name();
@@ -264,7 +264,7 @@ impl<R: Runtime> Broker<R> {
                 self.runtime,
                 topic = %name.topic,
                 partition = name.partition,
-                "{name}/{no}.msg is {damage}. Repair failed and will be retried; the corrupt \
+                "{name}/{no}.msg is {corruption}. Repair failed and will be retried; the corrupt \
                  records are not served until a healthy replica can be copied: {why}"
             );
         }

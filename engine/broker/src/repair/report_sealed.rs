@@ -124,11 +124,11 @@ impl<R: Runtime> Broker<R> {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
         }
         match self.metadata.record_sealed(from.node, &reports).await {
-            Ok(answers) => {
-                let answers = answers.into_iter();
+            Ok(responses) => {
+                let responses = responses.into_iter();
                 Reply::Altered(
-                    answers
-                        .map(|answer| answer.map_err(alter_isr_error_code))
+                    responses
+                        .map(|response| response.map_err(alter_isr_error_code))
                         .collect(),
                 )
             }

@@ -97,7 +97,7 @@ impl<R: Runtime> Broker<R> {
                 }
                 Ok(Some(content)) => return Some(Ok(content)),
                 // A segment that was deleted in the meantime needs no repair.
-                Err(damage) => return partition.sealed_range(no).map(|_| Err(damage)),
+                Err(corruption) => return partition.sealed_range(no).map(|_| Err(corruption)),
             }
         }
     }

@@ -200,8 +200,8 @@ impl<R: Runtime> Broker<R> {
             partition_epoch: known.partition_epoch,
             in_sync: known.in_sync.iter().map(|id| (*id, 0)).collect(),
         };
-        let answers = self.send_alter_isr(vec![same]).await;
-        answers.is_some_and(|answers| answers == [Ok(())])
+        let responses = self.send_alter_isr(vec![same]).await;
+        responses.is_some_and(|responses| responses == [Ok(())])
     }
 
     /// Sends `changes` to the controller and returns the result of each, or `None` if no response
@@ -210,18 +210,18 @@ impl<R: Runtime> Broker<R> {
         self: &Arc<Self>,
         changes: Vec<IsrChange>,
     ) -> Option<Vec<Result<(), AlterIsrErrorCode>>> {
-        let asked = self.call_controller(Call::AlterIsr(changes.clone()), LIMIT);
-        let answers = match asked.await {
-            Ok(Reply::Altered(answers)) if answers.len() == changes.len() => answers,
+        let requested = self.call_controller(Call::AlterIsr(changes.clone()), LIMIT);
+        let responses = match requested.await {
+            Ok(Reply::Altered(responses)) if responses.len() == changes.len() => responses,
             _ => return None,
         };
-        let agreed = changes.iter().zip(&answers);
+        let agreed = changes.iter().zip(&responses);
         // `Fenced`: the leadership has already ended, but that response was lost.
-        let is_over = |answer| matches!(answer, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
+        let is_over = |response| matches!(response, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
         let me = self.metadata.broker();
-        let agreed = agreed.filter(|(change, answer)| change.resigns(me) && is_over(answer));
+        let agreed = agreed.filter(|(change, response)| change.resigns(me) && is_over(response));
         self.record_resignations(agreed.map(|(change, _)| change));
-        Some(answers)
+        Some(responses)
     }
 
     async fn submit_isr_changes(self: &Arc<Self>, proposals: Vec<(Arc<Partition<R>>, IsrChange)>) {
@@ -235,7 +235,7 @@ impl<R: Runtime> Broker<R> {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);
             }
         }
-        let Some(answers) = self.send_alter_isr(changes).await else {
+        let Some(responses) = self.send_alter_isr(changes).await else {
             self.runtime.mark("isr.no-response");
             for (partition, change) in proposals {
                 partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);
@@ -246,8 +246,8 @@ impl<R: Runtime> Broker<R> {
             // Rare case: the metadata changes again before the response is processed.
             self.runtime.sleep(2 * INTERVAL).await;
         }
-        for ((partition, change), answer) in proposals.into_iter().zip(answers) {
-            let answer = match answer {
+        for ((partition, change), response) in proposals.into_iter().zip(responses) {
+            let response = match response {
                 Ok(()) => AlterIsrOutcome::AwaitMetadata,
                 Err(AlterIsrErrorCode::Ineligible) => AlterIsrOutcome::Rejected,
                 // Newer metadata is on its way. Until it arrives, both the old and the proposed ISR
@@ -258,10 +258,10 @@ impl<R: Runtime> Broker<R> {
                     | AlterIsrErrorCode::Outdated,
                 ) => AlterIsrOutcome::AwaitMetadata,
             };
-            if answer == AlterIsrOutcome::Rejected {
+            if response == AlterIsrOutcome::Rejected {
                 self.runtime.mark("isr.rejected");
             }
-            partition.on_alter_isr_outcome(change.leader_epoch, answer);
+            partition.on_alter_isr_outcome(change.leader_epoch, response);
         }
     }
 }

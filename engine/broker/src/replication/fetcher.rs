@@ -41,8 +41,8 @@ const DIAL_LIMIT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Broker<R> {
-    /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's [`ReadySet`] to
-    /// the partitions that follow that leader.
+    /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's
+    /// [`ReadySet`] to the partitions that follow that leader.
     pub(crate) fn start_fetchers(self: &Arc<Self>) {
         if self.cluster.is_single_node() {
             return;
@@ -135,10 +135,10 @@ impl<R: Runtime> Broker<R> {
                 positions,
                 forgotten,
             };
-            let answer = link.call_bulk(Call::Fetch(fetch), FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
-            let mut answer = pin!(answer);
+            let response = link.call_bulk(Call::Fetch(fetch), FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
+            let mut response = pin!(response);
             let update = loop {
-                match select_biased(answer.as_mut(), ready_set.notified()).await {
+                match select_biased(response.as_mut(), ready_set.notified()).await {
                     Either::First(Ok(Reply::Fetched(update))) => break update,
                     Either::First(_) => {
                         // The link may be too slow for responses of this size.

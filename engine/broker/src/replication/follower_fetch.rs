@@ -140,8 +140,11 @@ impl<R: Runtime> Broker<R> {
         supplies.sort_unstable_by_key(|supply| supply.number);
         for supply in supplies {
             let of = supply.positions.lock().expect("the lock is not poisoned");
-            let told = of.known.values().filter(|told| concerns(told.topic));
-            self.apply_positions(&supply, told);
+            let reported = of
+                .known
+                .values()
+                .filter(|reported| concerns(reported.topic));
+            self.apply_positions(&supply, reported);
         }
     }
 
@@ -197,8 +200,8 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    /// Makes the next response repeat data that was sent more than [`RESEND_TIMEOUT`] ago to a follower
-    /// that has reported no position since.
+    /// Makes the next response repeat data that was sent more than [`RESEND_TIMEOUT`] ago to a
+    /// follower that has reported no position since.
     fn resend_expired(&self, supply: &FollowerSession) {
         let time = self.runtime.mono().saturating_sub(RESEND_TIMEOUT);
         let positions = supply.positions.lock();
@@ -256,6 +259,8 @@ impl<R: Runtime> Broker<R> {
 #[cfg(test)]
 mod tests {
     use highwater_types::{Offset, SegmentNo};
+
+    use highwater_types::LeaderEpoch;
 
     use super::*;
 

@@ -131,13 +131,13 @@ fn corrupt_records_never_panic() {
             .into_iter()
             .flat_map(|part| (0..part.len()).map(move |at| (part.to_vec(), at)))
         {
-            for damage in [0x00, 0x01, 0x7f, 0x80, 0xff] {
-                let mut damaged = bytes.clone();
-                damaged[at] = damage;
-                let damaged = Bytes::from(damaged);
-                let _ = Key::decode(&damaged);
-                let _ = GroupValue::decode(&damaged);
-                let _ = Committed::decode(&damaged);
+            for corruption in [0x00, 0x01, 0x7f, 0x80, 0xff] {
+                let mut corrupt = bytes.clone();
+                corrupt[at] = corruption;
+                let corrupt = Bytes::from(corrupt);
+                let _ = Key::decode(&corrupt);
+                let _ = GroupValue::decode(&corrupt);
+                let _ = Committed::decode(&corrupt);
             }
         }
     }

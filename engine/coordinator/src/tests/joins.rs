@@ -22,16 +22,16 @@ fn a_first_join_of_version_4_is_given_an_id_to_join_with() {
         requires_member_id: true,
         ..join("")
     });
-    let answer = world.joined(token);
-    assert_eq!(answer.error, Some(GroupError::MemberIdRequired));
-    let id = answer.member_id.to_string();
+    let response = world.joined(token);
+    assert_eq!(response.error, Some(GroupError::MemberIdRequired));
+    let id = response.member_id.to_string();
     assert!(id.starts_with("c-00000000-"), "{id}");
     let token = world.join(Join {
         requires_member_id: true,
         ..join(&id)
     });
-    let answer = world.joined(token);
-    assert_eq!((answer.error, &*answer.member_id), (None, &*id));
+    let response = world.joined(token);
+    assert_eq!((response.error, &*response.member_id), (None, &*id));
 }
 
 #[test]
@@ -129,9 +129,9 @@ fn a_new_member_starts_a_rebalance_and_both_get_assignments_of_one_generation() 
 fn an_assignment_is_handed_out_only_when_its_record_is_durable() {
     let mut world = Harness::new();
     let token = world.join(join(""));
-    let answer = world.joined(token);
+    let response = world.joined(token);
     world.syncs_at_once = false;
-    let token = world.sync(&answer.member_id, 1, &[(&answer.member_id, "all")]);
+    let token = world.sync(&response.member_id, 1, &[(&response.member_id, "all")]);
     assert!(!world.responses.contains_key(&token));
     assert_eq!(world.state(), GroupState::CompletingRebalance);
     world.sync_all();
@@ -193,8 +193,8 @@ fn a_session_timeout_removes_the_member_and_starts_a_rebalance() {
         Err(GroupError::RebalanceInProgress)
     );
     let token = world.join(join(&new));
-    let answer = world.joined(token);
-    assert_eq!((answer.generation, &*answer.leader), (3, &*new));
+    let response = world.joined(token);
+    assert_eq!((response.generation, &*response.leader), (3, &*new));
 }
 
 #[test]
@@ -313,9 +313,9 @@ fn a_full_group_rejects_another_member() {
     let mut world = Harness::with(config);
     world.stable();
     let token = world.join(join(""));
-    let answer = world.joined(token);
+    let response = world.joined(token);
     assert_eq!(
-        (answer.error, &*answer.member_id),
+        (response.error, &*response.member_id),
         (Some(GroupError::GroupFull), "")
     );
 }
@@ -335,13 +335,17 @@ fn a_rejoining_static_member_keeps_the_generation_and_fences_its_old_id() {
     let token = world.sync(&old, 1, &[(&old, "all")]);
     world.synced(token).unwrap();
     let token = world.join(static_join(""));
-    let answer = world.joined(token);
+    let response = world.joined(token);
     assert_eq!(
-        (answer.error, answer.generation, answer.skip_assignment),
+        (
+            response.error,
+            response.generation,
+            response.skip_assignment
+        ),
         (None, 1, true)
     );
-    assert_ne!(*answer.member_id, *old);
-    let new = answer.member_id.to_string();
+    assert_ne!(*response.member_id, *old);
+    let new = response.member_id.to_string();
     let token = world.sync(&new, 1, &[]);
     assert_eq!(world.synced(token), Ok(Bytes::from("all")));
     let stale = Identity {
@@ -362,8 +366,8 @@ fn a_rejoining_static_leader_on_an_old_client_is_not_reported_as_leader() {
         may_skip_assignment: false,
         ..static_join("")
     });
-    let answer = world.joined(token);
-    assert_eq!((&*answer.leader, answer.members.len()), (&*old, 0));
+    let response = world.joined(token);
+    assert_eq!((&*response.leader, response.members.len()), (&*old, 0));
 }
 
 #[test]
@@ -412,10 +416,10 @@ fn waiting_requests_fail_when_the_coordinator_is_unloaded() {
     world
         .coordinator
         .handle(world.now, Event::Unload, &mut effects);
-    let refused = JoinResponse::rejected(GroupError::NotCoordinator, text("x"));
+    let rejected = JoinResponse::rejected(GroupError::NotCoordinator, text("x"));
     let joins = effects.iter().filter(|effect| {
-        matches!(effect, Effect::Respond(of, Response::Join(answer))
-            if *of == waiting && answer.error == refused.error)
+        matches!(effect, Effect::Respond(of, Response::Join(response))
+            if *of == waiting && response.error == rejected.error)
     });
     assert_eq!(joins.count(), 1);
     let moved = Response::Commit(vec![Err(GroupError::NotCoordinator)]);

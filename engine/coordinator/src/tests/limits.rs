@@ -12,9 +12,13 @@ fn the_id_of_a_member_with_the_longest_name_fits_into_a_string() {
         instance_id: Some(name),
         ..join("")
     });
-    let answer = world.joined(token);
-    assert_eq!(answer.error, None);
-    assert!(answer.member_id.len() < 2_000, "{}", answer.member_id.len());
+    let response = world.joined(token);
+    assert_eq!(response.error, None);
+    assert!(
+        response.member_id.len() < 2_000,
+        "{}",
+        response.member_id.len()
+    );
 }
 
 #[test]
@@ -30,8 +34,8 @@ fn a_member_with_too_many_protocols_is_rejected() {
         ..join("")
     };
     let token = world.join(names(101));
-    let refused = Some(GroupError::InconsistentProtocol);
-    assert_eq!(world.joined(token).error, refused);
+    let rejected = Some(GroupError::InconsistentProtocol);
+    assert_eq!(world.joined(token).error, rejected);
     let token = world.join(names(100));
     assert_eq!(world.joined(token).error, None);
 }
@@ -81,8 +85,8 @@ fn members_of_all_groups_share_a_metadata_size_limit() {
     };
     world.join(named("a"));
     world.join(named("a"));
-    let refused = world.join(named("b"));
-    assert_eq!(world.joined(refused).error, Some(GroupError::GroupFull));
+    let rejected = world.join(named("b"));
+    assert_eq!(world.joined(rejected).error, Some(GroupError::GroupFull));
     // Their sessions expire, and their metadata no longer counts.
     world.pass(400_000);
     let token = world.join(named("b"));
@@ -93,9 +97,9 @@ fn members_of_all_groups_share_a_metadata_size_limit() {
 #[test]
 fn a_fully_rejected_commit_creates_no_group() {
     let mut world = Harness::new();
-    let mut refused = commit("", -1, "t", 5);
-    refused.offsets[0].metadata = text(&"m".repeat(5_000));
-    let results = world.commit(refused);
+    let mut rejected = commit("", -1, "t", 5);
+    rejected.offsets[0].metadata = text(&"m".repeat(5_000));
+    let results = world.commit(rejected);
     assert_eq!(results, Err(GroupError::MetadataTooLarge));
     assert_eq!(world.coordinator.list().count(), 0);
 }

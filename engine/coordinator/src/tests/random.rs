@@ -160,23 +160,23 @@ fn collect(
     seed: u64,
 ) {
     for client in clients {
-        if let Some(Response::Join(answer)) = client
+        if let Some(Response::Join(response)) = client
             .joining
             .and_then(|token| world.responses.remove(&token))
         {
             client.joining = None;
-            take_join(client, &answer, seen, seed);
+            take_join(client, &response, seen, seed);
         }
-        if let Some(Response::Sync(answer)) = client
+        if let Some(Response::Sync(response)) = client
             .syncing
             .and_then(|token| world.responses.remove(&token))
         {
             client.syncing = None;
-            take_sync(client, answer, seen, seed);
+            take_sync(client, response, seen, seed);
         }
     }
-    for (token, answer) in std::mem::take(&mut world.responses) {
-        let Response::Commit(results) = answer else {
+    for (token, response) in std::mem::take(&mut world.responses) {
+        let Response::Commit(results) = response else {
             continue;
         };
         let offset = commits.remove(&token).expect("a commit gets one response");
@@ -195,60 +195,60 @@ fn collect(
     );
 }
 
-fn take_join(client: &mut Client, answer: &JoinResponse, seen: &mut Seen, seed: u64) {
-    match answer.error {
+fn take_join(client: &mut Client, response: &JoinResponse, seen: &mut Seen, seed: u64) {
+    match response.error {
         None => {}
         Some(GroupError::MemberIdRequired) => {
-            client.id = answer.member_id.to_string();
+            client.id = response.member_id.to_string();
             client.generation = 0;
             return;
         }
         Some(_) => return forget(client),
     }
-    client.id = answer.member_id.to_string();
-    client.generation = answer.generation;
-    let leads = answer.leader == answer.member_id;
+    client.id = response.member_id.to_string();
+    client.generation = response.generation;
+    let leads = response.leader == response.member_id;
     client.members = leads.then(|| {
-        answer
+        response
             .members
             .iter()
             .map(|member| member.member_id.to_string())
             .collect()
     });
-    assert!(answer.generation > 0, "seed {seed}");
-    if leads && !answer.skip_assignment {
-        let names: BTreeSet<_> = answer
+    assert!(response.generation > 0, "seed {seed}");
+    if leads && !response.skip_assignment {
+        let names: BTreeSet<_> = response
             .members
             .iter()
             .map(|member| &member.member_id)
             .collect();
         assert_eq!(
             names.len(),
-            answer.members.len(),
+            response.members.len(),
             "seed {seed}: duplicate member"
         );
         let leader = seen
             .leaders
-            .entry(answer.generation)
+            .entry(response.generation)
             .or_insert_with(|| client.id.clone());
         assert_eq!(
             *leader, client.id,
             "seed {seed}: two leaders of {}",
-            answer.generation
+            response.generation
         );
     }
-    seen.generation_max = seen.generation_max.max(answer.generation);
+    seen.generation_max = seen.generation_max.max(response.generation);
 }
 
 fn take_sync(
     client: &mut Client,
-    answer: Result<SyncResponse, GroupError>,
+    response: Result<SyncResponse, GroupError>,
     seen: &mut Seen,
     seed: u64,
 ) {
-    match answer {
-        Ok(answer) if !answer.assignment.is_empty() => {
-            let share = String::from_utf8(answer.assignment.to_vec()).unwrap();
+    match response {
+        Ok(response) if !response.assignment.is_empty() => {
+            let share = String::from_utf8(response.assignment.to_vec()).unwrap();
             let who = client.instance.clone().unwrap_or_else(|| client.id.clone());
             let owner = seen
                 .owners

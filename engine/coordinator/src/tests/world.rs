@@ -126,16 +126,16 @@ impl Harness {
     pub(crate) fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.coordinator.handle(self.now, event, &mut effects);
-        let mut refused = None;
+        let mut rejected = None;
         for effect in effects {
             match effect {
-                Effect::Respond(token, answer) => {
-                    let before = self.responses.insert(token, answer);
+                Effect::Respond(token, response) => {
+                    let before = self.responses.insert(token, response);
                     assert!(before.is_none(), "{token:?} got two responses");
                 }
                 Effect::Append(id, _) if self.fails_appends => {
-                    assert!(refused.is_none(), "one event of a test appends once");
-                    refused = Some(id);
+                    assert!(rejected.is_none(), "one event of a test appends once");
+                    rejected = Some(id);
                 }
                 Effect::Append(id, records) => {
                     let id = AppendId(self.base + id.0);
@@ -150,7 +150,7 @@ impl Harness {
                 }
             }
         }
-        if let Some(id) = refused {
+        if let Some(id) = rejected {
             return self.handle(Event::AppendFailed(id));
         }
         if self.syncs_at_once {
@@ -251,7 +251,7 @@ impl Harness {
     /// Takes the response to a JoinGroup request, which must have arrived.
     pub(crate) fn joined(&mut self, token: Token) -> JoinResponse {
         match self.responses.remove(&token) {
-            Some(Response::Join(answer)) => answer,
+            Some(Response::Join(response)) => response,
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -273,7 +273,7 @@ impl Harness {
 
     pub(crate) fn synced(&mut self, token: Token) -> Result<Bytes, GroupError> {
         match self.responses.remove(&token) {
-            Some(Response::Sync(answer)) => answer.map(|answer| answer.assignment),
+            Some(Response::Sync(response)) => response.map(|response| response.assignment),
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -290,7 +290,7 @@ impl Harness {
             },
         ));
         match self.responses.remove(&token) {
-            Some(Response::Heartbeat(answer)) => answer,
+            Some(Response::Heartbeat(response)) => response,
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -332,11 +332,11 @@ impl Harness {
     /// Creates a stable group with one dynamic member; returns the member id and the generation.
     pub(crate) fn stable(&mut self) -> (String, i32) {
         let token = self.join(join(""));
-        let answer = self.joined(token);
-        assert_eq!(answer.error, None);
-        let id = answer.member_id.to_string();
-        let token = self.sync(&id, answer.generation, &[(&id, "all")]);
+        let response = self.joined(token);
+        assert_eq!(response.error, None);
+        let id = response.member_id.to_string();
+        let token = self.sync(&id, response.generation, &[(&id, "all")]);
         assert_eq!(self.synced(token), Ok(Bytes::from("all")));
-        (id, answer.generation)
+        (id, response.generation)
     }
 }

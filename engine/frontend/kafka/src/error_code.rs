@@ -181,7 +181,7 @@ impl WireCode for AppendError {
             Self::Full(_) => ResponseError::KafkaStorageError,
             // Recovery keeps the batch if the failed write reached the file.
             Self::Failed(_) => OUTCOME_UNKNOWN,
-            Self::Producer(refusal) => refusal.wire(),
+            Self::Producer(rejection) => rejection.wire(),
             Self::StaleEpoch { .. } => ResponseError::NotLeaderOrFollower,
         }
     }

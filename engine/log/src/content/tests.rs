@@ -68,9 +68,9 @@ fn the_checksum_is_independent_of_the_chunk_size() {
 fn every_truncation_and_bit_flip_is_reported_at_or_before_its_position() {
     let (bytes, end) = segment();
     for cut in 0..bytes.len() {
-        let damage = check(&bytes[..cut], end, 50).expect_err("it is truncated");
+        let corruption = check(&bytes[..cut], end, 50).expect_err("it is truncated");
         assert_eq!(
-            damage.reason,
+            corruption.reason,
             CorruptionKind::Missing(end),
             "truncated at {cut}"
         );
@@ -78,8 +78,14 @@ fn every_truncation_and_bit_flip_is_reported_at_or_before_its_position() {
     for bit in 0..bytes.len() * 8 {
         let mut bytes = bytes.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        let damage = check(&bytes, end, 50).expect_err("a bit is wrong");
-        assert!(damage.at.0 as usize <= bit / 8, "bit {bit}: {damage}");
-        assert!((START..end).contains(&damage.from), "bit {bit}: {damage}");
+        let corruption = check(&bytes, end, 50).expect_err("a bit is wrong");
+        assert!(
+            corruption.at.0 as usize <= bit / 8,
+            "bit {bit}: {corruption}"
+        );
+        assert!(
+            (START..end).contains(&corruption.from),
+            "bit {bit}: {corruption}"
+        );
     }
 }

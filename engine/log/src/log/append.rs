@@ -146,11 +146,11 @@ impl<R: Runtime> Log<R> {
 
     /// Converts a disk error: `Full` changed nothing, any other error takes the log offline.
     fn on_append_error(&mut self, error: highwater_runtime::DiskError) -> AppendError {
-        let refused = AppendError::from_disk(error);
-        if let AppendError::Failed(error) = &refused {
+        let rejected = AppendError::from_disk(error);
+        if let AppendError::Failed(error) = &rejected {
             self.fail(error.clone());
         }
-        refused
+        rejected
     }
 
     /// Updates the log's state after the batch `head` was written at `position`, the previous end

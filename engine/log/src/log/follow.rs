@@ -33,8 +33,8 @@ impl<R: Runtime> Log<R> {
 
     /// Advances the log start offset to the leader's `start` and returns the resulting log start
     /// offset. `start` may exceed the log end only if the log is empty; the log is then reset to
-    /// it. Durable after the next sync job. The next [`Log::delete_segments_below_start`] deletes the
-    /// segments that end below the log start.
+    /// it. Durable after the next sync job. The next [`Log::delete_segments_below_start`] deletes
+    /// the segments that end below the log start.
     ///
     /// # Errors
     /// [`LogError::PastEnd`]: nothing changed; call [`Log::reset_to`]. Other errors are as for

@@ -44,14 +44,14 @@ impl<R: Runtime> Log<R> {
 
     /// Returns the end offset of the largest epoch `<= asked`. A follower truncates its log there.
     ///
-    /// If `asked` is older than all known epochs, returns `asked` with the start offset of the
-    /// oldest one; once the log start has advanced, that is the offset just before it. Returns
-    /// `None` if `asked` is newer than all known epochs.
+    /// If `requested` is older than all known epochs, returns `requested` with the start offset of
+    /// the oldest one; once the log start has advanced, that is the offset just before it. Returns
+    /// `None` if `requested` is newer than all known epochs.
     ///
     /// Source: KIP-101, KIP-279.
     #[must_use]
-    pub fn end_offset_for(&self, asked: LeaderEpoch) -> Option<EpochEnd> {
-        self.epochs.end_offset_for(asked, self.end())
+    pub fn end_offset_for(&self, requested: LeaderEpoch) -> Option<EpochEnd> {
+        self.epochs.end_offset_for(requested, self.end())
     }
 
     /// Returns the offset, timestamp and epoch of the first record between the log start and
@@ -109,8 +109,8 @@ impl<R: Runtime> Log<R> {
                 }
                 let found = self.record_for_time(segment, hops.file(), at, &head, timestamp)?;
                 if let Some((offset, timestamp)) = found {
-                    let answer = (offset, timestamp, head.facts.leader_epoch);
-                    return Ok((offset < limit).then_some(answer));
+                    let response = (offset, timestamp, head.facts.leader_epoch);
+                    return Ok((offset < limit).then_some(response));
                 }
             }
             if !hops.reached_end() {

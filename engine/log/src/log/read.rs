@@ -229,7 +229,8 @@ impl UnverifiedSlice {
         self
     }
 
-    /// Makes [`UnverifiedSlice::verify`] verify all bytes, even those already verified in `segment`.
+    /// Makes [`UnverifiedSlice::verify`] verify all bytes, even those already verified in
+    /// `segment`.
     pub(super) fn force_verification<F: File>(
         mut self,
         segment: &Segment<F>,

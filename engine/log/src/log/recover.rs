@@ -90,8 +90,8 @@ impl<R: Runtime> Log<R> {
         // Normally a segment file is removed only after `partition.meta` has a log start past it.
         // So if the first segment starts after the log start, and nothing was synced in or before
         // it, a power loss dropped the earlier segments: drop the rest too. On a full disk old
-        // files are removed first (see `remove_oldest_pending_delete`), but then the first segment was
-        // synced.
+        // files are removed first (see `remove_oldest_pending_delete`), but then the first segment
+        // was synced.
         let never_synced = match recovery.checkpoint {
             Some(point) => self.is_lost(&point, 0) || (point.position == 0 && !files.meta),
             None => !files.meta,
@@ -305,7 +305,7 @@ impl<R: Runtime> Log<R> {
                 let file = self.segments[at].file(&self.disk, &self.dir)?;
                 recovery.report.no_space |= !rewrite_header(&file)?;
             }
-            let (good, end, damage) =
+            let (good, end, corruption) =
                 self.scan_segment(at, position, offset, next, &mut active, recovery)?;
             let file_len = self.segments[at].len;
             let segment = &mut self.segments[at];
@@ -342,7 +342,7 @@ impl<R: Runtime> Log<R> {
                 recovery.report.truncated_bytes += file_len - good;
                 if file_len > good {
                     let path = self.segments[at].path(&self.dir);
-                    recovery.report.truncated_at = damage.map(|corrupt| (path, corrupt));
+                    recovery.report.truncated_at = corruption.map(|corrupt| (path, corrupt));
                 }
                 self.active = active;
                 self.drop_segments_from(at + 1, recovery)?;
@@ -389,7 +389,7 @@ impl<R: Runtime> Log<R> {
         let mut rewriter =
             Rewriter::new(&file, position, segment.len, self.crc_seed, writes, checks);
         let mut epoch = LeaderEpoch(0);
-        let damage = loop {
+        let corruption = loop {
             let batch_at = rewriter.at();
             let accepted = rewriter.next().and_then(|head| {
                 let Some(head) = head else { return Ok(None) };
@@ -421,7 +421,7 @@ impl<R: Runtime> Log<R> {
         if !recovery.page_cache_trusted {
             recovery.report.rewritten_bytes += good - position;
         }
-        Ok((good, offset, damage))
+        Ok((good, offset, corruption))
     }
 
     fn drop_segments_from(&mut self, at: usize, recovery: &mut Recovery) -> Result<(), LogError> {

@@ -227,8 +227,8 @@ impl<R: Runtime> Log<R> {
         let active = self.last();
         if place.start == self.end() {
             // Segments with the same number and start offset must have the same header. In a new
-            // log the header is rewritten (`rewrite_first_header`). Any other empty segment may be the only
-            // evidence of a truncation, so a new segment replaces it.
+            // log the header is rewritten (`rewrite_first_header`). Any other empty segment may be
+            // the only evidence of a truncation, so a new segment replaces it.
             let own = active.descriptor();
             let is_other = own.no == place.no && own != place && own.no != SegmentNo(0);
             return !active.is_empty() || place.no >= self.next_segment || is_other;

@@ -73,8 +73,8 @@ impl<R: Runtime> Log<R> {
         retained
     }
 
-    /// Like [`Log::apply_retention`] for a follower: never rolls, and deletes only segments that end below
-    /// the log start, which [`Log::follow_start`] advances. Call it at the time that
+    /// Like [`Log::apply_retention`] for a follower: never rolls, and deletes only segments that
+    /// end below the log start, which [`Log::follow_start`] advances. Call it at the time that
     /// [`Log::due_below_start`] returns.
     pub fn delete_segments_below_start(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
         let mut retained = RetentionOutcome::default();
@@ -177,8 +177,8 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Advances the log start offset to `offset` (DeleteRecords). Durable after the next sync job.
-    /// The next [`Log::apply_retention`] deletes the segments that end below it. A lower `offset` has no
-    /// effect.
+    /// The next [`Log::apply_retention`] deletes the segments that end below it. A lower `offset`
+    /// has no effect.
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] if `offset` is past the log end.
@@ -259,8 +259,8 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// The wall-clock time in ms at which [`Log::roll_if_idle`] or [`Log::apply_retention`] is next due.
-    /// `None` if nothing is due before the next append or deletion.
+    /// The wall-clock time in ms at which [`Log::roll_if_idle`] or [`Log::apply_retention`] is next
+    /// due. `None` if nothing is due before the next append or deletion.
     #[must_use]
     pub fn due(&self, now_ms: i64) -> Option<i64> {
         if self.failed.is_some() {
@@ -278,7 +278,8 @@ impl<R: Runtime> Log<R> {
         times.into_iter().flatten().min()
     }
 
-    /// Like [`Log::due`] for a follower: the time at which [`Log::delete_segments_below_start`] is next due.
+    /// Like [`Log::due`] for a follower: the time at which [`Log::delete_segments_below_start`] is
+    /// next due.
     #[must_use]
     pub fn due_below_start(&self, now_ms: i64) -> Option<i64> {
         if self.failed.is_some() {

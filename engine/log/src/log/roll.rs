@@ -92,11 +92,11 @@ impl<R: Runtime> Log<R> {
         match self.roll_segment(now_ms) {
             Ok(()) => Ok(true),
             Err(error) => {
-                let refused = AppendError::from_disk(error);
-                if let AppendError::Failed(error) = &refused {
+                let rejected = AppendError::from_disk(error);
+                if let AppendError::Failed(error) = &rejected {
                     self.fail(error.clone());
                 }
-                Err(refused)
+                Err(rejected)
             }
         }
     }

@@ -59,17 +59,17 @@ impl<R: Runtime> Log<R> {
         }
         let content = producer_state::encode(&self.producers, offset, self.active.last_fingerprint);
         let path = self.snapshot_path(offset);
-        let made = match self.disk.create(&path) {
+        let created = match self.disk.create(&path) {
             Err(error) if error.kind == DiskErrorKind::Exists => {
                 // The file is from an earlier process, or from before a truncation.
                 self.disk
                     .remove(&path)
                     .and_then(|()| self.disk.create(&path))
             }
-            made => made,
+            created => created,
         };
         self.dir_dirty = true;
-        match made.and_then(|file| file.append(&[&content]).map(|_| file)) {
+        match created.and_then(|file| file.append(&[&content]).map(|_| file)) {
             Ok(file) => self.snapshots.pending.push((offset, file)),
             Err(_) => {
                 let _ = self.disk.remove(&path);

@@ -47,9 +47,9 @@ impl<R: Runtime> Log<R> {
     /// corruption hides that boundary. Returns the new log end offset.
     ///
     /// If that is before the log start, the log is reset to an empty log at `end`: see
-    /// [`Log::reset_to`]. Epochs that start at or after the new end are removed even if no record is
-    /// (kafka rule 30). Durable after the next sync job. Appends may usually continue before then,
-    /// and are rejected when that is unsafe.
+    /// [`Log::reset_to`]. Epochs that start at or after the new end are removed even if no record
+    /// is (kafka rule 30). Durable after the next sync job. Appends may usually continue before
+    /// then, and are rejected when that is unsafe.
     ///
     /// The caller must have dropped every [`crate::ReadSlice`] that extends past `end`, because the
     /// files are shortened either immediately or when a sync job finishes.

@@ -53,9 +53,9 @@ fn table_of(batches: &[(i16, i32, u64, u32)]) -> ProducerState {
 fn a_never_written_partition_takes_only_sequence_0() {
     let table = ProducerState::default();
     assert_eq!(check(&table, &head(7, 0, 0, 0, 1)), Ok(None));
-    let refusal = check(&table, &head(7, 0, 3, 0, 1)).unwrap_err();
+    let rejection = check(&table, &head(7, 0, 3, 0, 1)).unwrap_err();
     assert!(matches!(
-        refusal,
+        rejection,
         ProducerRejection::OutOfOrder {
             expected: 0,
             got: 3,
@@ -126,9 +126,9 @@ fn a_newer_epoch_starts_at_0_and_an_older_one_is_rejected() {
     let table = table_of(&[(3, 0, 0, 2)]);
     assert_eq!(check(&table, &head(7, 4, 0, 2, 1)), Ok(None));
     assert!(check(&table, &head(7, 4, 2, 2, 1)).is_err());
-    let refusal = check(&table, &head(7, 2, 2, 2, 1)).unwrap_err();
+    let rejection = check(&table, &head(7, 2, 2, 2, 1)).unwrap_err();
     assert!(matches!(
-        refusal,
+        rejection,
         ProducerRejection::OldEpoch {
             current: ProducerEpoch(3),
             ..
@@ -164,9 +164,9 @@ fn a_forgotten_producer_resumes_at_its_rejected_batch() {
     assert_eq!(check(&table, &batches[0]), Ok(None), "the one before it");
     refuse(&mut table, &batches[0]);
     refuse(&mut table, &batches[2]);
-    let refusal = check(&table, &batches[1]).expect_err("it was in flight after the first one");
+    let rejection = check(&table, &batches[1]).expect_err("it was in flight after the first one");
     assert!(matches!(
-        refusal,
+        rejection,
         ProducerRejection::OutOfOrder { expected: 40, .. }
     ));
     assert_eq!(

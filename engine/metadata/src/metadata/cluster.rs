@@ -134,9 +134,9 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.applied())
     }
 
-    /// Sets the `earlier` incarnations recorded in the data directory ([`Registration::earlier_incarnations`]).
-    /// Call this before the quorum receives messages: a node restored from an old copy must not
-    /// vote.
+    /// Sets the `earlier` incarnations recorded in the data directory
+    /// ([`Registration::earlier_incarnations`]). Call this before the quorum receives messages: a
+    /// node restored from an old copy must not vote.
     pub fn set_earlier_incarnations(&self, earlier: &[u64]) {
         if !earlier.is_empty() {
             let this = self.shared.runtime.incarnation();
@@ -381,9 +381,9 @@ impl<R: Runtime> Metadata<R> {
     #[must_use]
     pub fn has_movable_leaders(&self, broker: BrokerId) -> bool {
         let state = self.state();
-        let heard = self.shared.state_machine.lock().responsive().clone();
-        let standing = |id| state.broker_status(id, &heard);
-        self.with_election_context(&state, &standing, |rulers| {
+        let received = self.shared.state_machine.lock().responsive().clone();
+        let status = |id| state.broker_status(id, &received);
+        self.with_election_context(&state, &status, |rulers| {
             state.has_movable_leaders(broker, rulers)
         })
     }
@@ -394,17 +394,17 @@ impl<R: Runtime> Metadata<R> {
         decide: impl Fn(&MetadataState, &C, &ElectionContext<'_>) -> Result<Option<MetadataRecord>, E>,
     ) -> Result<PerItem<E>, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            let mut answers = Vec::with_capacity(commands.len());
+            let mut responses = Vec::with_capacity(commands.len());
             for one in commands {
                 let decided =
                     self.with_draft_context(draft, |state, rulers| decide(state, one, rulers));
-                answers.push(decided.map(|record| {
+                responses.push(decided.map(|record| {
                     record
                         .into_iter()
                         .for_each(|record| self.add_decision(draft, record));
                 }));
             }
-            Ok(answers)
+            Ok(responses)
         };
         Ok(self.run(command, false).await?.0)
     }
@@ -446,15 +446,15 @@ impl<R: Runtime> Metadata<R> {
         draft: &Draft<'_>,
         decide: impl FnOnce(&MetadataState, &ElectionContext<'_>) -> T,
     ) -> T {
-        let (state, heard) = (draft.state(), draft.responsive());
-        let standing = |id| state.broker_status(id, heard);
-        self.with_election_context(state, &standing, |rulers| decide(state, rulers))
+        let (state, received) = (draft.state(), draft.responsive());
+        let status = |id| state.broker_status(id, received);
+        self.with_election_context(state, &status, |rulers| decide(state, rulers))
     }
 
     fn with_election_context<T>(
         &self,
         state: &MetadataState,
-        standing: &dyn Fn(BrokerId) -> BrokerStatus,
+        status: &dyn Fn(BrokerId) -> BrokerStatus,
         decide: impl FnOnce(&ElectionContext<'_>) -> T,
     ) -> T {
         let topic = |topic: &Topic| {
@@ -465,7 +465,7 @@ impl<R: Runtime> Metadata<R> {
             (min, settings.unclean_leader_election || unclean)
         };
         decide(&ElectionContext {
-            broker_status: standing,
+            broker_status: status,
             topic: &topic,
             acks_before_fsync: &|topic| self.acks_before_fsync(state, topic),
         })

@@ -79,7 +79,7 @@ impl<R: Runtime> Metadata<R> {
         Self::open_with_transport(runtime, statics, options, Arc::new(NullTransport)).await
     }
 
-    /// Like [`Metadata::open`], for a node that reaches its peers through `post`.
+    /// Like [`Metadata::open`], for a node that reaches its peers through `transport`.
     ///
     /// # Errors
     /// As [`Metadata::open`].
@@ -87,7 +87,7 @@ impl<R: Runtime> Metadata<R> {
         runtime: R,
         statics: StaticSettings,
         options: MetadataOptions,
-        post: Arc<dyn Transport>,
+        transport: Arc<dyn Transport>,
     ) -> Result<(Self, Recovery), OpenError> {
         let broker = BrokerId(Layers::of_statics(&statics).broker_settings().node_id);
         let changes = Arc::new(ChangeQueue::default());
@@ -107,7 +107,8 @@ impl<R: Runtime> Metadata<R> {
             journal_bytes_max: options.journal_bytes_max,
         };
         let machine = Arc::clone(&ledger);
-        let opened = Quorum::open(runtime.clone(), broker, begin, post, machine, bounds).await?;
+        let opened =
+            Quorum::open(runtime.clone(), broker, begin, transport, machine, bounds).await?;
         let (quorum, recovery) = opened;
         check_stored_settings(&ledger.state())?;
         // Recovered records are already in the state and must not be delivered as changes.

@@ -20,10 +20,10 @@ fn open(world: &TestRuntime) -> Metadata<TestRuntime> {
 
 fn create(world: &TestRuntime, metadata: &Metadata<TestRuntime>, name: &str) -> Arc<Topic> {
     let topics = [NewTopic::named(name)];
-    let (mut answers, _) = world
+    let (mut responses, _) = world
         .block_on(metadata.create_topics(&topics, false))
         .expect("on disk");
-    answers.remove(0).expect("a good topic")
+    responses.remove(0).expect("a good topic")
 }
 
 #[test]
@@ -121,10 +121,10 @@ fn a_commit_of_a_newer_version_stays_in_the_log_for_that_version() {
     let term = metadata.quorum().status().term;
     metadata.quorum().propose(term, 1, newer);
     world.block_on(metadata.quorum().stop());
-    let refused = world.block_on(metadata.wait_until_decided());
+    let rejected = world.block_on(metadata.wait_until_decided());
     assert!(
-        matches!(refused, Err(CommitError::Offline(_))),
-        "{refused:?}"
+        matches!(rejected, Err(CommitError::Offline(_))),
+        "{rejected:?}"
     );
     drop(metadata);
     let world = world.kill();
@@ -143,11 +143,14 @@ fn validate_only_returns_results_and_creates_nothing() {
     let world = TestRuntime::new(1);
     let metadata = open(&world);
     let topics = [NewTopic::named("a.b"), NewTopic::named("a_b")];
-    let (answers, records) = world
+    let (responses, records) = world
         .block_on(metadata.create_topics(&topics, true))
         .expect("it is the controller");
-    assert!(answers[0].is_ok());
-    assert!(matches!(answers[1], Err(CreateTopicError::Collides { .. })));
+    assert!(responses[0].is_ok());
+    assert!(matches!(
+        responses[1],
+        Err(CreateTopicError::Collides { .. })
+    ));
     assert!(records.is_empty());
     assert_eq!(metadata.state().topic_count(), 0);
 }
@@ -162,9 +165,9 @@ fn changes_come_in_commit_order_and_once() {
         let gone = metadata.delete_topics(&[topic.id]).await.expect("on disk");
         assert_eq!(gone, [Ok(())]);
         let mut changes = metadata.changes().await;
-        let made = changes.next_commit().expect("the topic was created");
+        let created = changes.next_commit().expect("the topic was created");
         assert!(matches!(
-            made.records[..],
+            created.records[..],
             [MetadataRecord::TopicCreated { .. }]
         ));
         let gone = changes.next_commit().expect("the topic was deleted");
@@ -189,10 +192,10 @@ fn dynamic_settings_apply_immediately_and_survive_a_restart() {
         .block_on(metadata.alter_broker_configs(None, ConfigsChange::Ops(&ops), false))
         .expect("good settings");
     let topic = create(&world, &metadata, "t");
-    let refused = world
+    let rejected = world
         .block_on(metadata.delete_topics(&[topic.id]))
         .expect("on disk");
-    assert_eq!(refused, [Err(DeleteTopicError::Disabled)]);
+    assert_eq!(rejected, [Err(DeleteTopicError::Disabled)]);
     let metadata = open(&world.kill());
     assert_eq!(
         metadata.topic_settings(&topic).retention_ms,

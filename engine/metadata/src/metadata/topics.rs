@@ -44,14 +44,14 @@ impl<R: Runtime> Metadata<R> {
             let places = self.placement_brokers(draft);
             let rules = self.rules(&settings, &places);
             let mut capacity = Capacity::new(draft.state(), self.broker(), limits);
-            let mut answers = Vec::with_capacity(topics.len());
+            let mut responses = Vec::with_capacity(topics.len());
             for (new, id) in topics.iter().zip(&ids) {
                 let record = draft.state().create_topic(new, *id, &rules);
                 let record = record.and_then(|record| {
                     capacity.admit(&record)?;
                     Ok(record)
                 });
-                answers.push(record.map(|record| {
+                responses.push(record.map(|record| {
                     let MetadataRecord::TopicCreated { topic } = &record else {
                         unreachable!("creating a topic gives no other record")
                     };
@@ -60,7 +60,7 @@ impl<R: Runtime> Metadata<R> {
                     topic
                 }));
             }
-            Ok(answers)
+            Ok(responses)
         };
         self.run(command, validate_only).await
     }
@@ -78,12 +78,12 @@ impl<R: Runtime> Metadata<R> {
             if !layers.broker_settings().delete_topic {
                 return Ok(vec![Err(DeleteTopicError::Disabled); ids.len()]);
             }
-            let mut answers = Vec::with_capacity(ids.len());
+            let mut responses = Vec::with_capacity(ids.len());
             for id in ids {
                 let record = draft.state().delete_topic(*id);
-                answers.push(record.map(|record| draft.add(record)));
+                responses.push(record.map(|record| draft.add(record)));
             }
-            Ok(answers)
+            Ok(responses)
         };
         Ok(self.run(command, false).await?.0)
     }

@@ -101,12 +101,12 @@ impl Kind {
             }
             Self::Choice {
                 supported: acts,
-                unsupported: refused,
+                unsupported: rejected,
             } => {
                 if acts.contains(&value) {
                     return Ok(value.to_owned());
                 }
-                match refused.iter().find(|(word, _)| *word == value) {
+                match rejected.iter().find(|(word, _)| *word == value) {
                     Some((_, why)) => Err(BadValue::Unsupported { why }),
                     None => Err(BadValue::NotOneOf { supported: acts }),
                 }

@@ -114,9 +114,9 @@ impl MetadataState {
 ///
 /// If none of them is alive, the topic's durability decides. With `durability=fsync` the old leader
 /// still has all committed records, so it continues in a new epoch, in which followers truncate any
-/// divergence. With `durability=replicated` (`acks_before_fsync`) it may have lost records that others
-/// have. The partition then waits for one of those, and the old leader continues only if the ISR
-/// and ELR have no other member.
+/// divergence. With `durability=replicated` (`acks_before_fsync`) it may have lost records that
+/// others have. The partition then waits for one of those, and the old leader continues only if the
+/// ISR and ELR have no other member.
 ///
 /// `is_complete` is set if the leader resigns without suspecting data loss. It then stays in the
 /// ELR while the partition is under min ISR, because its successor may already have crashed and
@@ -137,8 +137,7 @@ fn resigned(
     let standings: Vec<BrokerStatus> = complete
         .map(|member| (rulers.broker_status)(*member))
         .collect();
-    let is_there =
-        |standing: &BrokerStatus| standing.is_active() || *standing == BrokerStatus::Leaving;
+    let is_there = |status: &BrokerStatus| status.is_active() || *status == BrokerStatus::Leaving;
     if is_complete {
         successors.eligible.push(leader);
     }

@@ -85,14 +85,14 @@ impl PartitionState {
 }
 
 impl MetadataState {
-    /// The status of `broker`. `heard` is the set of brokers that this controller knows to be
+    /// The status of `broker`. `received` is the set of brokers that this controller knows to be
     /// alive.
     #[must_use]
-    pub fn broker_status(&self, broker: BrokerId, heard: &ResponsiveBrokers) -> BrokerStatus {
+    pub fn broker_status(&self, broker: BrokerId, received: &ResponsiveBrokers) -> BrokerStatus {
         match self.broker(broker) {
             None => BrokerStatus::Gone,
             Some(state) if state.fenced => BrokerStatus::Gone,
-            Some(_) if !heard.contains(&broker) => BrokerStatus::Silent,
+            Some(_) if !received.contains(&broker) => BrokerStatus::Silent,
             Some(state) if state.leaving => BrokerStatus::Leaving,
             Some(_) if self.is_drained(broker) => BrokerStatus::Drained,
             Some(_) => BrokerStatus::Live,
@@ -271,8 +271,8 @@ impl MetadataState {
     pub fn has_movable_leaders(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> bool {
         // A silent broker either sends a heartbeat soon or is fenced within a session timeout.
         let may_lead = |member| {
-            let standing = (rulers.broker_status)(member);
-            matches!(standing, BrokerStatus::Live | BrokerStatus::Silent)
+            let status = (rulers.broker_status)(member);
+            matches!(status, BrokerStatus::Live | BrokerStatus::Silent)
         };
         let could_move = |state: &PartitionState| {
             state.leader == Some(broker)

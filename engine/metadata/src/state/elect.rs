@@ -1,8 +1,8 @@
 //! Leader election and ISR maintenance on the controller, based on each broker's status.
 //!
-//! One function, [`PartitionState::reconciled`], runs after every event: a broker is fenced, returns,
-//! shuts down, restarts or is removed from the replicas. It is safe under any order of events
-//! because it elects only replicas that have all committed records:
+//! One function, [`PartitionState::reconciled`], runs after every event: a broker is fenced,
+//! returns, shuts down, restarts or is removed from the replicas. It is safe under any order of
+//! events because it elects only replicas that have all committed records:
 //! - ISR members: the leader commits nothing without them;
 //! - ELR members: nothing was committed since they left the ISR. A leader commits nothing while the
 //!   ELR is not empty, whatever `min.insync.replicas` it sees.
@@ -94,21 +94,20 @@ impl PartitionState {
     #[must_use]
     pub fn reconciled(
         &self,
-        standing: &dyn Fn(BrokerId) -> BrokerStatus,
+        status: &dyn Fn(BrokerId) -> BrokerStatus,
         (min_in_sync, unclean): (usize, bool),
         over: Option<BrokerId>,
     ) -> Option<Self> {
         let mut next = self.clone();
-        let is = |broker: BrokerId, wanted| standing(broker) == wanted;
+        let is = |broker: BrokerId, wanted| status(broker) == wanted;
         let min = min_in_sync.min(self.original_replica_count());
         if self
             .in_sync
             .iter()
-            .any(|broker| standing(*broker).is_active())
+            .any(|broker| status(*broker).is_active())
         {
-            let keeps =
-                |standing: BrokerStatus| standing.is_active() || standing == BrokerStatus::Silent;
-            next.in_sync.retain(|broker| keeps(standing(*broker)));
+            let keeps = |status: BrokerStatus| status.is_active() || status == BrokerStatus::Silent;
+            next.in_sync.retain(|broker| keeps(status(*broker)));
         } else if !self
             .in_sync
             .iter()
@@ -120,7 +119,7 @@ impl PartitionState {
                 .in_sync
                 .iter()
                 .any(|broker| is(*broker, BrokerStatus::Leaving));
-            next.elect_outside_isr(standing, unclean && all_gone);
+            next.elect_outside_isr(status, unclean && all_gone);
         }
         if next.in_sync.len() < min {
             let left = self.in_sync.iter().chain(&self.eligible).copied();
@@ -137,16 +136,16 @@ impl PartitionState {
         } else if next
             .in_sync
             .iter()
-            .any(|broker| !matches!(standing(*broker), BrokerStatus::Gone | BrokerStatus::Silent))
+            .any(|broker| !matches!(status(*broker), BrokerStatus::Gone | BrokerStatus::Silent))
         {
             // Keep the ELR until an ISR member is known to be alive. Without a leader nothing is
             // committed that the ELR lacks, and a silent leader may be down.
             next.eligible.clear();
         }
-        next.maybe_complete_reassignment(standing, min_in_sync.min(self.replicas.len()));
+        next.maybe_complete_reassignment(status, min_in_sync.min(self.replicas.len()));
         next.update_last_known(self);
         next.leader =
-            next.choose_leader(standing, self.leader.filter(|leader| Some(*leader) != over));
+            next.choose_leader(status, self.leader.filter(|leader| Some(*leader) != over));
         let ended = self.leader != next.leader
             || (over.is_some() && self.leader == over)
             || self.replicas != next.replicas;
@@ -203,17 +202,17 @@ impl PartitionState {
     /// there is none and `unclean` is set, uses `last_known`, or else any live replica that is not
     /// being added by a reassignment. Followers truncate to the new leader's log, so an unclean
     /// election waits while an ELR member may still be alive.
-    fn elect_outside_isr(&mut self, standing: &dyn Fn(BrokerId) -> BrokerStatus, unclean: bool) {
+    fn elect_outside_isr(&mut self, status: &dyn Fn(BrokerId) -> BrokerStatus, unclean: bool) {
         let first = |may: &dyn Fn(&BrokerId) -> bool| {
             let mut wanted = [BrokerStatus::Live, BrokerStatus::Drained].into_iter();
             wanted.find_map(|wanted| {
-                let is = |broker: &&BrokerId| standing(**broker) == wanted && may(broker);
+                let is = |broker: &&BrokerId| status(**broker) == wanted && may(broker);
                 self.replicas.iter().find(is).copied()
             })
         };
         let successor = first(&|broker| self.eligible.contains(broker));
         let mut eligible = self.eligible.iter();
-        let unclean = unclean && !eligible.any(|broker| standing(*broker) == BrokerStatus::Silent);
+        let unclean = unclean && !eligible.any(|broker| status(*broker) == BrokerStatus::Silent);
         let is_old = |broker: &BrokerId| !self.adding.contains(broker);
         let successor = successor.or_else(|| {
             let last_known = first(&|broker| self.last_known == Some(*broker));
@@ -228,7 +227,7 @@ impl PartitionState {
     /// Otherwise the order of preference is live, drained, leaving.
     fn choose_leader(
         &self,
-        standing: &dyn Fn(BrokerId) -> BrokerStatus,
+        status: &dyn Fn(BrokerId) -> BrokerStatus,
         leader: Option<BrokerId>,
     ) -> Option<BrokerId> {
         let in_sync = |wanted| {
@@ -236,11 +235,11 @@ impl PartitionState {
                 .replicas
                 .iter()
                 .copied()
-                .filter(|broker| self.in_sync.contains(broker) && standing(*broker) == wanted);
+                .filter(|broker| self.in_sync.contains(broker) && status(*broker) == wanted);
             there.next()
         };
         let leader = leader.filter(|leader| self.in_sync.contains(leader));
-        let current = |wanted| leader.filter(|leader| standing(*leader) == wanted);
+        let current = |wanted| leader.filter(|leader| status(*leader) == wanted);
         current(BrokerStatus::Live)
             .or_else(|| current(BrokerStatus::Silent))
             .or_else(|| in_sync(BrokerStatus::Live))
@@ -255,7 +254,7 @@ impl PartitionState {
     /// or all of them. Otherwise the last good copy of a record could be removed.
     fn maybe_complete_reassignment(
         &mut self,
-        standing: &dyn Fn(BrokerId) -> BrokerStatus,
+        status: &dyn Fn(BrokerId) -> BrokerStatus,
         min_in_sync: usize,
     ) {
         if self.adding.is_empty() && self.removing.is_empty() {
@@ -269,7 +268,7 @@ impl PartitionState {
         let led = self
             .in_sync
             .iter()
-            .any(|broker| stays(broker) && standing(*broker).is_active());
+            .any(|broker| stays(broker) && status(*broker).is_active());
         let staying = self.replicas.iter().filter(|broker| stays(broker)).count();
         let complete = self.in_sync.iter().filter(|broker| stays(broker)).count();
         let needed = min_in_sync.max(self.in_sync.len()).min(staying);

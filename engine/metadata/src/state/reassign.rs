@@ -46,7 +46,9 @@ impl MetadataState {
                 return Err(ReassignError::NothingToCancel);
             }
             None => before.clone(),
-            Some(asked) => create::check_replica_list(asked, asked.len(), &self.broker_ids())?,
+            Some(requested) => {
+                create::check_replica_list(requested, requested.len(), &self.broker_ids())?
+            }
         };
         let is_new = |broker: &&BrokerId| !before.contains(broker);
         next.adding = target.iter().filter(is_new).copied().collect();

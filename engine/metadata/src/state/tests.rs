@@ -88,7 +88,7 @@ fn a_new_topic_keeps_the_durability_that_was_the_default() {
         durability_default: Durability::Replicated,
         ..rules()
     };
-    let made = |configs: &[(&str, &str)]| {
+    let created = |configs: &[(&str, &str)]| {
         let configs = configs.iter();
         let new = NewTopic {
             configs: configs
@@ -102,8 +102,11 @@ fn a_new_topic_keeps_the_durability_that_was_the_default() {
         };
         topic.configs.get("durability").cloned()
     };
-    assert_eq!(made(&[]).as_deref(), Some("replicated"));
-    assert_eq!(made(&[("durability", "fsync")]).as_deref(), Some("fsync"));
+    assert_eq!(created(&[]).as_deref(), Some("replicated"));
+    assert_eq!(
+        created(&[("durability", "fsync")]).as_deref(),
+        Some("fsync")
+    );
 }
 
 #[test]
@@ -274,7 +277,7 @@ fn a_name_is_free_again_after_deletion_and_its_id_is_new() {
 #[test]
 fn partitions_can_be_added_but_not_removed() {
     let mut state = with_topic("t");
-    let asked = |state: &MetadataState, count, assignments: Option<&[Vec<i32>]>| {
+    let requested = |state: &MetadataState, count, assignments: Option<&[Vec<i32>]>| {
         state
             .create_partitions("t", count, assignments, &rules())
             .map_err(|error| error.to_string())
@@ -288,10 +291,10 @@ fn partitions_can_be_added_but_not_removed() {
         (3, Some(&[vec![1, 2]][..]), "not consistent"),
         (3, Some(&[vec![7]][..]), "broker 7"),
     ] {
-        let text = asked(&state, count, assignments).expect_err("rejected");
+        let text = requested(&state, count, assignments).expect_err("rejected");
         assert!(text.contains(part), "{text:?} lacks {part:?}");
     }
-    let record = asked(&state, 3, Some(&[vec![3]])).expect("right");
+    let record = requested(&state, 3, Some(&[vec![3]])).expect("right");
     state.apply(&record).expect("it fits");
     let topic = state.topic("t").expect("it is there");
     assert_eq!(topic.partitions[2].leader, Some(BrokerId(3)));
@@ -426,16 +429,16 @@ fn broker_settings_change_for_all_and_for_one() {
             .partitions_default
     };
     assert_eq!((count(1), count(2)), (3, 5));
-    let refused = |key, value| {
+    let rejected = |key, value| {
         let ops = [set(key, value)];
         state
             .alter_broker_configs(None, &ops, &statics)
             .expect_err("rejected")
             .to_string()
     };
-    assert!(refused("listeners", "a:1").contains("Cannot update these configs dynamically"));
-    assert!(refused("nope.nope.nope", "1").contains("Unknown broker setting"));
-    assert!(refused("group.min.session.timeout.ms", "2000000").contains("must not be larger"));
+    assert!(rejected("listeners", "a:1").contains("Cannot update these configs dynamically"));
+    assert!(rejected("nope.nope.nope", "1").contains("Unknown broker setting"));
+    assert!(rejected("group.min.session.timeout.ms", "2000000").contains("must not be larger"));
 }
 
 #[test]
@@ -535,14 +538,14 @@ fn a_broker_that_lost_its_disk_cannot_rejoin_the_isr_with_its_old_incarnation() 
         partition_epoch: now.partition_epoch,
         in_sync: BROKERS.iter().map(|id| (*id, 7)).collect(),
     };
-    let heard = BROKERS.iter().copied().collect();
+    let received = BROKERS.iter().copied().collect();
     let rulers = ElectionContext {
-        broker_status: &|id| state.broker_status(id, &heard),
+        broker_status: &|id| state.broker_status(id, &received),
         topic: &|_| (2, false),
         acks_before_fsync: &|_| false,
     };
-    let answer = state.alter_isr(leader, &change, &rulers);
-    assert_eq!(answer, Err(AlterIsrError::Ineligible));
+    let response = state.alter_isr(leader, &change, &rulers);
+    assert_eq!(response, Err(AlterIsrError::Ineligible));
 }
 
 #[test]

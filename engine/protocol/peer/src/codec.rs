@@ -227,7 +227,7 @@ impl Field for Result<(), AlterIsrErrorCode> {
     fn put(&self, out: &mut Output) {
         match self {
             Ok(()) => 0_u8.put(out),
-            Err(refusal) => refusal.put(out),
+            Err(rejection) => rejection.put(out),
         }
     }
 

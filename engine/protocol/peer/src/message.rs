@@ -87,8 +87,8 @@ pub enum Reply {
     },
     /// Response to [`Call::Join`]: the quorum replicates to the sender from now on.
     Joined,
-    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unreadable`] and [`Call::Behind`]: the
-    /// change was committed. After a registration, the broker must apply this commit before it
+    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unreadable`] and [`Call::Behind`]:
+    /// the change was committed. After a registration, the broker must apply this commit before it
     /// serves clients.
     Registered {
         /// The commit index.
@@ -121,8 +121,8 @@ pub enum Reply {
     /// to [`Call::Records`]: about 1 MiB of whole stored batches, at least one; empty at the log
     /// end.
     Chunk(Bytes),
-    /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline, or
-    /// missing records.
+    /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline,
+    /// or missing records.
     LogEndOffsets(Vec<Option<Offset>>),
     /// Response to any call: the request was rejected.
     Rejected(PeerRejection),

@@ -209,10 +209,10 @@ fn a_message_larger_than_a_frame_is_rejected_before_it_is_sent() {
     let notice = |len| Frame::Notice(Notice::Quorum(Bytes::from(vec![0; len])));
     let largest = PEER_FRAME_BYTES_MAX - 13;
     assert!(notice(largest).encode().is_ok());
-    let refused = Err(FrameTooLarge {
+    let rejected = Err(FrameTooLarge {
         len: PEER_FRAME_BYTES_MAX + 1,
     });
-    assert_eq!(notice(largest + 1).encode(), refused);
+    assert_eq!(notice(largest + 1).encode(), rejected);
 }
 
 #[test]

@@ -49,14 +49,14 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Option<RecoveredJournal>, Ope
 }
 
 fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, OpenError> {
-    let damaged = |at: usize, why| OpenError::Corrupt {
+    let corrupt = |at: usize, why| OpenError::Corrupt {
         path: path.to_owned(),
         at: at as u64,
         why,
     };
     match frame::read_header(&content) {
         Ok(found) if found == number => {}
-        Ok(_) | Err(BadHeader::Corrupt) => return Err(damaged(0, Corruption::Header)),
+        Ok(_) | Err(BadHeader::Corrupt) => return Err(corrupt(0, Corruption::Header)),
         Err(BadHeader::Newer { version }) => {
             return Err(OpenError::Newer {
                 path: path.to_owned(),
@@ -68,21 +68,21 @@ fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, Ope
     // The first frame was durable before the file was renamed into place, so a torn one is
     // corruption.
     let (len, _) = frame::measure(&content[HEADER_LEN..])
-        .ok_or_else(|| damaged(HEADER_LEN, Corruption::Frame))?;
+        .ok_or_else(|| corrupt(HEADER_LEN, Corruption::Frame))?;
     let mut log = frame::read_full_state(payload(&content, HEADER_LEN, len))
-        .ok_or_else(|| damaged(HEADER_LEN, Corruption::Content))?;
+        .ok_or_else(|| corrupt(HEADER_LEN, Corruption::Content))?;
     let mut at = HEADER_LEN + len;
     while at < content.len() {
         let rest = &content[at..];
         let Some((len, _)) = frame::measure(rest) else {
             if frame::proves_synced(rest, at as u64) {
-                return Err(damaged(at, Corruption::Frame));
+                return Err(corrupt(at, Corruption::Frame));
             }
             break;
         };
         let step = frame::read_delta(payload(&content, at, len))
-            .ok_or_else(|| damaged(at, Corruption::Content))?;
-        apply_delta(&mut log, step).map_err(|why| damaged(at, why))?;
+            .ok_or_else(|| corrupt(at, Corruption::Content))?;
+        apply_delta(&mut log, step).map_err(|why| corrupt(at, why))?;
         at += len;
     }
     let cut = (at < content.len()).then(|| Truncation {

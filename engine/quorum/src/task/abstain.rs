@@ -24,10 +24,10 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             Content::Snapshot(base) => base.log_id.index,
             _ => return false,
         };
-        let standing = self.consensus.raft_status();
+        let status = self.consensus.raft_status();
         // This node was the leader when it shrank the quorum to itself, so messages from older
         // terms are merely delayed.
-        let is_newer = message.term >= standing.term && index > standing.last;
+        let is_newer = message.term >= status.term && index > status.last;
         is_newer && self.consensus.members().is_sole_voter(self.me)
     }
 
@@ -81,15 +81,15 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
 
     /// Returns this node's role. A halted node is never the leader, regardless of its Raft state.
     pub(super) fn raft_status(&self) -> RaftStatus {
-        let standing = self.consensus.raft_status();
+        let status = self.consensus.raft_status();
         match self.is_halted {
             true => RaftStatus {
                 is_leader: false,
                 accepts_proposals: false,
                 leader: None,
-                ..standing
+                ..status
             },
-            false => standing,
+            false => status,
         }
     }
 }

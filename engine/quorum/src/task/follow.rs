@@ -56,15 +56,15 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Reports this node's role to the state machine if it has changed.
-    pub fn report_role(&mut self, standing: &RaftStatus) {
-        let term = standing.term;
-        let role = match standing.is_leader {
+    pub fn report_role(&mut self, status: &RaftStatus) {
+        let term = status.term;
+        let role = match status.is_leader {
             // An entry of this term is applied, so all entries of earlier terms are, too.
             true if self.applied.term == term => Role::Leader { term },
             true => Role::Follower { term, leader: None },
             false => Role::Follower {
                 term,
-                leader: standing.leader,
+                leader: status.leader,
             },
         };
         if self.reported_role != Some(role) {
@@ -107,9 +107,16 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Records that a membership change was appended at `at`, and the channel for its result.
-    pub fn change_proposed(&mut self, at: LogId, answer: oneshot::Sender<Result<(), ChangeError>>) {
+    pub fn change_proposed(
+        &mut self,
+        at: LogId,
+        response: oneshot::Sender<Result<(), ChangeError>>,
+    ) {
         // A change that is still pending was proposed in an earlier term.
-        if let Some(old) = self.change.replace(PendingChange { at, reply: answer }) {
+        if let Some(old) = self.change.replace(PendingChange {
+            at,
+            reply: response,
+        }) {
             let _ = old.reply.send(Err(ChangeError::Undecided));
         }
     }

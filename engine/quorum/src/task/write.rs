@@ -113,7 +113,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         self.consensus.written(number);
         for promise in promises {
             match promise {
-                HeldOutput::Message(letter) => self.send(letter),
+                HeldOutput::Message(envelope) => self.send(envelope),
                 HeldOutput::Changed(changed) => self.changed.push(changed),
             }
         }

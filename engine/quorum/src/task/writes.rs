@@ -68,7 +68,8 @@ pub(super) struct Writes<D: Disk> {
     /// The numbers of the last recorded work and of the last work known to be durable.
     noted: u64,
     written: u64,
-    /// `Writes::held_for_current` waits for the write in flight, `Writes::held_for_next` for the next write.
+    /// `Writes::held_for_current` waits for the write in flight, `Writes::held_for_next` for the
+    /// next write.
     held_for_current: Vec<HeldOutput>,
     held_for_next: Vec<HeldOutput>,
     backoff: Option<Backoff>,
@@ -155,8 +156,8 @@ impl<D: Disk> Writes<D> {
 
     /// Returns the time of the next retry while writes are failing.
     pub fn wakes_at(&self) -> Option<Duration> {
-        let refusal = self.backoff.filter(|_| self.in_flight.is_none())?;
-        Some(refusal.until)
+        let rejection = self.backoff.filter(|_| self.in_flight.is_none())?;
+        Some(rejection.until)
     }
 
     /// Records work `number`: the state that it requires to be written, and the output that it
@@ -191,7 +192,7 @@ impl<D: Disk> Writes<D> {
                 released: std::mem::take(&mut self.held_for_next),
             };
         }
-        if self.backoff.is_some_and(|refusal| now < refusal.until) {
+        if self.backoff.is_some_and(|rejection| now < rejection.until) {
             return Next::Wait;
         }
         let journal = self.journal.take().expect("no write is in flight");

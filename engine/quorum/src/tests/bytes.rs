@@ -156,10 +156,10 @@ fn a_message_with_a_flipped_bit_is_rejected() {
     for message in messages() {
         let bytes = message.encode();
         for bit in 0..bytes.len() * 8 {
-            let mut damaged = bytes.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
+            let mut corrupt = bytes.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(
-                Message::decode(damaged.into()),
+                Message::decode(corrupt.into()),
                 None,
                 "bit {bit} of {message:?}"
             );

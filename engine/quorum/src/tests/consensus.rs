@@ -252,13 +252,13 @@ fn no_message_causes_a_panic() {
         let mut raft = Raft::new(ME, start(&mut luck), draw);
         let (mut noted, mut written) = (0, 0);
         for _ in 0..80 {
-            let standing = raft.raft_status();
-            (luck.last, luck.term) = (standing.last, standing.term);
-            led += u64::from(standing.is_leader);
+            let status = raft.raft_status();
+            (luck.last, luck.term) = (status.last, status.term);
+            led += u64::from(status.is_leader);
             match luck.below(12) {
-                0 if standing.is_leader || noted == written => raft.tick(),
+                0 if status.is_leader || noted == written => raft.tick(),
                 1 if noted == written => raft.campaign(),
-                2 | 3 if standing.accepts_proposals => raft.propose(vec![Command {
+                2 | 3 if status.accepts_proposals => raft.propose(vec![Command {
                     ticket: 1,
                     payload: Bytes::new(),
                 }]),
@@ -279,8 +279,8 @@ fn no_message_causes_a_panic() {
             }
             while let Some(work) = raft.work() {
                 noted = work.number;
-                for letter in work.messages.into_iter().chain(work.held_messages) {
-                    let message = letter.message;
+                for envelope in work.messages.into_iter().chain(work.held_messages) {
+                    let message = envelope.message;
                     assert_eq!(Message::decode(message.encode()), Some(message));
                 }
             }

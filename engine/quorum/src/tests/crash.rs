@@ -67,8 +67,8 @@ fn bootstrap_is_atomic_under_power_loss() {
         let ledger = TestMachine::new(me, &witness);
         world.spawn("opening", async move {
             let snapshot = Bytes::new();
-            let (begin, post) = (StartMode::Bootstrap { snapshot }, Arc::new(NoTransport));
-            let opened = Quorum::open(opening, me, begin, post, ledger, Options::default());
+            let (begin, transport) = (StartMode::Bootstrap { snapshot }, Arc::new(NoTransport));
+            let opened = Quorum::open(opening, me, begin, transport, ledger, Options::default());
             drop(opened.await);
         });
         world.advance(Duration::from_micros(seed * 40));

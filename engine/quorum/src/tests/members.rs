@@ -257,8 +257,8 @@ fn unsafe_membership_changes_are_rejected() {
     cluster.add_member(TWO);
     let leader = Some(cluster.leaders()[0]);
     let two = cluster.quorum(TWO).expect("it runs");
-    let refused = cluster.world.block_on(one.change(Change::Remove(ONE)));
-    assert_eq!(refused, Err(ChangeError::Transfer));
-    let refused = cluster.world.block_on(two.change(Change::Remove(ONE)));
-    assert_eq!(refused, Err(ChangeError::NotLeader { leader }));
+    let rejected = cluster.world.block_on(one.change(Change::Remove(ONE)));
+    assert_eq!(rejected, Err(ChangeError::Transfer));
+    let rejected = cluster.world.block_on(two.change(Change::Remove(ONE)));
+    assert_eq!(rejected, Err(ChangeError::NotLeader { leader }));
 }

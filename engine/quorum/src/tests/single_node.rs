@@ -265,8 +265,8 @@ fn long_journals_are_rotated_and_old_ones_removed() {
 fn bootstrap_fails_on_a_full_disk_and_succeeds_later() {
     let world = TestRuntime::new(1);
     world.disk().set_free(10);
-    let refused = Node::open(&world, &Arc::default(), 300).err();
-    assert!(matches!(refused, Some(OpenError::Disk(error)) if error.kind == DiskErrorKind::Full));
+    let rejected = Node::open(&world, &Arc::default(), 300).err();
+    assert!(matches!(rejected, Some(OpenError::Disk(error)) if error.kind == DiskErrorKind::Full));
     world.disk().set_free(1 << 20);
     Node::start(&world, &Arc::default()).commit();
 }
@@ -275,15 +275,15 @@ fn bootstrap_fails_on_a_full_disk_and_succeeds_later() {
 fn start_modes_that_do_not_match_the_data_directory_are_rejected() {
     let open = |world: &TestRuntime, begin| {
         let ledger = TestMachine::new(ME, &Arc::default());
-        let (post, options) = (Arc::new(NoTransport), Options::default());
-        let opened = Quorum::open(world.clone(), ME, begin, post, ledger, options);
+        let (transport, options) = (Arc::new(NoTransport), Options::default());
+        let opened = Quorum::open(world.clone(), ME, begin, transport, ledger, options);
         world.block_on(opened).err()
     };
     let world = TestRuntime::new(1);
     assert_eq!(open(&world, StartMode::Existing), Some(OpenError::Missing));
     let half = Bytes::from_static(b"half");
-    let refused = open(&world, StartMode::Bootstrap { snapshot: half });
-    assert!(matches!(refused, Some(OpenError::State { .. })));
+    let rejected = open(&world, StartMode::Bootstrap { snapshot: half });
+    assert!(matches!(rejected, Some(OpenError::State { .. })));
     assert_eq!(open(&world, StartMode::Join), None);
     assert_eq!(
         open(&world.kill(), StartMode::Join),

@@ -167,7 +167,7 @@ impl Cluster {
 
     pub fn start(&mut self, id: BrokerId, begin: StartMode) {
         let ledger = TestMachine::new(id, &self.witness);
-        let post = Arc::new(Endpoint {
+        let transport = Arc::new(Endpoint {
             world: self.world.clone(),
             from: id,
             wires: Arc::clone(&self.network),
@@ -176,7 +176,7 @@ impl Cluster {
             journal_bytes_max: self.journal_bytes_max,
         };
         let machine = self.node(id).machine.clone();
-        let opened = Quorum::open(machine, id, begin, post, Arc::clone(&ledger), options);
+        let opened = Quorum::open(machine, id, begin, transport, Arc::clone(&ledger), options);
         let (quorum, _) = self.world.block_on(opened).expect("the log is intact");
         lock(&self.network).ends.insert(id, quorum);
         self.node(id).ledger = Some(ledger);

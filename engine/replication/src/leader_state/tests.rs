@@ -135,8 +135,8 @@ fn an_added_replica_joins_the_isr_once_older_committed_records_are_fsynced() {
     let mut moving = isr_state(0, &[ONE]);
     moving.original_replica_count = 1;
     let mut leadership = LeaderState::new((ONE, 11), moving, Offset(5), at(1));
-    let mut wants = |end, told| {
-        leadership.update_follower(TWO, 22, told, Offset(end), at(2));
+    let mut wants = |end, reported| {
+        leadership.update_follower(TWO, 22, reported, Offset(end), at(2));
         let own = offsets(end, end);
         let wanted = leadership.propose_isr(own, Offset(end), false, (LAG, at(2)), |_| true);
         wanted.is_some()
@@ -294,15 +294,15 @@ fn a_stalled_follower_is_removed_from_the_isr_and_does_not_flap() {
 fn the_first_record_after_an_idle_period_does_not_shrink_the_isr() {
     let mut leadership = leading(&[ONE, TWO], 0);
     leadership.update_follower(TWO, 22, offsets(5, 5), Offset(5), at(2));
-    let asked = |leadership: &mut LeaderState, own, now| {
+    let requested = |leadership: &mut LeaderState, own, now| {
         leadership.propose_isr(own, Offset(5), true, (LAG, at(now)), |_| true)
     };
     for now in 3..40 {
-        assert_eq!(asked(&mut leadership, offsets(5, 5), now), None);
+        assert_eq!(requested(&mut leadership, offsets(5, 5), now), None);
     }
     // The follower has fetched the record, but not synced it yet.
     leadership.update_follower(TWO, 22, offsets(6, 5), Offset(6), at(40));
-    assert_eq!(asked(&mut leadership, offsets(6, 6), 40), None);
+    assert_eq!(requested(&mut leadership, offsets(6, 6), 40), None);
 }
 
 #[test]

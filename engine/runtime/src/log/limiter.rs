@@ -47,8 +47,8 @@ mod tests {
 
     #[test]
     fn one_line_per_interval_is_logged_with_the_suppressed_count() {
-        let (seldom, pause) = (LogLimiter::default(), Duration::from_secs(10));
-        let say = |seconds| seldom.try_log(Duration::from_secs(seconds), pause);
+        let (limiter, pause) = (LogLimiter::default(), Duration::from_secs(10));
+        let say = |seconds| limiter.try_log(Duration::from_secs(seconds), pause);
         let said: Vec<_> = [0, 0, 9, 10, 11, 30, 40].map(say).into();
         assert_eq!(said, [Some(0), None, None, Some(2), None, Some(1), Some(0)]);
     }

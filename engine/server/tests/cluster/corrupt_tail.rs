@@ -24,12 +24,13 @@ const POWER_LOSS: (Crash, Duration) = (
 );
 
 /// Crashes all brokers when two replicas hold two records each, and checks that no record is lost.
-/// `damage` corrupts the first replica's log, and the second replica's broker starts after `late`.
+/// `corruption` corrupts the first replica's log, and the second replica's broker starts after
+/// `late`.
 fn survives(
     seed: u64,
     pause: Duration,
     (crash, late): (Crash, Duration),
-    damage: fn(&TestRuntime, &str),
+    corruption: fn(&TestRuntime, &str),
 ) {
     let world = TestRuntime::new(seed);
     world.block_on(async {
@@ -49,7 +50,7 @@ fn survives(
             crash(node.runtime)
         });
         let machines: Vec<TestRuntime> = machines.collect();
-        damage(&machines[0], "u-0/0.msg");
+        corruption(&machines[0], "u-0/0.msg");
 
         // The broker with the corrupt log starts first.
         let [first, third] = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));

@@ -41,9 +41,9 @@ pub(super) async fn client_of(world: &TestRuntime, node: BrokerId) -> Client {
 async fn coordinator(client: &mut Client) -> Result<BrokerId, i16> {
     let request = FindCoordinatorRequest::default().with_key(group().0);
     client.send(ApiKey::FindCoordinator, 3, &request).await;
-    let answer: FindCoordinatorResponse = client.receive(ApiKey::FindCoordinator, 3).await;
-    match answer.error_code {
-        0 => Ok(BrokerId(answer.node_id.0.cast_unsigned())),
+    let response: FindCoordinatorResponse = client.receive(ApiKey::FindCoordinator, 3).await;
+    match response.error_code {
+        0 => Ok(BrokerId(response.node_id.0.cast_unsigned())),
         error => Err(error),
     }
 }
@@ -60,8 +60,8 @@ async fn commit(client: &mut Client, offset: i64) -> i16 {
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     client.send(ApiKey::OffsetCommit, 7, &request).await;
-    let answer: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 7).await;
-    answer.topics[0].partitions[0].error_code
+    let response: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 7).await;
+    response.topics[0].partitions[0].error_code
 }
 
 async fn committed(client: &mut Client) -> Result<i64, i16> {
@@ -72,22 +72,22 @@ async fn committed(client: &mut Client) -> Result<i64, i16> {
         .with_group_id(group())
         .with_topics(Some(vec![topic]));
     client.send(ApiKey::OffsetFetch, 5, &request).await;
-    let answer: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, 5).await;
-    match answer.error_code {
-        0 => Ok(answer.topics[0].partitions[0].committed_offset),
+    let response: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, 5).await;
+    match response.error_code {
+        0 => Ok(response.topics[0].partitions[0].committed_offset),
         error => Err(error),
     }
 }
 
 /// Commits `offset` at the group's current coordinator, with retries, and returns that broker.
-async fn commit_somewhere(world: &TestRuntime, asked: BrokerId, offset: i64) -> BrokerId {
+async fn commit_somewhere(world: &TestRuntime, requested: BrokerId, offset: i64) -> BrokerId {
     let limit = world.mono() + LIMIT;
     loop {
         assert!(
             world.mono() < limit,
             "no coordinator accepts offset {offset}"
         );
-        let found = coordinator(&mut client_of(world, asked).await).await;
+        let found = coordinator(&mut client_of(world, requested).await).await;
         if let Ok(found) = found
             && commit(&mut client_of(world, found).await, offset).await == 0
         {
@@ -182,10 +182,10 @@ async fn epoch_end(client: &mut Client, current: LeaderEpoch, epoch: LeaderEpoch
         .with_partitions(vec![partition]);
     let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     client.send(ApiKey::OffsetForLeaderEpoch, 3, &request).await;
-    let answer: OffsetForLeaderEpochResponse =
+    let response: OffsetForLeaderEpochResponse =
         client.receive(ApiKey::OffsetForLeaderEpoch, 3).await;
-    let answer = &answer.topics[0].partitions[0];
-    (answer.error_code, answer.end_offset)
+    let response = &response.topics[0].partitions[0];
+    (response.error_code, response.end_offset)
 }
 
 #[test]
@@ -244,8 +244,8 @@ fn an_offset_commit_that_cannot_be_replicated_fails_in_time() {
         let mut client = client_of(&world, old).await;
         isolate(&world, old);
         let limit = Duration::from_secs(6);
-        let answer = timeout(&world, limit, commit(&mut client, 6)).await;
-        assert_eq!(answer, Some(COORDINATOR_NOT_AVAILABLE));
+        let response = timeout(&world, limit, commit(&mut client, 6)).await;
+        assert_eq!(response, Some(COORDINATOR_NOT_AVAILABLE));
     });
 }
 
@@ -305,8 +305,8 @@ fn no_batch_is_forwarded_ahead_of_one_that_the_deposed_leader_appended() {
         }
         assert_eq!(client.produce("t", &batch(1)).await.error_code, NOT_LEADER);
         for sequence in [0, 1] {
-            let answer = client.produce("t", &batch(sequence)).await;
-            assert_eq!(answer.error_code, 0, "{sequence}");
+            let response = client.produce("t", &batch(sequence)).await;
+            assert_eq!(response.error_code, 0, "{sequence}");
         }
     });
 }

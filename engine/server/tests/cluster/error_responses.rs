@@ -29,9 +29,9 @@ fn an_isr_shrink_after_the_append_returns_not_enough_replicas_after_append() {
         let mut client = Client::connect(&world, "10.0.0.1:9092").await;
         let _machine = kill(&mut nodes, 1);
         // The other replica is still in the ISR.
-        let answer = client.produce("u", &batch_of(&["a"])).await;
-        assert_eq!(answer.error_code, NOT_ENOUGH_REPLICAS_AFTER_APPEND);
-        let why = answer.error_message.expect("an error message");
+        let response = client.produce("u", &batch_of(&["a"])).await;
+        assert_eq!(response.error_code, NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+        let why = response.error_message.expect("an error message");
         assert!(why.contains("min.insync.replicas is 2"), "{why}");
         assert_eq!(log_end(&nodes[0], "u"), 1);
     });
@@ -66,8 +66,8 @@ async fn fetch_knowing(
     client.receive(ApiKey::Fetch, 16).await
 }
 
-fn only(answer: &FetchResponse) -> &PartitionData {
-    &answer.responses[0].partitions[0]
+fn only(response: &FetchResponse) -> &PartitionData {
+    &response.responses[0].partitions[0]
 }
 
 #[test]
@@ -111,11 +111,11 @@ fn a_broker_without_a_replica_returns_the_current_leader_and_its_endpoint() {
         let nodes = three_with_topic(&world).await;
         make_on(&world, &[1, 2], None, "u").await;
         let mut client = Client::connect(&world, "10.0.0.3:9092").await;
-        let answer = fetch_knowing(&mut client, (&nodes[0], "u"), 0, (-1, -1)).await;
-        assert_eq!(only(&answer).error_code, NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(only(&answer).current_leader.leader_id.0, 1);
-        let [node] = &answer.node_endpoints[..] else {
-            panic!("one leader: {answer:?}");
+        let response = fetch_knowing(&mut client, (&nodes[0], "u"), 0, (-1, -1)).await;
+        assert_eq!(only(&response).error_code, NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(only(&response).current_leader.leader_id.0, 1);
+        let [node] = &response.node_endpoints[..] else {
+            panic!("one leader: {response:?}");
         };
         assert_eq!(
             (node.node_id.0, &*node.host, node.port),
@@ -140,16 +140,16 @@ fn a_voter_is_removed_and_added_again_without_downtime() {
         let mut client = Client::connect(&world, "10.0.0.2:9092").await;
         let remove = RemoveRaftVoterRequest::default().with_voter_id(3);
         client.send(ApiKey::RemoveRaftVoter, 0, &remove).await;
-        let answer: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
-        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+        let response: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         // The node remains a broker, and replicates the metadata as a learner.
         until(&world, "node 3 is a learner", || votes() == Some(false)).await;
         let add = AddRaftVoterRequest::default()
             .with_voter_id(3)
             .with_timeout_ms(10_000);
         client.send(ApiKey::AddRaftVoter, 0, &add).await;
-        let answer: AddRaftVoterResponse = client.receive(ApiKey::AddRaftVoter, 0).await;
-        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+        let response: AddRaftVoterResponse = client.receive(ApiKey::AddRaftVoter, 0).await;
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         assert_eq!(votes(), Some(true));
     });
 }

@@ -30,8 +30,8 @@ fn a_forwarded_batch_does_not_overtake_one_that_is_slow_to_decompress() {
             client.send_batches("u", &[&[2]], &short, -1).await;
         }
         for offset in 0..4 {
-            let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
-            let last = answer.responses[0].partition_responses.last();
+            let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+            let last = response.responses[0].partition_responses.last();
             let last = last.expect("each has a batch for partition 2");
             assert_eq!((last.error_code, last.base_offset), (0, offset));
         }

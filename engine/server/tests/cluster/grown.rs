@@ -26,8 +26,8 @@ fn internal_topics_gain_replicas_when_two_nodes_join_a_single_node_cluster() {
             .with_replication_factor(1);
         create(&mut client, offsets).await;
         create(&mut client, old).await;
-        let answer = client.produce("old", &batch_of(&["a"])).await;
-        assert_eq!(answer.error_code, 0);
+        let response = client.produce("old", &batch_of(&["a"])).await;
+        assert_eq!(response.error_code, 0);
         for node in 2..=3 {
             let runtime = world.machine(node);
             let broker = begin(&runtime, u32::from(node), 3).await;
@@ -65,9 +65,9 @@ async fn set(client: &mut Client, node: &'static str, key: &'static str, value: 
     client
         .send(ApiKey::IncrementalAlterConfigs, 0, &request)
         .await;
-    let answer: IncrementalAlterConfigsResponse =
+    let response: IncrementalAlterConfigsResponse =
         client.receive(ApiKey::IncrementalAlterConfigs, 0).await;
-    assert_eq!(answer.responses[0].error_code, 0);
+    assert_eq!(response.responses[0].error_code, 0);
 }
 
 #[test]
@@ -109,8 +109,8 @@ fn a_two_node_cluster_has_one_voter_until_a_third_node_joins() {
         .await;
         let remove = UnregisterBrokerRequest::default().with_broker_id(3.into());
         client.send(ApiKey::UnregisterBroker, 0, &remove).await;
-        let answer: UnregisterBrokerResponse = client.receive(ApiKey::UnregisterBroker, 0).await;
-        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+        let response: UnregisterBrokerResponse = client.receive(ApiKey::UnregisterBroker, 0).await;
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         assert_eq!(voters(), [1]);
 
         // A new machine reuses the node id, but does not inherit its dynamic configs.

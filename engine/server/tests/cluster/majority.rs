@@ -32,8 +32,8 @@ fn the_last_broker_promptly_reports_that_there_is_no_controller() {
             .with_partitions(vec![PartitionData::default()]);
         let request = DescribeQuorumRequest::default().with_topics(vec![partition]);
         client.send(ApiKey::DescribeQuorum, 2, &request).await;
-        let answer: DescribeQuorumResponse = client.receive(ApiKey::DescribeQuorum, 2).await;
-        assert_eq!(answer.topics[0].partitions[0].leader_id.0, -1);
+        let response: DescribeQuorumResponse = client.receive(ApiKey::DescribeQuorum, 2).await;
+        assert_eq!(response.topics[0].partitions[0].leader_id.0, -1);
         let waited = world.mono() - begun;
         assert!(waited < Duration::from_secs(5), "it took {waited:?}");
     });

@@ -74,8 +74,8 @@ async fn heartbeat(client: &mut Client, member: &StrBytes) -> i16 {
         .with_generation_id(1)
         .with_member_id(member.clone());
     client.send(ApiKey::Heartbeat, 2, &request).await;
-    let answer: HeartbeatResponse = client.receive(ApiKey::Heartbeat, 2).await;
-    answer.error_code
+    let response: HeartbeatResponse = client.receive(ApiKey::Heartbeat, 2).await;
+    response.error_code
 }
 
 #[test]

@@ -50,9 +50,9 @@ async fn three_with_new_segments(world: &TestRuntime) -> (Vec<Node>, Vec<(i64, S
     let mut client = client_of_leader(world, &nodes, "t").await;
     let mut written = Vec::new();
     for at in 0..35 {
-        let answer = client.produce("t", &batch_of(&[&value(at)])).await;
-        assert_eq!(answer.error_code, 0);
-        written.push((answer.base_offset, value(at)));
+        let response = client.produce("t", &batch_of(&[&value(at)])).await;
+        assert_eq!(response.error_code, 0);
+        written.push((response.base_offset, value(at)));
     }
     (nodes, written)
 }
@@ -84,13 +84,13 @@ fn rot(node: &Node, positions: &[u64]) {
 /// the number of errors.
 async fn read_all(world: &TestRuntime, node: usize, written: &[(i64, String)]) -> u32 {
     let mut client = Client::connect(world, &format!("10.0.0.{}:9092", node + 1)).await;
-    let (limit, mut refused, mut next) = (world.mono() + LIMIT, 0, 0);
+    let (limit, mut rejected, mut next) = (world.mono() + LIMIT, 0, 0);
     while next < written.len() {
         assert!(world.mono() < limit, "offset {next} stays unreadable");
         client.send_fetch("t", next as i64, 100).await;
         let data = client.fetched().await;
         if data.error_code != 0 {
-            refused += 1;
+            rejected += 1;
             world.sleep(Duration::from_millis(10)).await;
         }
         for found in values(&data) {
@@ -98,7 +98,7 @@ async fn read_all(world: &TestRuntime, node: usize, written: &[(i64, String)]) -
             next = found.0 as usize + 1;
         }
     }
-    refused
+    rejected
 }
 
 fn place_of_leader(nodes: &[Node]) -> usize {
@@ -150,8 +150,8 @@ fn deleted_segments_leave_the_metadata_and_a_new_leader_records_further_ones() {
         leader.broker.stop().await.expect("it stops cleanly");
         let mut client = client_of_leader(&world, &nodes, "t").await;
         for at in 0..10 {
-            let answer = client.produce("t", &batch_of(&[&value(at)])).await;
-            assert_eq!(answer.error_code, 0);
+            let response = client.produce("t", &batch_of(&[&value(at)])).await;
+            assert_eq!(response.error_code, 0);
         }
         until(&world, "the new leader sealed one more", || {
             on_record(&nodes[0]).len() == 3 && on_record(&nodes[0])[..2] == before[1..]
@@ -172,8 +172,8 @@ fn corruption_found_by_a_fetch_is_not_served_and_is_repaired_at_once() {
             let healthy = file(&nodes[at], FILE);
             rot(&nodes[at], &[300_000, 300_001, 700_000]);
             assert_ne!(file(&nodes[at], FILE), healthy);
-            let refused = read_all(&world, at, &written).await;
-            assert!(refused > 0, "no fetch hit the corruption");
+            let rejected = read_all(&world, at, &written).await;
+            assert!(rejected > 0, "no fetch hit the corruption");
             assert!(
                 file(&nodes[at], FILE) == healthy,
                 "the repaired file differs from the original"
@@ -240,7 +240,7 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
         for node in &nodes {
             rot(node, &[500_000]);
         }
-        let damaged = file(&nodes[leader], FILE);
+        let corrupt = file(&nodes[leader], FILE);
         let (here, there) = (&nodes[leader].runtime, &nodes[(leader + 1) % 3].runtime);
         let (on, here, there) = (world.clone(), here.clone(), there.clone());
         world.spawn("healing", async move {
@@ -253,10 +253,10 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
                 "the bit is flipped back"
             );
         });
-        let refused = read_all(&world, leader, &written).await;
+        let rejected = read_all(&world, leader, &written).await;
         assert_eq!(nodes[leader].runtime.marked("segment.unrepaired"), 1);
-        assert!(refused > 0, "no fetch hit the corruption");
-        assert!(file(&nodes[leader], FILE) != damaged);
+        assert!(rejected > 0, "no fetch hit the corruption");
+        assert!(file(&nodes[leader], FILE) != corrupt);
     });
 }
 
@@ -330,8 +330,8 @@ fn corruption_in_the_leaders_active_segment_is_repaired() {
         let mut client = client_of_leader(&world, &nodes, "t").await;
         let mut written = Vec::new();
         for value in ["a", "b", "c"] {
-            let answer = client.produce("t", &batch_of(&[value])).await;
-            written.push((answer.base_offset, value.to_owned()));
+            let response = client.produce("t", &batch_of(&[value])).await;
+            written.push((response.base_offset, value.to_owned()));
         }
         let leader = place_of_leader(&nodes);
         let disk = nodes[leader].runtime.disk();

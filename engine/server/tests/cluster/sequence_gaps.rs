@@ -39,23 +39,23 @@ fn answers_behind_a_postponed_batch(sequences: &[i32]) -> Vec<i16> {
         let _back = begin(&machine, 2, 3).await.expect("it starts");
         until(&world, "the ISR has two replicas", || in_sync(2)).await;
 
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for sequence in sequences {
-            answers.push(send(*sequence).await);
+            responses.push(send(*sequence).await);
         }
-        answers
+        responses
     })
 }
 
 #[test]
 fn batches_after_a_retriable_rejection_get_the_same_error_not_out_of_order() {
-    let answers = answers_behind_a_postponed_batch(&[2, 3, 1, 2, 3, 5]);
+    let responses = answers_behind_a_postponed_batch(&[2, 3, 1, 2, 3, 5]);
     let later = NOT_ENOUGH_REPLICAS;
-    assert_eq!(answers, [later, later, 0, 0, 0, OUT_OF_ORDER]);
+    assert_eq!(responses, [later, later, 0, 0, 0, OUT_OF_ORDER]);
 }
 
 #[test]
 fn a_producer_that_skips_a_rejected_batch_gets_out_of_order_on_its_second_try() {
-    let answers = answers_behind_a_postponed_batch(&[2, 2]);
-    assert_eq!(answers, [NOT_ENOUGH_REPLICAS, OUT_OF_ORDER]);
+    let responses = answers_behind_a_postponed_batch(&[2, 2]);
+    assert_eq!(responses, [NOT_ENOUGH_REPLICAS, OUT_OF_ORDER]);
 }

@@ -31,8 +31,8 @@ async fn remove(client: &mut Client, id: i32, cluster: Option<&'static str>) -> 
         .with_cluster_id(cluster.map(StrBytes::from_static_str))
         .with_voter_id(id);
     client.send(ApiKey::RemoveRaftVoter, 0, &request).await;
-    let answer: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
-    answer.error_code
+    let response: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
+    response.error_code
 }
 
 async fn add(client: &mut Client, id: i32, cluster: Option<&'static str>) -> i16 {
@@ -40,8 +40,8 @@ async fn add(client: &mut Client, id: i32, cluster: Option<&'static str>) -> i16
         .with_cluster_id(cluster.map(StrBytes::from_static_str))
         .with_voter_id(id);
     client.send(ApiKey::AddRaftVoter, 0, &request).await;
-    let answer: AddRaftVoterResponse = client.receive(ApiKey::AddRaftVoter, 0).await;
-    answer.error_code
+    let response: AddRaftVoterResponse = client.receive(ApiKey::AddRaftVoter, 0).await;
+    response.error_code
 }
 
 #[test]
@@ -87,8 +87,8 @@ fn requests_with_a_wrong_cluster_id_or_election_type_are_rejected() {
         for kind in [-1, 2] {
             let request = ElectLeadersRequest::default().with_election_type(kind);
             client.send(ApiKey::ElectLeaders, 2, &request).await;
-            let answer: ElectLeadersResponse = client.receive(ApiKey::ElectLeaders, 2).await;
-            assert_eq!(answer.error_code, INVALID_REQUEST);
+            let response: ElectLeadersResponse = client.receive(ApiKey::ElectLeaders, 2).await;
+            assert_eq!(response.error_code, INVALID_REQUEST);
         }
     });
 }

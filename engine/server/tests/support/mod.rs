@@ -162,8 +162,8 @@ impl Client {
     /// Auto-creates a topic by requesting its metadata until it exists.
     pub async fn make(&mut self, topic: &str) {
         for _ in 0..10 {
-            let answer = self.metadata(topic).await;
-            if answer.topics[0].error_code == 0 {
+            let response = self.metadata(topic).await;
+            if response.topics[0].error_code == 0 {
                 return;
             }
         }
@@ -204,8 +204,8 @@ impl Client {
 
     /// Receives the response to [`Client::send_batch`].
     pub async fn produced(&mut self) -> PartitionProduceResponse {
-        let mut answer: ProduceResponse = self.receive(ApiKey::Produce, 9).await;
-        answer.responses.remove(0).partition_responses.remove(0)
+        let mut response: ProduceResponse = self.receive(ApiKey::Produce, 9).await;
+        response.responses.remove(0).partition_responses.remove(0)
     }
 
     pub async fn produce(&mut self, topic: &str, batch: &WireBatch) -> PartitionProduceResponse {
@@ -232,8 +232,8 @@ impl Client {
     }
 
     pub async fn fetched(&mut self) -> PartitionData {
-        let mut answer: FetchResponse = self.receive(ApiKey::Fetch, 12).await;
-        answer.responses.remove(0).partitions.remove(0)
+        let mut response: FetchResponse = self.receive(ApiKey::Fetch, 12).await;
+        response.responses.remove(0).partitions.remove(0)
     }
 
     /// Returns the offsets and values of partition 0, starting at `from`. A response covers only

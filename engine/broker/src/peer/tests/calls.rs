@@ -91,9 +91,9 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
 fn a_node_with_an_unknown_id_is_called_by_address() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
-        let asked = pair.peers.call_at(TWO_AT, Call::Discover, LONG);
-        let refused = Reply::Rejected(PeerRejection::NotController(None));
-        assert_eq!(asked.await, Ok(refused));
+        let requested = pair.peers.call_at(TWO_AT, Call::Discover, LONG);
+        let rejected = Reply::Rejected(PeerRejection::NotController(None));
+        assert_eq!(requested.await, Ok(rejected));
         pair.one.sleep(Duration::from_millis(1)).await;
     });
     assert_eq!(pair.service.seen(), ["1 asks Discover", "1 is gone"]);

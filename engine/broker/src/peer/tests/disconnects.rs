@@ -76,11 +76,11 @@ fn a_restarted_node_has_a_new_incarnation() {
 
     let two = pair.two.kill();
     assert_eq!(probe(), Probe::PortClosed);
-    let refused = PeerError::Unreachable {
+    let rejected = PeerError::Unreachable {
         address: TWO_AT.to_owned(),
         reason: NetError::Refused,
     };
-    assert_eq!(echo(), Err(refused));
+    assert_eq!(echo(), Err(rejected));
 
     let _service = pair
         .one

@@ -138,10 +138,10 @@ fn a_node_that_joins_a_cluster_disconnects_nodes_of_other_clusters() {
         assert_eq!(echo().await, Ok(response(b"x")));
         newborn.set_cluster_id("a");
         assert!(matches!(echo().await, Err(PeerError::Broken { .. })));
-        let refused = echo().await;
+        let rejected = echo().await;
         let reason = HandshakeError::OtherCluster(BrokerId(3));
         let address = "10.0.0.3:9093".to_owned();
-        assert_eq!(refused, Err(PeerError::Rejected { address, reason }));
+        assert_eq!(rejected, Err(PeerError::Rejected { address, reason }));
     });
 }
 

@@ -279,8 +279,8 @@ mod tests {
     #[test]
     fn a_wrong_epoch_leaves_the_session_usable_at_the_expected_one() {
         let mut cache = SessionCache::new(2);
-        let made = begin(&mut cache, (0, 0), &requested(0..2), 0).unwrap();
-        let id = made.id();
+        let created = begin(&mut cache, (0, 0), &requested(0..2), 0).unwrap();
+        let id = created.id();
         assert_eq!(
             begin(&mut cache, (id, 5), &[], 1),
             Err(SessionError::WrongEpoch)
@@ -355,8 +355,8 @@ mod tests {
     #[test]
     fn partitions_that_returned_data_move_to_the_end() {
         let mut cache = SessionCache::new(1);
-        let made = begin(&mut cache, (0, 0), &requested(0..3), 0).unwrap();
-        let session = cache.session(made).unwrap().expect("session created");
+        let created = begin(&mut cache, (0, 0), &requested(0..3), 0).unwrap();
+        let session = cache.session(created).unwrap().expect("session created");
         session.record_sent(&key(0), None, true);
         let order: Vec<i32> = session.partitions().map(|(key, _)| key.partition).collect();
         assert_eq!(order, [1, 2, 0]);

@@ -43,18 +43,18 @@ pub(crate) struct Session {
 
 impl Session {
     /// Adds a partition at the end of the queue, or updates its fetch parameters.
-    pub(crate) fn upsert(&mut self, key: Key, asked: FetchParams) {
+    pub(crate) fn upsert(&mut self, key: Key, requested: FetchParams) {
         if let Some(turn) = self.positions.get(&key) {
             let entry = self
                 .queue
                 .get_mut(turn)
                 .expect("an indexed partition is queued");
-            entry.1 = asked;
+            entry.1 = requested;
             return;
         }
         let turn = self.allocate_position();
         self.positions.insert(key.clone(), turn);
-        self.queue.insert(turn, (key, asked, None));
+        self.queue.insert(turn, (key, requested, None));
         self.check();
     }
 
@@ -68,7 +68,9 @@ impl Session {
 
     /// The partitions in the order in which they are to be served.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Key, &FetchParams)> {
-        self.queue.values().map(|(key, asked, _)| (key, asked))
+        self.queue
+            .values()
+            .map(|(key, requested, _)| (key, requested))
     }
 
     /// Whether the offsets `now` differ from those last sent. If so, the response includes the

@@ -87,7 +87,9 @@ impl<R: Runtime> KafkaFrontend<R> {
         );
         let limit = if looks { DESCRIBE_TIMEOUT } else { LIMIT };
         let reply = match self.broker.call_controller(call, limit).await {
-            Ok(PeerReply::Forwarded(answer)) if !answer.is_empty() => Reply::Now(vec![answer]),
+            Ok(PeerReply::Forwarded(response)) if !response.is_empty() => {
+                Reply::Now(vec![response])
+            }
             Ok(_) => Reply::Close,
             // Retry: by now there is a new controller, or none, in which case this node responds
             // from its local state. Boxed, because `dispatch` may call this function.

@@ -147,13 +147,13 @@ mod tests {
         let mut lines = ForwardOrder::default();
         lines.reject(&place(5));
         // The batch was written over another route, and the producer has moved on.
-        let refused = (900..).take_while(|sequence| {
+        let rejected = (900..).take_while(|sequence| {
             let goes = lines.try_send(&place(*sequence), way);
             if !goes {
                 lines.reject(&place(*sequence));
             }
             !goes
         });
-        assert_eq!(refused.count(), 5);
+        assert_eq!(rejected.count(), 5);
     }
 }

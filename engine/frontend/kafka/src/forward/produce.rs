@@ -80,10 +80,10 @@ struct InFlight {
 }
 
 impl InFlight {
-    fn record_response(&mut self, answer: &ProduceResponse) {
+    fn record_response(&mut self, response: &ProduceResponse) {
         for ((key, _), is_written) in &mut self.batches {
             let (name, id, partition, _) = key;
-            let topics = answer.responses.iter();
+            let topics = response.responses.iter();
             let mut topics =
                 topics.filter(|topic| topic.name.as_str() == name && topic.topic_id == *id);
             let is_good = |code| code == 0 || code == ResponseError::DuplicateSequenceNumber.code();
@@ -108,8 +108,8 @@ impl Drop for InFlight {
 type Part = Pin<Box<dyn Future<Output = Option<ProduceResponse>>>>;
 
 impl<R: Runtime> KafkaFrontend<R> {
-    /// Whether [`KafkaFrontend::write`] must handle `request`: `forward_writes` is on, and another broker
-    /// leads one of its partitions, or may do so when the producer's next batch comes.
+    /// Whether [`KafkaFrontend::write`] must handle `request`: `forward_writes` is on, and another
+    /// broker leads one of its partitions, or may do so when the producer's next batch comes.
     pub(crate) fn may_forward_produce(&self, request: &ProduceRequest) -> bool {
         let elsewhere = |topic: &TopicProduceData| {
             let mut partitions = topic.partition_data.iter();
@@ -165,20 +165,20 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
         let (broker, header) = (Arc::clone(&self.broker), context.header.clone());
         Reply::Later(Box::pin(async move {
-            let mut answers: BTreeMap<(String, uuid::Uuid, i32), PartitionProduceResponse> =
+            let mut responses: BTreeMap<(String, uuid::Uuid, i32), PartitionProduceResponse> =
                 BTreeMap::new();
             for part in parts {
                 let topics = part.await.into_iter().flat_map(|answer| answer.responses);
                 for topic in topics {
                     for partition in topic.partition_responses {
                         let key = (topic.name.to_string(), topic.topic_id, partition.index);
-                        answers.insert(key, partition);
+                        responses.insert(key, partition);
                     }
                 }
             }
             let topics = order.into_iter().map(|(name, id, partitions)| {
                 let of = |index: i32| {
-                    let answer = answers.remove(&(name.to_string(), id, index));
+                    let answer = responses.remove(&(name.to_string(), id, index));
                     // The leader did not respond, but may have appended the batch.
                     answer.unwrap_or_else(|| failed(index, OUTCOME_UNKNOWN))
                 };
@@ -214,9 +214,9 @@ impl<R: Runtime> KafkaFrontend<R> {
         let version = context.version();
         let reply = produce::handle(self, context, part).appended().await;
         Box::pin(async move {
-            let answer = decoded(version, await_reply(reply).await?)?;
-            sent.record_response(&answer);
-            Some(answer)
+            let response = decoded(version, await_reply(reply).await?)?;
+            sent.record_response(&response);
+            Some(response)
         })
     }
 
@@ -246,7 +246,9 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
         for part in parts {
             // With acks=0 a response lists only the partitions that were not sent.
-            is_good &= part.await.is_some_and(|answer| answer.responses.is_empty());
+            is_good &= part
+                .await
+                .is_some_and(|response| response.responses.is_empty());
         }
         match is_good {
             true => Reply::NoResponse,
@@ -286,7 +288,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             client: "127.0.0.1:0".to_owned(),
             frame,
         };
-        let answer = peers.call(leader, call, limit);
+        let response = peers.call(leader, call, limit);
         drop(order);
         let mut sent = InFlight {
             order: lines,
@@ -294,16 +296,16 @@ impl<R: Runtime> KafkaFrontend<R> {
             _reservation: Some(held),
         };
         Box::pin(async move {
-            let answer = match answer.await {
+            let response = match response.await {
                 Ok(PeerReply::Forwarded(frame)) if is_answered => decoded(version, frame),
                 Ok(PeerReply::Forwarded(_)) => Some(ProduceResponse::default()),
                 Err(error) if !error.may_have_executed() => Some(rejection),
                 _ => None,
             };
-            if let Some(answer) = &answer {
-                sent.record_response(answer);
+            if let Some(response) = &response {
+                sent.record_response(response);
             }
-            answer
+            response
         })
     }
 

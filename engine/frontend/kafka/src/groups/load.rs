@@ -46,14 +46,14 @@ impl<R: Runtime> GroupShard<R> {
     /// Spawns a task that replays all records and then starts serving groups. `known` holds the
     /// existing topics; offsets of other topics are deleted. With `None`, no offsets are deleted.
     pub(super) fn load(self: &Arc<Self>, known: Option<BTreeSet<TopicId>>) {
-        let slot = Arc::clone(self);
+        let shard = Arc::clone(self);
         self.runtime.spawn("group-load", async move {
-            match slot.replay().await {
-                Ok(Some((replay, read_bytes))) => slot.finish_load(replay, read_bytes, known),
+            match shard.replay().await {
+                Ok(Some((replay, read_bytes))) => shard.finish_load(replay, read_bytes, known),
                 Ok(None) => {}
                 Err(error) => {
-                    slot.mark_failed();
-                    slot.log_error(format_args!("cannot load consumer groups: {error}"));
+                    shard.mark_failed();
+                    shard.log_error(format_args!("cannot load consumer groups: {error}"));
                 }
             }
         });

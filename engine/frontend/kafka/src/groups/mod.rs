@@ -158,11 +158,11 @@ impl<R: Runtime> Groups<R> {
 
     /// Records whether this broker's lease has expired. While it has, every group request is
     /// rejected.
-    pub(crate) fn set_lease_expired(&self, is_cut_off: bool) {
+    pub(crate) fn set_lease_expired(&self, is_isolated: bool) {
         let slots = self.open_shards();
         slots
             .iter()
-            .for_each(|slot| slot.set_lease_expired(is_cut_off));
+            .for_each(|slot| slot.set_lease_expired(is_isolated));
     }
 
     fn open_shards(&self) -> Vec<Arc<GroupShard<R>>> {

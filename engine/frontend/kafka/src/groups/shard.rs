@@ -83,7 +83,7 @@ impl<R: Runtime> GroupShard<R> {
     /// Starts a coordinator for `partition`. It serves groups once it has loaded the partition's
     /// records.
     pub(super) fn open(broker: &Broker<R>, partition: &Arc<Partition<R>>) -> Arc<Self> {
-        let slot = Arc::new(Self {
+        let shard = Arc::new(Self {
             runtime: broker.runtime().clone(),
             partition: Arc::clone(partition),
             state: Mutex::new(State {
@@ -107,14 +107,14 @@ impl<R: Runtime> GroupShard<R> {
         if offsets.start == offsets.end {
             // Nothing to load: serve groups immediately, so that the first member in a new cluster
             // does not have to retry.
-            slot.activate(|config, now| Replay::default().finish(config, now), 0);
+            shard.activate(|config, now| Replay::default().finish(config, now), 0);
         } else {
             let state = broker.metadata().state();
             let known = state.topics().map(|topic| topic.id).collect();
             // A single-node broker's metadata may be an older copy that lacks some topics.
-            slot.load((!broker.is_alone()).then_some(known));
+            shard.load((!broker.is_alone()).then_some(known));
         }
-        slot
+        shard
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -130,19 +130,19 @@ impl<R: Runtime> GroupShard<R> {
         broker: &Broker<R>,
         request: impl FnOnce(Token) -> Event,
     ) -> Result<Response, ResponseError> {
-        let answer = {
+        let response = {
             let mut state = self.lock();
             state
                 .coordinator()?
                 .configure(config_of(&broker.settings()));
             state.tokens += 1;
             let token = Token(state.tokens);
-            let (sender, answer) = oneshot::channel();
+            let (sender, response) = oneshot::channel();
             state.waiting.insert(token, sender);
             self.run(&mut state, request(token));
-            answer
+            response
         };
-        answer
+        response
             .await
             .map_err(|oneshot::Canceled| ResponseError::NotCoordinator)
     }
@@ -152,15 +152,15 @@ impl<R: Runtime> GroupShard<R> {
     /// client cannot send heartbeats.
     ///
     /// # Errors
-    /// As [`GroupShard::submit`]. After [`ResponseError::CoordinatorNotAvailable`] the write may still take
-    /// effect.
+    /// As [`GroupShard::submit`]. After [`ResponseError::CoordinatorNotAvailable`] the write may
+    /// still take effect.
     pub(crate) async fn submit_write(
         self: &Arc<Self>,
         broker: &Broker<R>,
         request: impl FnOnce(Token) -> Event,
     ) -> Result<Response, ResponseError> {
-        let answer = timeout(&self.runtime, WRITE_TIMEOUT, self.submit(broker, request)).await;
-        answer.unwrap_or(Err(ResponseError::CoordinatorNotAvailable))
+        let response = timeout(&self.runtime, WRITE_TIMEOUT, self.submit(broker, request)).await;
+        response.unwrap_or(Err(ResponseError::CoordinatorNotAvailable))
     }
 
     /// Reads the coordinator's state.
@@ -211,9 +211,9 @@ impl<R: Runtime> GroupShard<R> {
         state.is_rewriting = false;
         if !state.is_timer_running {
             state.is_timer_running = true;
-            let slot = Arc::clone(self);
+            let shard = Arc::clone(self);
             self.runtime
-                .spawn("group-timers", async move { slot.run_timers().await });
+                .spawn("group-timers", async move { shard.run_timers().await });
         }
         state.wake_timers();
         true
@@ -287,22 +287,22 @@ impl<R: Runtime> GroupShard<R> {
         state.wake_timers();
         if !state.acking && !state.acks.is_empty() {
             state.acking = true;
-            let slot = Arc::clone(self);
+            let shard = Arc::clone(self);
             self.runtime
-                .spawn("group-acks", async move { slot.await_acks().await });
+                .spawn("group-acks", async move { shard.await_acks().await });
         }
     }
 
     fn execute(self: &Arc<Self>, state: &mut State, effect: Effect, events: &mut VecDeque<Event>) {
         match effect {
-            Effect::Respond(token, answer) => {
+            Effect::Respond(token, response) => {
                 // The first generation does not count as a rebalance.
-                if matches!(&answer, Response::Join(joined) if joined.generation > 1) {
+                if matches!(&response, Response::Join(joined) if joined.generation > 1) {
                     self.runtime.mark("group.rebalanced");
                 }
                 if let Some(sender) = state.waiting.remove(&token) {
                     // The client may have disconnected.
-                    let _ = sender.send(answer);
+                    let _ = sender.send(response);
                 }
             }
             Effect::Append(id, records) => match self.append(&records) {
@@ -325,9 +325,9 @@ impl<R: Runtime> GroupShard<R> {
                     let was_offline = matches!(error, ProduceError::Offline(_));
                     if !was_offline && self.partition.status() != Status::Online {
                         // The log may contain some of these records after recovery, so reload it.
-                        let slot = Arc::clone(self);
+                        let shard = Arc::clone(self);
                         self.runtime
-                            .spawn("group-reload", async move { slot.log_failed() });
+                            .spawn("group-reload", async move { shard.log_failed() });
                     }
                 }
             },
@@ -337,14 +337,14 @@ impl<R: Runtime> GroupShard<R> {
                 let Some(base) = state.bases.get(&id).copied() else {
                     return;
                 };
-                let slot = Arc::clone(self);
+                let shard = Arc::clone(self);
                 self.runtime.spawn("group-trim", async move {
-                    if let Err(error) = slot
+                    if let Err(error) = shard
                         .partition
                         .delete_records(Some(base), DELETE_RECORDS_TIMEOUT)
                         .await
                     {
-                        slot.log_error(format_args!("cannot delete old group records: {error}"));
+                        shard.log_error(format_args!("cannot delete old group records: {error}"));
                     }
                 });
             }

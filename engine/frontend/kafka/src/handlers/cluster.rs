@@ -32,7 +32,7 @@ pub(crate) async fn describe<R: Runtime>(
     _context: &Context<'_>,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let refused = |error: ResponseError, message: String| {
+    let rejected = |error: ResponseError, message: String| {
         DescribeClusterResponse::default()
             .with_error_code(error.code())
             .with_error_message(Some(StrBytes::from_string(message)))
@@ -42,11 +42,11 @@ pub(crate) async fn describe<R: Runtime>(
         BROKERS => {}
         CONTROLLERS => {
             let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER";
-            return refused(ResponseError::MismatchedEndpointType, message.to_owned());
+            return rejected(ResponseError::MismatchedEndpointType, message.to_owned());
         }
         other => {
             let message = format!("Unsupported endpoint type {other}");
-            return refused(ResponseError::UnsupportedEndpointType, message);
+            return rejected(ResponseError::UnsupportedEndpointType, message);
         }
     }
     let live = live_brokers(broker).into_iter().map(|node| {

@@ -73,9 +73,10 @@ pub(crate) async fn describe<R: Runtime>(
     let with_documentation = request.include_documentation && context.version() >= 3;
     // Deduplicate resources, so that a small, repetitive request cannot produce a large response.
     let mut seen = BTreeSet::new();
-    let asked = request.resources.iter();
-    let asked = asked.filter(|one| seen.insert((one.resource_type, one.resource_name.as_str())));
-    let results = asked.map(|resource| {
+    let requested = request.resources.iter();
+    let requested =
+        requested.filter(|one| seen.insert((one.resource_type, one.resource_name.as_str())));
+    let results = requested.map(|resource| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
@@ -193,8 +194,8 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
         }
     });
     let answers = alter_all(broker, context, changes.collect(), request.validate_only).await;
-    let responses = answers.into_iter().map(|(kind, name, answer)| {
-        let (code, message) = error_fields(answer);
+    let responses = answers.into_iter().map(|(kind, name, response)| {
+        let (code, message) = error_fields(response);
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -226,8 +227,8 @@ pub(crate) async fn alter<R: Runtime>(
         }
     });
     let answers = alter_all(broker, context, changes.collect(), request.validate_only).await;
-    let responses = answers.into_iter().map(|(kind, name, answer)| {
-        let (code, message) = error_fields(answer);
+    let responses = answers.into_iter().map(|(kind, name, response)| {
+        let (code, message) = error_fields(response);
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -251,21 +252,21 @@ async fn alter_all<R: Runtime>(
     for change in &changes {
         *times.entry((change.kind, change.name.clone())).or_default() += 1;
     }
-    let mut answers = Vec::with_capacity(changes.len());
+    let mut responses = Vec::with_capacity(changes.len());
     for change in changes {
         let key = (change.kind, change.name);
-        let answer = match change.alteration {
+        let response = match change.alteration {
             _ if times[&key] > 1 => {
                 let message = "Each resource must appear at most once.".to_owned();
                 Err((ResponseError::InvalidRequest, message))
             }
             Ok(what) => alter_one(broker, context, key.0, &key.1, &what, validate_only).await,
-            Err(refused) => Err(refused),
+            Err(rejected) => Err(rejected),
         };
-        answers.push((key.0, key.1, answer));
+        responses.push((key.0, key.1, response));
     }
     broker.await_propagation().await;
-    answers
+    responses
 }
 
 async fn alter_one<R: Runtime>(
@@ -312,7 +313,7 @@ async fn alter_one<R: Runtime>(
         context.log_unsupported(broker.runtime(), Feature::Setting, why);
     }
     done.map(drop).map_err(|error| match &error {
-        CommitError::Rejected(refused) => (wire(refused), error.to_string()),
+        CommitError::Rejected(rejected) => (wire(rejected), error.to_string()),
         CommitError::NotController(_) => (ResponseError::NotController, error.to_string()),
         CommitError::Undecided => (ResponseError::RequestTimedOut, error.to_string()),
         CommitError::Full(_) | CommitError::Offline(_) => {
@@ -334,8 +335,8 @@ fn op_kind(number: i8) -> Result<ConfigOpKind, ApiError> {
     }
 }
 
-fn error_fields(answer: Result<(), ApiError>) -> (i16, Option<StrBytes>) {
-    match answer {
+fn error_fields(response: Result<(), ApiError>) -> (i16, Option<StrBytes>) {
+    match response {
         Ok(()) => (0, None),
         Err((error, message)) => (error.code(), Some(StrBytes::from_string(message))),
     }

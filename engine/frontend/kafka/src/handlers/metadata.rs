@@ -367,7 +367,7 @@ pub(crate) async fn describe_partitions<R: Runtime>(
     let first = cursor.map_or(0, |cursor| {
         usize::try_from(cursor.partition_index).unwrap_or(0)
     });
-    let asked: BTreeSet<StrBytes> = if request.topics.is_empty() {
+    let requested: BTreeSet<StrBytes> = if request.topics.is_empty() {
         view.all().map(|topic| text(&topic.name)).collect()
     } else {
         request
@@ -379,7 +379,7 @@ pub(crate) async fn describe_partitions<R: Runtime>(
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut room = limit.clamp(1, PAGE_PARTITIONS_MAX);
     let mut response = DescribeTopicPartitionsResponse::default();
-    for name in asked.into_iter().filter(|name| name.as_str() >= from) {
+    for name in requested.into_iter().filter(|name| name.as_str() >= from) {
         let first = if name.as_str() == from { first } else { 0 };
         let topic = match view.by_name(&name) {
             Ok(topic) => topic,

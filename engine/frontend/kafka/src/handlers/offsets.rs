@@ -64,16 +64,16 @@ pub(crate) async fn list<R: Runtime>(
         }
     }
     let topics = request.topics.iter().map(|topic| {
-        let mut answered = BTreeSet::new();
+        let mut responded = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let index = asked.partition_index;
+        for requested in &topic.partitions {
+            let index = requested.partition_index;
             let twice = counts
                 .get(&(&*topic.name, index))
                 .is_some_and(|count| *count > 1);
             if twice {
                 // A duplicate partition gets a single entry with an error (kafka item 23).
-                if answered.insert(index) {
+                if responded.insert(index) {
                     partitions.push(error_response(index, ResponseError::InvalidRequest));
                 }
                 continue;
@@ -82,7 +82,7 @@ pub(crate) async fn list<R: Runtime>(
                 .partition_by_name(&topic.name, index)
                 .map_err(|error| error.wire())
             {
-                Ok(partition) => match find(&partition, asked, isolation, context.version()) {
+                Ok(partition) => match find(&partition, requested, isolation, context.version()) {
                     // Another broker may be the leader by now and have newer records, which the
                     // client would skip.
                     found if is_not_found(&found) && broker.lease_expired() => {
@@ -173,9 +173,9 @@ pub(crate) async fn for_leader_epoch<R: Runtime>(
     _context: &Context<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let asked = request.topics.iter().flat_map(|topic| {
+    let requested = request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(|asked| (&*topic.topic.0, asked.partition, asked.leader_epoch))
+        partitions.map(|requested| (&*topic.topic.0, requested.partition, requested.leader_epoch))
     });
     let knows_more = |(topic, index, epoch): (&str, i32, i32)| {
         let epoch = LeaderEpoch::from_wire(epoch);
@@ -184,16 +184,16 @@ pub(crate) async fn for_leader_epoch<R: Runtime>(
             .map_err(|error| error.wire());
         epoch.is_some_and(|epoch| here.is_ok_and(|here| here.epoch() < epoch))
     };
-    broker.catch_up(|| asked.clone().any(knows_more)).await;
+    broker.catch_up(|| requested.clone().any(knows_more)).await;
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| {
+        let partitions = topic.partitions.iter().map(|requested| {
             match broker
-                .partition_by_name(&topic.topic, asked.partition)
+                .partition_by_name(&topic.topic, requested.partition)
                 .map_err(|error| error.wire())
             {
-                Ok(partition) => epoch_end(broker, &partition, asked),
+                Ok(partition) => epoch_end(broker, &partition, requested),
                 Err(error) => EpochEndOffset::default()
-                    .with_partition(asked.partition)
+                    .with_partition(requested.partition)
                     .with_error_code(error.code()),
             }
         });
@@ -209,22 +209,24 @@ fn epoch_end<R: Runtime>(
     partition: &Partition<R>,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
-    let answer = EpochEndOffset::default().with_partition(asked.partition);
+    let response = EpochEndOffset::default().with_partition(asked.partition);
     let fence = LeaderEpoch::from_wire(asked.current_leader_epoch);
     if let Err(error) = partition.check_epoch(fence) {
-        return answer.with_error_code(error.code());
+        return response.with_error_code(error.code());
     }
     let Some(epoch) = LeaderEpoch::from_wire(asked.leader_epoch) else {
-        return answer;
+        return response;
     };
     match partition.epoch_end(epoch, fence) {
-        Ok(Some(end)) => answer
+        Ok(Some(end)) => response
             .with_leader_epoch(end.epoch.wire())
             .with_end_offset(end.end_offset.wire()),
         // The epoch may belong to a new leader. Reporting it as undefined would make the client
         // reset its position.
-        Ok(None) if broker.lease_expired() => answer.with_error_code(OffsetError::NotLeader.code()),
-        Ok(None) => answer,
-        Err(error) => answer.with_error_code(error.code()),
+        Ok(None) if broker.lease_expired() => {
+            response.with_error_code(OffsetError::NotLeader.code())
+        }
+        Ok(None) => response,
+        Err(error) => response.with_error_code(error.code()),
     }
 }

@@ -132,20 +132,20 @@ impl<'a, R: Runtime> Produce<'a, R> {
         }
     }
 
-    /// Appends batches until none is left or [`YIELD_AFTER_BYTES`] have been processed. In the latter case
-    /// returns `false` and must be called again.
+    /// Appends batches until none is left or [`YIELD_AFTER_BYTES`] have been processed. In the
+    /// latter case returns `false` and must be called again.
     fn append_some(&mut self) -> bool {
         let mut work = 0;
         while let Some(topic) = self.request.topic_data.get_mut(self.at) {
             let entry = self.shared.topic(topic);
-            let answers = &mut self.responses[self.at].partition_responses;
-            for data in &mut topic.partition_data[answers.len()..] {
+            let responses = &mut self.responses[self.at].partition_responses;
+            for data in &mut topic.partition_data[responses.len()..] {
                 if work >= YIELD_AFTER_BYTES {
                     return false;
                 }
-                let place = (self.at, answers.len());
+                let place = (self.at, responses.len());
                 let undecided = &mut self.pending;
-                answers.push(
+                responses.push(
                     self.shared
                         .append_partition(place, entry, data, undecided, &mut work),
                 );
@@ -215,7 +215,7 @@ impl<R: Runtime> Shared<'_, R> {
         };
         match appended {
             Ok(appended) => {
-                let answer = accepted(self.version, data.index, &appended);
+                let response = accepted(self.version, data.index, &appended);
                 if let Ack::Wait(ack) = appended.ack {
                     undecided.acks.push(PendingAck {
                         topic,
@@ -223,7 +223,7 @@ impl<R: Runtime> Shared<'_, R> {
                         ack,
                     });
                 }
-                answer
+                response
             }
             Err(why) => {
                 if let (ResponseError::OutOfOrderSequenceNumber, Ok(entry)) = (why.error, entry)
@@ -243,35 +243,35 @@ impl<R: Runtime> Shared<'_, R> {
 
 /// Creates an empty response for `topic`, identified by name or id as in the request.
 fn topic_response(version: i16, topic: &TopicProduceData) -> TopicProduceResponse {
-    let answer = TopicProduceResponse::default();
+    let response = TopicProduceResponse::default();
     if version >= 13 {
-        answer.with_topic_id(topic.topic_id)
+        response.with_topic_id(topic.topic_id)
     } else {
-        answer.with_name(topic.name.clone())
+        response.with_name(topic.name.clone())
     }
 }
 
 fn accepted(version: i16, index: i32, appended: &Appended) -> PartitionProduceResponse {
-    let answer = PartitionProduceResponse::default()
+    let response = PartitionProduceResponse::default()
         .with_index(index)
         .with_base_offset(appended.base_offset.wire())
         .with_log_append_time_ms(appended.append_time.unwrap_or(-1));
     if version >= 5 {
-        answer.with_log_start_offset(appended.log_start.wire())
+        response.with_log_start_offset(appended.log_start.wire())
     } else {
-        answer
+        response
     }
 }
 
 fn rejected(version: i16, index: i32, why: BatchRejection) -> PartitionProduceResponse {
-    let mut answer = PartitionProduceResponse::default()
+    let mut response = PartitionProduceResponse::default()
         .with_index(index)
         .with_error_code(why.error.code())
         .with_base_offset(-1)
         .with_log_append_time_ms(-1);
     if version >= 8 {
-        answer.error_message = why.message.map(StrBytes::from_string);
-        answer.record_errors = why
+        response.error_message = why.message.map(StrBytes::from_string);
+        response.record_errors = why
             .records
             .into_iter()
             .map(|(at, message)| {
@@ -281,5 +281,5 @@ fn rejected(version: i16, index: i32, why: BatchRejection) -> PartitionProduceRe
             })
             .collect();
     }
-    answer
+    response
 }

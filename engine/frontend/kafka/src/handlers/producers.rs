@@ -32,7 +32,7 @@ pub(crate) async fn init<R: Runtime>(
     context: &Context<'_>,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let refused = |error: ResponseError| {
+    let rejected = |error: ResponseError| {
         InitProducerIdResponse::default()
             .with_error_code(error.code())
             .with_producer_id(ProducerId(NO_ID))
@@ -41,13 +41,13 @@ pub(crate) async fn init<R: Runtime>(
     // A request must set both the producer id and the epoch, or neither (kafka rule 82). Without a
     // transactional id, the producer gets a new id either way.
     if (request.producer_id.0 == NO_ID) != (request.producer_epoch == NO_EPOCH) {
-        return refused(ResponseError::InvalidRequest);
+        return rejected(ResponseError::InvalidRequest);
     }
     match &request.transactional_id {
-        Some(id) if id.0.is_empty() => return refused(ResponseError::InvalidRequest),
+        Some(id) if id.0.is_empty() => return rejected(ResponseError::InvalidRequest),
         Some(_) => {
             context.log_no_transactions(broker.runtime());
-            return refused(NO_TRANSACTIONS);
+            return rejected(NO_TRANSACTIONS);
         }
         None => {}
     }
@@ -59,7 +59,7 @@ pub(crate) async fn init<R: Runtime>(
         Ok(id) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(id.0))
             .with_producer_epoch(0),
-        Err(error) => refused(error),
+        Err(error) => rejected(error),
     }
 }
 

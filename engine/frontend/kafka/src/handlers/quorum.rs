@@ -58,7 +58,7 @@ pub(crate) async fn describe<R: Runtime>(
             .with_log_end_offset(i64::try_from(end).unwrap_or(i64::MAX));
         let ago = member
             .last_contact
-            .map(|heard| now.saturating_sub(heard).as_millis());
+            .map(|received| now.saturating_sub(received).as_millis());
         let heard_ms = match ago {
             Some(ago) => wall_ms - i64::try_from(ago).unwrap_or(i64::MAX),
             None if Some(member.id) == status.leader => wall_ms,
@@ -239,7 +239,7 @@ pub(crate) async fn unregister<R: Runtime>(
     _context: &Context<'_>,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
-    let refused = |error: ResponseError, why: String| {
+    let rejected = |error: ResponseError, why: String| {
         UnregisterBrokerResponse::default()
             .with_error_code(error.code())
             .with_error_message(Some(StrBytes::from_string(why)))
@@ -250,7 +250,7 @@ pub(crate) async fn unregister<R: Runtime>(
     let state = broker.metadata().state();
     let Some(id) = id.filter(|id| state.broker(*id).is_some() || is_member(id)) else {
         let why = format!("no broker {} is registered", request.broker_id.0);
-        return refused(ResponseError::BrokerIdNotRegistered, why);
+        return rejected(ResponseError::BrokerIdNotRegistered, why);
     };
     // A node that joined the quorum but never registered also counts as gone.
     let known = state.broker(id).map(|broker| broker.fenced);
@@ -259,22 +259,22 @@ pub(crate) async fn unregister<R: Runtime>(
     if is_gone && is_member(&id) {
         // Remove it from the quorum: a stopped voter still raises the size of the majority.
         if let Err((error, why)) = change(broker, Change::Remove(id)).await {
-            return refused(error, why);
+            return rejected(error, why);
         }
     }
     if is_gone && let Err((error, why)) = demote_second_voter(broker).await {
-        return refused(error, why);
+        return rejected(error, why);
     }
     if known.is_none() {
         return UnregisterBrokerResponse::default().with_error_message(None);
     }
     match broker.metadata().remove_broker(id).await {
         Ok(true) => UnregisterBrokerResponse::default().with_error_message(None),
-        Ok(false) => refused(
+        Ok(false) => rejected(
             ResponseError::InvalidRequest,
             unregister_error_message(&broker.metadata().state(), id),
         ),
-        Err(error) => refused(error.wire(), error.to_string()),
+        Err(error) => rejected(error.wire(), error.to_string()),
     }
 }
 

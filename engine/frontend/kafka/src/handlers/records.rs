@@ -30,8 +30,8 @@ pub(crate) async fn delete<R: Runtime>(
     // on all partitions concurrently.
     let mut begun = Vec::new();
     for topic in &request.topics {
-        for asked in &topic.partitions {
-            let place = (asked.partition_index, asked.offset);
+        for requested in &topic.partitions {
+            let place = (requested.partition_index, requested.offset);
             begun.push(delete_one(broker, &topic.name, place).await);
         }
     }
@@ -39,7 +39,7 @@ pub(crate) async fn delete<R: Runtime>(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
+        for requested in &topic.partitions {
             let deleted = match begun.next().expect("one result per partition") {
                 Ok(Deletion::Done(low)) => Ok(low),
                 Ok(Deletion::AwaitingFollowers(partition, start)) => {
@@ -55,7 +55,7 @@ pub(crate) async fn delete<R: Runtime>(
             };
             partitions.push(
                 DeleteRecordsPartitionResult::default()
-                    .with_partition_index(asked.partition_index)
+                    .with_partition_index(requested.partition_index)
                     .with_low_watermark(low_watermark)
                     .with_error_code(error),
             );

@@ -77,22 +77,22 @@ pub(crate) async fn elect<R: Runtime>(
         })
         .collect();
     drop(state);
-    let answers = match broker.metadata().elect(&elections).await {
-        Ok(answers) => answers,
+    let responses = match broker.metadata().elect(&elections).await {
+        Ok(responses) => responses,
         Err(error) => {
             return ElectLeadersResponse::default().with_error_code(error.code());
         }
     };
     broker.await_propagation().await;
     let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
-    for ((name, partition), answer) in wanted.into_iter().zip(answers) {
-        if all && answer == Err(ElectError::NotNeeded) {
+    for ((name, partition), response) in wanted.into_iter().zip(responses) {
+        if all && response == Err(ElectError::NotNeeded) {
             // For a request that covers all partitions, Kafka lists only those that needed an
             // election.
             continue;
         }
         let result = PartitionResult::default().with_partition_id(partition);
-        topics.entry(name).or_default().push(match answer {
+        topics.entry(name).or_default().push(match response {
             Ok(()) => result.with_error_message(None),
             Err(error) => result
                 .with_error_code(error.code())
@@ -137,8 +137,8 @@ pub(crate) async fn reassign<R: Runtime>(
         }
     }
     drop(state);
-    let mut answers = match broker.metadata().reassign(&moves).await {
-        Ok(answers) => answers.into_iter(),
+    let mut responses = match broker.metadata().reassign(&moves).await {
+        Ok(responses) => responses.into_iter(),
         Err(error) => {
             return AlterPartitionReassignmentsResponse::default()
                 .with_error_code(error.code())
@@ -149,19 +149,19 @@ pub(crate) async fn reassign<R: Runtime>(
     let mut resized = resized.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let answer = ReassignablePartitionResponse::default()
+            let response = ReassignablePartitionResponse::default()
                 .with_partition_index(partition.partition_index);
             if resized.next() == Some(true) {
                 let why = "the reassignment would change the replication factor";
-                return answer
+                return response
                     .with_error_code(ResponseError::InvalidReplicationFactor.code())
                     .with_error_message(Some(StrBytes::from_static_str(why)));
             }
-            match answers.next().expect("one result per reassignment") {
-                Ok(()) => answer.with_error_message(None),
+            match responses.next().expect("one result per reassignment") {
+                Ok(()) => response.with_error_message(None),
                 Err(error) => {
                     let (code, why) = api_error(&error);
-                    answer
+                    response
                         .with_error_code(code.code())
                         .with_error_message(Some(StrBytes::from_string(why)))
                 }
@@ -196,13 +196,17 @@ pub(crate) async fn list_reassignments<R: Runtime>(
     let state = broker.metadata().state();
     let mut topics = Vec::new();
     for topic in state.topics() {
-        let asked = wanted.as_ref().map(|wanted| wanted.get(&*topic.name));
-        if asked == Some(None) {
+        let requested = wanted.as_ref().map(|wanted| wanted.get(&*topic.name));
+        if requested == Some(None) {
             continue;
         }
-        let asked = |index| asked.flatten().is_none_or(|asked| asked.contains(&index));
+        let requested = |index| {
+            requested
+                .flatten()
+                .is_none_or(|requested| requested.contains(&index))
+        };
         let moving = (0..).zip(&topic.partitions).filter(|(index, state)| {
-            asked(*index) && !(state.adding.is_empty() && state.removing.is_empty())
+            requested(*index) && !(state.adding.is_empty() && state.removing.is_empty())
         });
         let moving: Vec<_> = moving.map(|(index, state)| ongoing(index, state)).collect();
         if !moving.is_empty() {

@@ -57,12 +57,12 @@ pub(crate) async fn create<R: Runtime>(
         .create_topics(&wanted, request.validate_only)
         .await;
     let mut made = match made {
-        Ok((answers, _)) => {
+        Ok((responses, _)) => {
             if !request.validate_only {
-                broker.log_capacity_errors(&wanted, &answers);
+                broker.log_capacity_errors(&wanted, &responses);
             }
-            for (topic, answer) in wanted.iter().zip(&answers) {
-                if let Err(CreateTopicError::Config(error)) = answer
+            for (topic, response) in wanted.iter().zip(&responses) {
+                if let Err(CreateTopicError::Config(error)) = response
                     && is_unsupported_setting(error)
                 {
                     let why = format_args!("topic {:?}: {error}", topic.name);
@@ -70,9 +70,9 @@ pub(crate) async fn create<R: Runtime>(
                 }
             }
             broker.await_propagation().await;
-            answers
+            responses
                 .into_iter()
-                .map(|answer| answer.map_err(|error| (error.wire(), error.to_string())))
+                .map(|response| response.map_err(|error| (error.wire(), error.to_string())))
                 .collect()
         }
         Err(error) => vec![Err((error.wire(), error.to_string())); wanted.len()],
@@ -82,22 +82,19 @@ pub(crate) async fn create<R: Runtime>(
         .filter(|(_, times)| **times == Occurrence::Repeated)
         .map(|(name, _)| created(broker, name, Err(duplicate_topic_error())))
         .collect();
-    results.extend(
-        wanted
-            .iter()
-            .zip(made.drain(..))
-            .map(|(new, answer)| created(broker, &StrBytes::from_string(new.name.clone()), answer)),
-    );
+    results.extend(wanted.iter().zip(made.drain(..)).map(|(new, response)| {
+        created(broker, &StrBytes::from_string(new.name.clone()), response)
+    }));
     CreateTopicsResponse::default().with_topics(results)
 }
 
-fn new_topic(asked: &CreatableTopic) -> NewTopic {
-    let assignments = asked.assignments.iter().map(|one| Assignment {
+fn new_topic(requested: &CreatableTopic) -> NewTopic {
+    let assignments = requested.assignments.iter().map(|one| Assignment {
         partition: one.partition_index,
         brokers: one.broker_ids.iter().map(|id| id.0).collect(),
     });
     // For a duplicate setting the last value wins, as in Kafka.
-    let configs: BTreeMap<String, Option<String>> = asked
+    let configs: BTreeMap<String, Option<String>> = requested
         .configs
         .iter()
         .map(|config| {
@@ -108,9 +105,9 @@ fn new_topic(asked: &CreatableTopic) -> NewTopic {
         })
         .collect();
     NewTopic {
-        name: asked.name.to_string(),
-        partitions: asked.num_partitions,
-        replication: asked.replication_factor,
+        name: requested.name.to_string(),
+        partitions: requested.num_partitions,
+        replication: requested.replication_factor,
         assignments: assignments.collect(),
         configs: configs.into_iter().collect(),
     }
@@ -120,10 +117,10 @@ fn new_topic(asked: &CreatableTopic) -> NewTopic {
 fn created<R: Runtime>(
     broker: &Broker<R>,
     name: &StrBytes,
-    answer: Result<Arc<Topic>, ApiError>,
+    response: Result<Arc<Topic>, ApiError>,
 ) -> CreatableTopicResult {
     let result = CreatableTopicResult::default().with_name(TopicName(name.clone()));
-    let topic = match answer {
+    let topic = match response {
         Ok(topic) => topic,
         Err((error, message)) => {
             return result
@@ -203,7 +200,7 @@ pub(crate) async fn delete<R: Runtime>(
         .collect();
     let mut deleted = delete_all(broker, context, &ids).await.into_iter();
     for (target, times) in targets {
-        let answer = match (times, target.id) {
+        let response = match (times, target.id) {
             (Occurrence::Repeated, _) => Err(duplicate_topic_error()),
             (Occurrence::Once, Some(_)) => deleted.next().expect("one result per id"),
             (Occurrence::Once, None) => {
@@ -218,7 +215,7 @@ pub(crate) async fn delete<R: Runtime>(
         let result = DeletableTopicResult::default()
             .with_name(target.name.map(TopicName))
             .with_topic_id(shown.uuid());
-        results.push(with_outcome(result, answer));
+        results.push(with_outcome(result, response));
     }
     broker.await_propagation().await;
     DeleteTopicsResponse::default().with_responses(results)
@@ -289,9 +286,9 @@ async fn delete_all<R: Runtime>(
         wire => (wire, error.to_string()),
     };
     match broker.metadata().delete_topics(ids).await {
-        Ok(answers) => answers
+        Ok(responses) => responses
             .into_iter()
-            .map(|answer| answer.map_err(explained))
+            .map(|response| response.map_err(explained))
             .collect(),
         Err(error) => vec![Err((error.wire(), error.to_string())); ids.len()],
     }
@@ -299,9 +296,9 @@ async fn delete_all<R: Runtime>(
 
 fn with_outcome(
     result: DeletableTopicResult,
-    answer: Result<(), ApiError>,
+    response: Result<(), ApiError>,
 ) -> DeletableTopicResult {
-    match answer {
+    match response {
         Ok(()) => result,
         Err((error, message)) => result
             .with_error_code(error.code())
@@ -327,8 +324,8 @@ pub(crate) async fn create_partitions<R: Runtime>(
         .iter()
         .filter(|topic| names[&topic.name.0] == Occurrence::Once)
     {
-        let answer = add_partitions(broker, topic, request.validate_only).await;
-        results.push(partitions_result(&topic.name, answer));
+        let response = add_partitions(broker, topic, request.validate_only).await;
+        results.push(partitions_result(&topic.name, response));
     }
     broker.await_propagation().await;
     CreatePartitionsResponse::default().with_results(results)
@@ -358,9 +355,12 @@ async fn add_partitions<R: Runtime>(
         .map_err(|error| (error.wire(), error.to_string()))
 }
 
-fn partitions_result(name: &StrBytes, answer: Result<(), ApiError>) -> CreatePartitionsTopicResult {
+fn partitions_result(
+    name: &StrBytes,
+    response: Result<(), ApiError>,
+) -> CreatePartitionsTopicResult {
     let result = CreatePartitionsTopicResult::default().with_name(TopicName(name.clone()));
-    match answer {
+    match response {
         Ok(()) => result,
         Err((error, message)) => result
             .with_error_code(error.code())

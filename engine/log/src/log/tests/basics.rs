@@ -148,10 +148,10 @@ fn a_stale_leader_epoch_is_rejected() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     log.become_leader(LeaderEpoch(3)).expect("newer");
-    let refused = log.append(&mut batch(&["a"]), LeaderEpoch(2), NOW_MS);
+    let rejected = log.append(&mut batch(&["a"]), LeaderEpoch(2), NOW_MS);
     let (current, asked) = (LeaderEpoch(3), LeaderEpoch(2));
     assert_eq!(
-        refused,
+        rejected,
         Err(AppendError::StaleEpoch {
             current,
             requested: asked

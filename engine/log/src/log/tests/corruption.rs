@@ -150,15 +150,15 @@ fn check_timestamp_lookups(first: i64) {
             .misdirect_write("orders-0/0.msg", at as u64, stray)
     );
     let (log, _) = open(&rt, Some(checkpoint), false);
-    let mut told = 0;
+    let mut reported = 0;
     for (time, before) in times.zip(whole) {
         match look(&log, time) {
             Ok(found) => assert_eq!(found, before, "time {time}"),
-            Err(ReadError::Missing { .. } | ReadError::Corrupt { .. }) => told += 1,
+            Err(ReadError::Missing { .. } | ReadError::Corrupt { .. }) => reported += 1,
             Err(error) => panic!("{error}"),
         }
     }
-    assert!(told > 0, "the first segment's times cannot be known");
+    assert!(reported > 0, "the first segment's times cannot be known");
 }
 
 #[test]
@@ -528,9 +528,9 @@ fn open_fails_if_the_start_of_the_first_segment_is_unknown() {
                 .make_unreadable(&format!("orders-0/{file}"), 0, 512)
         );
     }
-    let refused = try_open(&rt, Some(checkpoint), false).map(drop);
-    let refused = refused.expect_err("the I/O error may be transient");
-    assert!(matches!(refused, crate::LogError::Disk(_)), "{refused}");
+    let rejected = try_open(&rt, Some(checkpoint), false).map(drop);
+    let rejected = rejected.expect_err("the I/O error may be transient");
+    assert!(matches!(rejected, crate::LogError::Disk(_)), "{rejected}");
 }
 
 #[test]
@@ -569,9 +569,9 @@ fn a_lost_active_segment_after_a_corrupt_header_does_not_panic() {
         drop(file);
         rt.disk().remove(&before).expect("the file exists");
         let file = rt.disk().create(&before).expect("removed above");
-        let mut damaged = content[..len.min(content.len())].to_vec();
-        damaged.iter_mut().for_each(|byte| *byte ^= 0x55);
-        file.append(&[&damaged]).expect("space");
+        let mut corrupt = content[..len.min(content.len())].to_vec();
+        corrupt.iter_mut().for_each(|byte| *byte ^= 0x55);
+        file.append(&[&corrupt]).expect("space");
         drop(file);
         let (mut log, report) = open(&rt, Some(checkpoint), false);
         assert_eq!(report.broken_segments.len(), 1, "{len}: {report}");

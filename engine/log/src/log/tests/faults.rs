@@ -11,8 +11,11 @@ fn an_append_fails_on_a_full_disk_and_succeeds_later() {
     append(&mut log, &["a"]);
     rt.disk().set_free(20);
     let mut batch = batch_of(5, 0, 0, &["b"]);
-    let refused = log.append(&mut batch, LeaderEpoch(0), NOW_MS);
-    assert!(matches!(refused, Err(AppendError::Full(_))), "{refused:?}");
+    let rejected = log.append(&mut batch, LeaderEpoch(0), NOW_MS);
+    assert!(
+        matches!(rejected, Err(AppendError::Full(_))),
+        "{rejected:?}"
+    );
     assert_eq!((log.end(), log.producers().count()), (Offset(1), 0));
     rt.disk().set_free(u64::MAX);
     let taken = log
@@ -167,8 +170,8 @@ fn truncation_on_a_full_disk_fails_without_changes() {
     append_until_rolled(&mut log, 2);
     let before = records(&log);
     rt.disk().set_free(0);
-    let refused = log.truncate_to(Offset(1), NOW_MS);
-    assert!(matches!(refused, Err(LogError::Disk(_))), "{refused:?}");
+    let rejected = log.truncate_to(Offset(1), NOW_MS);
+    assert!(matches!(rejected, Err(LogError::Disk(_))), "{rejected:?}");
     assert_eq!(records(&log), before);
     rt.disk().set_free(u64::MAX);
     assert_eq!(log.truncate_to(Offset(1), NOW_MS), Ok(Offset(1)));

@@ -133,8 +133,8 @@ fn epoch_end_offsets_are_correct_after_the_log_start_advances() {
         log.append(&mut batch(&[value]), LeaderEpoch(epoch), NOW_MS)
             .expect("space");
     }
-    let ends = |log: &TestLog, asked| {
-        log.end_offset_for(LeaderEpoch(asked))
+    let ends = |log: &TestLog, requested| {
+        log.end_offset_for(LeaderEpoch(requested))
             .map(|end| (end.epoch.0, end.end_offset.0))
     };
     assert_eq!(ends(&log, 0), Some((0, 2)));

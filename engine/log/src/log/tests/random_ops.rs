@@ -254,8 +254,8 @@ impl Run {
             Log::open(&self.rt, self.kv.as_ref(), &name(), options, self.now_ms)
         } else {
             let kv = self.kv.as_ref();
-            let made = Log::create(&self.rt, kv, &name(), TOPIC, config(), self.now_ms);
-            made.map(|log| (log, RecoveryReport::default()))
+            let created = Log::create(&self.rt, kv, &name(), TOPIC, config(), self.now_ms);
+            created.map(|log| (log, RecoveryReport::default()))
         };
         self.sync_failed = false;
         let (log, report) = opened.unwrap_or_else(|error| panic!("{}: {error}", self.what()));
@@ -384,11 +384,11 @@ impl Run {
     fn fill_disk(&mut self) {
         self.rt.disk().set_free(0);
         let (mut staged, _) = self.next_batch(self.log.end().0);
-        let refused = self
+        let rejected = self
             .log
             .append(&mut staged, LeaderEpoch(self.epoch), self.now_ms);
         assert!(
-            matches!(refused, Err(AppendError::Full(_))),
+            matches!(rejected, Err(AppendError::Full(_))),
             "{}",
             self.what()
         );

@@ -79,8 +79,8 @@ fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::SegmentDigest, crate:
 fn a_replaced_segment_equals_the_original_and_old_readers_keep_the_old_file() {
     let it = corrupt_log(1);
     let (mut log, _) = open(&it.rt, Some(it.checkpoint), false);
-    let damage = check(&it.rt, &log).expect_err("a bit is wrong");
-    assert!(matches!(damage.reason, CorruptionKind::Record(_)));
+    let corruption = check(&it.rt, &log).expect_err("a bit is wrong");
+    assert!(matches!(corruption.reason, CorruptionKind::Record(_)));
     assert!(readable(&log).contains(&None));
     let old = it.rt.disk().open(FILE).expect("the file exists");
     let view = old.view(0, it.good.len()).expect("it reads");
@@ -170,10 +170,10 @@ fn a_corrupt_or_mismatched_copy_leaves_the_old_file() {
     };
     let mut new = log.replacement(wanted).expect("it is sealed");
     new.add(&it.good).expect("good frames");
-    let refused = it.rt.block_on(new.finish()).map(drop);
+    let rejected = it.rt.block_on(new.finish()).map(drop);
     assert!(
-        matches!(refused, Err(ReplaceError::Mismatch { .. })),
-        "{refused:?}"
+        matches!(rejected, Err(ReplaceError::Mismatch { .. })),
+        "{rejected:?}"
     );
     assert_eq!(it.rt.disk().read(FILE).expect("the file exists"), before);
     let names = it.rt.disk().list("orders-0").expect("a directory");
@@ -182,8 +182,8 @@ fn a_corrupt_or_mismatched_copy_leaves_the_old_file() {
         no: SegmentNo(3),
         ..it.wanted
     };
-    let refused = log.replacement(active).map(drop);
-    assert_eq!(refused, Err(ReplaceError::Changed(SegmentNo(3))));
+    let rejected = log.replacement(active).map(drop);
+    assert_eq!(rejected, Err(ReplaceError::Changed(SegmentNo(3))));
 }
 
 #[test]
@@ -193,18 +193,18 @@ fn replicas_get_no_corrupt_bytes_of_a_segment_that_this_process_wrote() {
     append_until_rolled(&mut log, 2);
     let before = records(&log);
     assert!(rt.disk().corrupt(FILE, CORRUPT_AT, 3));
-    let mut refused = 0;
+    let mut rejected = 0;
     for (at, value) in &before {
         match log.replica_read(Offset(*at), 1) {
             Ok(slice) => assert_eq!(records_of(&slice.bytes, Offset(*at))[0].1, *value),
             Err(ReadError::Corrupt { file, .. }) => {
                 assert_eq!(file, FILE);
-                refused += 1;
+                rejected += 1;
             }
             Err(error) => panic!("{error}"),
         }
     }
-    assert_eq!(refused, 1, "one batch is corrupt");
+    assert_eq!(rejected, 1, "one batch is corrupt");
 }
 
 /// The progress of a replacement.

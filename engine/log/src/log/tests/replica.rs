@@ -313,8 +313,11 @@ fn a_batch_that_holds_the_log_start_goes_into_an_empty_log_only() {
     };
     // The log begins at the batch's base with the batch, or not at all.
     right.disk().set_free(150);
-    let refused = append(&mut follower);
-    assert!(matches!(refused, Err(ReplicaError::Full(_))), "{refused:?}");
+    let rejected = append(&mut follower);
+    assert!(
+        matches!(rejected, Err(ReplicaError::Full(_))),
+        "{rejected:?}"
+    );
     assert_eq!((follower.start(), follower.end()), (Offset(2), Offset(2)));
     right.disk().set_free(u64::MAX);
     assert_eq!(
@@ -370,9 +373,9 @@ fn a_follower_append_fails_on_a_full_disk_and_succeeds_later() {
     let rt = TestRuntime::new(2);
     let mut log = create_synced(&rt);
     rt.disk().set_free(20);
-    let refused = log.append_replicated(&bytes, place, LeaderEpoch(2), NOW_MS);
-    let Err(ReplicaError::Full(error)) = refused else {
-        panic!("{refused:?}")
+    let rejected = log.append_replicated(&bytes, place, LeaderEpoch(2), NOW_MS);
+    let Err(ReplicaError::Full(error)) = rejected else {
+        panic!("{rejected:?}")
     };
     assert_eq!((error.kind, log.end()), (DiskErrorKind::Full, Offset(0)));
     rt.disk().set_free(u64::MAX);

@@ -13,9 +13,9 @@ const THREE: BrokerId = BrokerId(3);
 const ID: TopicId = TopicId([7; 16]);
 
 /// The partition after its leader, broker 1, resigned while all replicas were in sync.
-fn resign(standing: &dyn Fn(BrokerId) -> BrokerStatus) -> Result<PartitionState, AlterIsrError> {
+fn resign(status: &dyn Fn(BrokerId) -> BrokerStatus) -> Result<PartitionState, AlterIsrError> {
     let everybody = PartitionState::new(vec![ONE, TWO, THREE], &[ONE, TWO, THREE]);
-    resign_from(everybody, standing, false)
+    resign_from(everybody, status, false)
 }
 
 /// Only broker 1 is in sync: the others were fenced while a commit needed two replicas.
@@ -45,7 +45,7 @@ fn state_of(partition: PartitionState) -> MetadataState {
 
 fn resign_from(
     partition: PartitionState,
-    standing: &dyn Fn(BrokerId) -> BrokerStatus,
+    status: &dyn Fn(BrokerId) -> BrokerStatus,
     from_memory: bool,
 ) -> Result<PartitionState, AlterIsrError> {
     let mut state = state_of(partition);
@@ -57,7 +57,7 @@ fn resign_from(
         in_sync: Vec::new(),
     };
     let rulers = ElectionContext {
-        broker_status: standing,
+        broker_status: status,
         topic: &|_| (2, false),
         acks_before_fsync: &|_| from_memory,
     };

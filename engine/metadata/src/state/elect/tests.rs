@@ -17,11 +17,11 @@ fn partition() -> PartitionState {
 }
 
 fn settled(state: &PartitionState, gone: &[BrokerId], min: usize) -> PartitionState {
-    let standing = |broker: BrokerId| match gone.contains(&broker) {
+    let status = |broker: BrokerId| match gone.contains(&broker) {
         true => BrokerStatus::Gone,
         false => BrokerStatus::Live,
     };
-    let next = state.reconciled(&standing, (min, false), None);
+    let next = state.reconciled(&status, (min, false), None);
     next.unwrap_or_else(|| state.clone())
 }
 
@@ -33,14 +33,12 @@ fn the_elr_is_kept_while_the_leader_is_silent() {
         (&[ONE][..], &[TWO, THREE][..])
     );
     // This controller sees a lower `min.insync.replicas`, and has no heartbeat from the leader.
-    let standing = |broker| match broker {
+    let status = |broker| match broker {
         ONE => BrokerStatus::Silent,
         TWO => BrokerStatus::Live,
         _ => BrokerStatus::Gone,
     };
-    let silent = alone
-        .reconciled(&standing, (1, false), None)
-        .unwrap_or(alone);
+    let silent = alone.reconciled(&status, (1, false), None).unwrap_or(alone);
     assert_eq!(silent.eligible, [TWO, THREE]);
     let gone = settled(&silent, &[ONE, THREE], 1);
     assert_eq!(gone.leader, Some(TWO));
@@ -108,8 +106,8 @@ fn the_elr_is_kept_if_min_isr_is_lowered_while_all_replicas_are_down() {
 
 #[test]
 fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
-    let unclean = |state: &PartitionState, standing: &dyn Fn(BrokerId) -> BrokerStatus| {
-        let next = state.reconciled(standing, (1, true), None);
+    let unclean = |state: &PartitionState, status: &dyn Fn(BrokerId) -> BrokerStatus| {
+        let next = state.reconciled(status, (1, true), None);
         next.and_then(|state| state.leader)
     };
     let moving = PartitionState {
@@ -147,14 +145,14 @@ fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
 #[test]
 fn a_restarted_leader_is_re_elected_only_in_a_new_epoch() {
     let alone = PartitionState::new(vec![ONE], &[ONE]);
-    let standing = |_| BrokerStatus::Live;
-    let next = alone.reconciled(&standing, (1, false), Some(ONE));
+    let status = |_| BrokerStatus::Live;
+    let next = alone.reconciled(&status, (1, false), Some(ONE));
     let next = next.expect("its leadership is over");
     assert_eq!(
         (next.leader, next.leader_epoch),
         (Some(ONE), LeaderEpoch(1))
     );
-    assert_eq!(next.reconciled(&standing, (1, false), None), None);
+    assert_eq!(next.reconciled(&status, (1, false), None), None);
 }
 
 #[test]
@@ -187,34 +185,34 @@ fn a_reassignment_completes_when_the_target_replicas_are_in_the_isr() {
 
 #[test]
 fn a_silent_broker_keeps_what_it_leads_until_it_is_fenced() {
-    let standing = |broker| match broker {
+    let status = |broker| match broker {
         ONE => BrokerStatus::Silent,
         _ => BrokerStatus::Live,
     };
-    assert_eq!(partition().reconciled(&standing, (2, false), None), None);
+    assert_eq!(partition().reconciled(&status, (2, false), None), None);
 }
 
 #[test]
 fn a_leaving_leader_steps_down_only_if_another_replica_can_lead() {
-    let standing = |broker| match broker {
+    let status = |broker| match broker {
         ONE => BrokerStatus::Leaving,
         _ => BrokerStatus::Live,
     };
-    let next = partition().reconciled(&standing, (2, false), None);
+    let next = partition().reconciled(&status, (2, false), None);
     assert_eq!(next.expect("it moves").leader, Some(TWO));
     let alone = PartitionState::new(vec![ONE], &[ONE]);
-    assert_eq!(alone.reconciled(&standing, (1, false), None), None);
+    assert_eq!(alone.reconciled(&status, (1, false), None), None);
 }
 
 #[test]
 fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
     let alone = settled(&partition(), &[TWO, THREE], 2);
-    let standing = |broker| match broker {
+    let status = |broker| match broker {
         ONE => BrokerStatus::Leaving,
         TWO => BrokerStatus::Gone,
         _ => BrokerStatus::Live,
     };
-    let next = alone.reconciled(&standing, (2, true), None);
+    let next = alone.reconciled(&status, (2, true), None);
     let next = next.expect("its disk may hang for ever");
     assert_eq!(
         (next.leader, &next.in_sync[..]),
@@ -223,29 +221,29 @@ fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
     assert_eq!(next.eligible, [ONE, TWO]);
     // The ELR is empty, and the leader is still alive.
     let alone = settled(&partition(), &[TWO, THREE], 1);
-    assert_eq!(alone.reconciled(&standing, (1, true), None), None);
+    assert_eq!(alone.reconciled(&status, (1, true), None), None);
 }
 
 #[test]
 fn a_drained_broker_stays_in_the_isr_and_leads_only_as_a_last_resort() {
-    let standing = |broker| match broker {
+    let status = |broker| match broker {
         ONE => BrokerStatus::Drained,
         _ => BrokerStatus::Live,
     };
-    let next = partition().reconciled(&standing, (2, false), None);
+    let next = partition().reconciled(&status, (2, false), None);
     let next = next.expect("another one leads");
     assert_eq!(
         (next.leader, &next.in_sync[..]),
         (Some(TWO), &[ONE, TWO, THREE][..])
     );
-    assert_eq!(next.reconciled(&standing, (2, false), None), None);
+    assert_eq!(next.reconciled(&status, (2, false), None), None);
     let alone = settled(&next, &[TWO, THREE], 1);
     assert_eq!(alone.leader, Some(ONE));
-    let standing = |broker| match broker {
+    let status = |broker| match broker {
         ONE => BrokerStatus::Drained,
         _ => BrokerStatus::Gone,
     };
-    assert_eq!(alone.reconciled(&standing, (1, false), None), None);
+    assert_eq!(alone.reconciled(&status, (1, false), None), None);
 }
 
 #[test]
@@ -258,13 +256,13 @@ fn a_reassignment_completes_when_the_added_replicas_are_in_the_isr() {
         leader: Some(ONE),
         ..PartitionState::default()
     };
-    let standing = |_| BrokerStatus::Live;
-    assert_eq!(moving.reconciled(&standing, (1, false), None), None);
+    let status = |_| BrokerStatus::Live;
+    assert_eq!(moving.reconciled(&status, (1, false), None), None);
     let arrived = PartitionState {
         in_sync: vec![TWO, THREE, ONE],
         ..moving
     };
-    let next = arrived.reconciled(&standing, (1, false), None);
+    let next = arrived.reconciled(&status, (1, false), None);
     let next = next.expect("it ends");
     assert_eq!(next.replicas, [TWO, THREE]);
     assert_eq!(next.leader, Some(TWO));
@@ -291,7 +289,7 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
             let live = |id: &BrokerId| standings[id] != BrokerStatus::Gone;
             match draw(4) {
                 0 | 1 => {
-                    let standing = [
+                    let status = [
                         BrokerStatus::Live,
                         BrokerStatus::Live,
                         BrokerStatus::Drained,
@@ -300,7 +298,7 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                         BrokerStatus::Gone,
                         BrokerStatus::Gone,
                     ][draw(7) as usize];
-                    standings.insert(broker, standing);
+                    standings.insert(broker, status);
                 }
                 2 if state.in_sync.len() >= min && state.in_sync.iter().all(live) => {
                     // Something is committed, and only members are sure to have it.
@@ -332,9 +330,9 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                 }
             }
             let over = (draw(4) == 0).then_some(broker);
-            let standing = |id: BrokerId| standings[&id];
+            let status = |id: BrokerId| standings[&id];
             let before = state.clone();
-            if let Some(next) = state.reconciled(&standing, (min, false), over) {
+            if let Some(next) = state.reconciled(&status, (min, false), over) {
                 assert!(next.leader_epoch >= state.leader_epoch);
                 if next.leader != state.leader {
                     assert!(next.leader_epoch > state.leader_epoch, "seed {seed}");

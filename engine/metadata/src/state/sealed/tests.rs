@@ -1,5 +1,6 @@
 //! The known sealed segments after reports of all kinds.
 
+use highwater_types::LeaderEpoch;
 use highwater_types::SegmentNo;
 
 use super::*;
@@ -94,21 +95,21 @@ fn a_new_segment_replaces_those_that_overlap_it() {
 fn reports_from_a_stale_leader_or_with_invalid_segments_are_rejected() {
     let state = state();
     let good = report(0, &[segment(0, 0, 10, 1)]);
-    let told = |sender, report: &SealedReport| state.record_sealed(sender, report).map(|_| ());
-    assert_eq!(told(LEADER, &good), Ok(()));
-    assert_eq!(told(BrokerId(1), &good), Err(AlterIsrError::Fenced));
+    let reported = |sender, report: &SealedReport| state.record_sealed(sender, report).map(|_| ());
+    assert_eq!(reported(LEADER, &good), Ok(()));
+    assert_eq!(reported(BrokerId(1), &good), Err(AlterIsrError::Fenced));
     let old = SealedReport {
         leader_epoch: LeaderEpoch(2),
         ..good.clone()
     };
-    assert_eq!(told(LEADER, &old), Err(AlterIsrError::Fenced));
+    assert_eq!(reported(LEADER, &old), Err(AlterIsrError::Fenced));
     let unknown = SealedReport {
         partition: 2,
         ..good
     };
-    assert_eq!(told(LEADER, &unknown), Err(AlterIsrError::Unknown));
+    assert_eq!(reported(LEADER, &unknown), Err(AlterIsrError::Unknown));
     let crossed = report(0, &[segment(0, 0, 10, 1), segment(1, 9, 20, 1)]);
-    assert_eq!(told(LEADER, &crossed), Err(AlterIsrError::Ineligible));
+    assert_eq!(reported(LEADER, &crossed), Err(AlterIsrError::Ineligible));
 }
 
 #[test]

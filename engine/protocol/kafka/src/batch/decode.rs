@@ -82,8 +82,9 @@ pub struct Decoded {
     /// their offset.
     ///
     /// `false` if their content differs from the frames: the maximum timestamp had to be corrected,
-    /// or the topic uses LogAppendTime. Also `false` if some client may be unable to read them: they
-    /// have undefined attribute bits, a non-canonical record or an unusual compression framing.
+    /// or the topic uses LogAppendTime. Also `false` if some client may be unable to read them:
+    /// they have undefined attribute bits, a non-canonical record or an unusual compression
+    /// framing.
     pub is_original: bool,
 }
 

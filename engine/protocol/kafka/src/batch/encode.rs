@@ -210,8 +210,8 @@ struct RecordPrefix {
     between_len: usize,
 }
 
-/// The full width of a [`RecordPrefix`] is copied and the unused bytes are then truncated, because a
-/// constant-length copy needs no function call.
+/// The full width of a [`RecordPrefix`] is copied and the unused bytes are then truncated, because
+/// a constant-length copy needs no function call.
 const PREFIX_BYTES: usize = size_of::<u128>();
 
 impl RecordPrefix {

@@ -28,8 +28,8 @@ mod tests {
         assert_eq!(frame_len(1i32.to_be_bytes(), 100), Ok(1));
         assert_eq!(frame_len(100i32.to_be_bytes(), 100), Ok(100));
         for size in [0, -1, 101, i32::MIN, i32::MAX] {
-            let refused = Err(MessageError::FrameSize { size, max: 100 });
-            assert_eq!(frame_len(size.to_be_bytes(), 100), refused);
+            let rejected = Err(MessageError::FrameSize { size, max: 100 });
+            assert_eq!(frame_len(size.to_be_bytes(), 100), rejected);
         }
     }
 }

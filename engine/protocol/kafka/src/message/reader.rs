@@ -230,13 +230,13 @@ mod tests {
         let max = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]);
         assert_eq!(Reader::new(&max).uvarint(), Ok(u32::MAX));
         let over = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x1f]);
-        let refused = Malformed {
+        let rejected = Malformed {
             at: 0,
             reason: MalformedReason::VarintTooLong,
         };
-        assert_eq!(Reader::new(&over).uvarint(), Err(refused));
+        assert_eq!(Reader::new(&over).uvarint(), Err(rejected));
         let endless = Bytes::from_static(&[0x80; 9]);
-        assert_eq!(Reader::new(&endless).uvarint(), Err(refused));
+        assert_eq!(Reader::new(&endless).uvarint(), Err(rejected));
     }
 
     #[test]

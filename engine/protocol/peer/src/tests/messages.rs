@@ -115,7 +115,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         cluster: Some("c1".to_owned()),
         leader: Some((BrokerId(1), "b:9093".to_owned())),
     };
-    let heard = Reply::HeartbeatAck {
+    let received = Reply::HeartbeatAck {
         fenced: true,
         may_leave: false,
     };
@@ -152,7 +152,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         FetchResult::NotLeader,
         FetchResult::Unavailable,
     ];
-    let refused = |refusal| reply(Reply::Rejected(refusal));
+    let rejected = |rejection| reply(Reply::Rejected(rejection));
     vec![
         ("ping", Frame::Ping),
         ("look", call(Call::Discover)),
@@ -178,22 +178,25 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ),
         (
             "not_controller",
-            refused(PeerRejection::NotController(Some(node))),
+            rejected(PeerRejection::NotController(Some(node))),
         ),
-        ("no_controller", refused(PeerRejection::NotController(None))),
-        ("stale", refused(PeerRejection::StaleIncarnation)),
+        (
+            "no_controller",
+            rejected(PeerRejection::NotController(None)),
+        ),
+        ("stale", rejected(PeerRejection::StaleIncarnation)),
         (
             "unavailable",
-            refused(PeerRejection::Unavailable("now".to_owned())),
+            rejected(PeerRejection::Unavailable("now".to_owned())),
         ),
         (
             "impossible",
-            refused(PeerRejection::Impossible("never".to_owned())),
+            rejected(PeerRejection::Impossible("never".to_owned())),
         ),
         ("seen", reply(seen)),
         ("joined", reply(Reply::Joined)),
         ("registered", reply(Reply::Registered { index: 78 })),
-        ("heard", reply(heard)),
+        ("heard", reply(received)),
         ("altered", reply(altered)),
         (
             "given_ids",

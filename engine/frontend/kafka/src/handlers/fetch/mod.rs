@@ -145,13 +145,13 @@ fn requested_partitions(request: &FetchRequest, version: i16) -> Vec<(Key, Fetch
         .flat_map(|topic| {
             let key = keys(version, &topic.topic, topic.topic_id);
             topic.partitions.iter().map(move |partition| {
-                let asked = FetchParams {
+                let requested = FetchParams {
                     fetch_offset: partition.fetch_offset,
                     max_bytes: partition.partition_max_bytes,
                     current_epoch: partition.current_leader_epoch,
                     last_fetched_epoch: partition.last_fetched_epoch,
                 };
-                (key(partition.partition), asked)
+                (key(partition.partition), requested)
             })
         })
         .collect()
@@ -188,14 +188,14 @@ fn plan<R: Runtime>(
 
 /// Removes duplicate partitions, as a session does: each entry costs a read and a delayed fetch
 /// registration.
-fn deduplicate(mut asked: Vec<(Key, FetchParams)>) -> Vec<(Key, FetchParams)> {
-    if asked.len() > 1 {
+fn deduplicate(mut requested: Vec<(Key, FetchParams)>) -> Vec<(Key, FetchParams)> {
+    if requested.len() > 1 {
         let mut seen = BTreeSet::new();
-        let update: Vec<bool> = asked.iter().map(|(key, _)| seen.insert(key)).collect();
+        let update: Vec<bool> = requested.iter().map(|(key, _)| seen.insert(key)).collect();
         let mut update = update.into_iter();
-        asked.retain(|_| update.next() == Some(true));
+        requested.retain(|_| update.next() == Some(true));
     }
-    asked
+    requested
 }
 
 /// One partition to read.

@@ -142,12 +142,12 @@ impl<R: Runtime> Fetch<'_, R> {
         if self.is_follower {
             return ReadResult::failed(ResponseError::NotLeaderOrFollower);
         }
-        let asked = &planned.params;
-        let fence = LeaderEpoch::from_wire(asked.current_epoch);
-        let Some(from) = Offset::from_wire(asked.fetch_offset) else {
+        let requested = &planned.params;
+        let fence = LeaderEpoch::from_wire(requested.current_epoch);
+        let Some(from) = Offset::from_wire(requested.fetch_offset) else {
             return ReadResult::failed(ResponseError::OffsetOutOfRange);
         };
-        match diverging(partition, asked, from) {
+        match diverging(partition, requested, from) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
                 let offsets = Some(partition.offsets());
@@ -183,7 +183,7 @@ impl<R: Runtime> Fetch<'_, R> {
                 len: 0,
             };
         }
-        let max_bytes = usize::try_from(asked.max_bytes).unwrap_or(0).min(left);
+        let max_bytes = usize::try_from(requested.max_bytes).unwrap_or(0).min(left);
         // Batches in the tail cache may use any codec, so they are served only to clients that
         // support all codecs.
         let tail = self.version >= 10;

@@ -23,12 +23,12 @@ impl<R: Runtime> Fetch<'_, R> {
         begin: FetchContext,
         found: Vec<ReadResult>,
     ) -> Result<(FetchResponse, Vec<Vec<Bytes>>), SessionError> {
-        let told = self.update_session(begin, &found)?;
+        let reported = self.update_session(begin, &found)?;
         let session_id = if self.version >= 7 { begin.id() } else { 0 };
         let mut response = FetchResponse::default().with_session_id(session_id);
         let mut records = Vec::new();
-        for ((planned, found), told) in self.plan.iter().zip(found).zip(told) {
-            if told {
+        for ((planned, found), reported) in self.plan.iter().zip(found).zip(reported) {
+            if reported {
                 let (data, bytes) = self.partition_data(planned, found);
                 push(&mut response, &planned.key, data);
                 records.push(bytes);
@@ -53,7 +53,7 @@ impl<R: Runtime> Fetch<'_, R> {
         if is_incremental {
             self.broker.runtime().mark("fetch.session");
         }
-        let told = self.plan.iter().zip(found).map(|(planned, found)| {
+        let reported = self.plan.iter().zip(found).map(|(planned, found)| {
             let sent = found.offsets.map(|offsets| SentOffsets {
                 high_watermark: offsets.high_watermark.wire(),
                 log_start: offsets.start.wire(),
@@ -69,7 +69,7 @@ impl<R: Runtime> Fetch<'_, R> {
             }
             update || !is_incremental
         });
-        Ok(told.collect())
+        Ok(reported.collect())
     }
 
     fn partition_data(

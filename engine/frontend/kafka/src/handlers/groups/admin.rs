@@ -34,7 +34,10 @@ pub(crate) async fn list<R: Runtime>(
     let broker = &frontend.broker;
     let version = context.version();
     let fits = |filter: &[StrBytes], word: &str| {
-        filter.is_empty() || filter.iter().any(|asked| asked.eq_ignore_ascii_case(word))
+        filter.is_empty()
+            || filter
+                .iter()
+                .any(|requested| requested.eq_ignore_ascii_case(word))
     };
     // Evaluate the filters once, not once per group.
     let has_type = fits(&request.types_filter, CLASSIC);
@@ -43,12 +46,12 @@ pub(crate) async fn list<R: Runtime>(
         .filter(|state| has_type && fits(&request.states_filter, state.name()))
         .collect();
     let mut groups = Vec::new();
-    let slots = match frontend.groups.shards(broker) {
-        Ok(slots) => slots,
+    let shards = match frontend.groups.shards(broker) {
+        Ok(shards) => shards,
         Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
     };
-    for slot in slots {
-        let listed = match slot.read(|coordinator| coordinator.list().collect::<Vec<_>>()) {
+    for shard in shards {
+        let listed = match shard.read(|coordinator| coordinator.list().collect::<Vec<_>>()) {
             Ok(listed) => listed,
             // Fail the whole request: the client would mistake a partial list for a complete one.
             Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
@@ -57,16 +60,16 @@ pub(crate) async fn list<R: Runtime>(
             if !states.contains(&group.state) {
                 continue;
             }
-            let mut answer = ListedGroup::default()
+            let mut response = ListedGroup::default()
                 .with_group_id(GroupId(to_str_bytes(&group.group)))
                 .with_protocol_type(to_str_bytes(&group.protocol_type));
             if version >= 4 {
-                answer.group_state = StrBytes::from_static_str(group.state.name());
+                response.group_state = StrBytes::from_static_str(group.state.name());
             }
             if version >= 5 {
-                answer.group_type = StrBytes::from_static_str(CLASSIC);
+                response.group_type = StrBytes::from_static_str(CLASSIC);
             }
-            groups.push(answer);
+            groups.push(response);
         }
     }
     ListGroupsResponse::default().with_groups(groups)
@@ -85,15 +88,15 @@ pub(crate) async fn describe<R: Runtime>(
     let groups = request.groups.into_iter();
     let groups = groups.filter(|id| seen.insert(id.clone())).map(|id| {
         let found = match frontend.groups.shard(broker, &id.0) {
-            Ok(Some(slot)) => slot.read(|coordinator| coordinator.describe(&id.0)),
+            Ok(Some(shard)) => shard.read(|coordinator| coordinator.describe(&id.0)),
             Ok(None) => Ok(None),
             Err(error) => Err(error),
         };
-        let mut answer = described(version, id, found);
-        if request.include_authorized_operations && answer.error_code == 0 {
-            answer.authorized_operations = authorized::GROUP;
+        let mut response = described(version, id, found);
+        if request.include_authorized_operations && response.error_code == 0 {
+            response.authorized_operations = authorized::GROUP;
         }
-        answer
+        response
     });
     DescribeGroupsResponse::default().with_groups(groups.collect())
 }
@@ -103,34 +106,34 @@ fn described(
     id: GroupId,
     found: Result<Option<Description>, ResponseError>,
 ) -> DescribedGroup {
-    let answer = DescribedGroup::default().with_error_message(None);
+    let response = DescribedGroup::default().with_error_message(None);
     let group = match found {
         Ok(Some(group)) => group,
         Ok(None) => {
             let dead = StrBytes::from_static_str("Dead");
-            let answer = answer.with_group_state(dead);
+            let response = response.with_group_state(dead);
             if version < 6 {
-                return answer.with_group_id(id);
+                return response.with_group_id(id);
             }
             let why = format!("Group {} not found.", id.0);
-            return answer
+            return response
                 .with_group_id(id)
                 .with_error_code(ResponseError::GroupIdNotFound.code())
                 .with_error_message(Some(StrBytes::from_string(why)));
         }
-        Err(error) => return answer.with_group_id(id).with_error_code(error.code()),
+        Err(error) => return response.with_group_id(id).with_error_code(error.code()),
     };
     let members = group.members.iter().map(|member| {
-        let answer = DescribedGroupMember::default()
+        let response = DescribedGroupMember::default()
             .with_member_id(to_str_bytes(&member.id))
             .with_client_id(to_str_bytes(&member.client_id))
             .with_client_host(to_str_bytes(&member.client_host))
             .with_member_metadata(member.metadata.clone())
             .with_member_assignment(member.assignment.clone());
         let instance = member.instance_id.as_ref().filter(|_| version >= 4);
-        answer.with_group_instance_id(instance.map(to_str_bytes))
+        response.with_group_instance_id(instance.map(to_str_bytes))
     });
-    answer
+    response
         .with_group_id(id)
         .with_group_state(StrBytes::from_static_str(group.state.name()))
         .with_protocol_type(to_str_bytes(&group.protocol_type))
@@ -162,11 +165,11 @@ async fn delete_one<R: Runtime>(
     id: &GroupId,
 ) -> Result<(), ResponseError> {
     let broker = &frontend.broker;
-    let slot = frontend
+    let shard = frontend
         .groups
         .shard(broker, &id.0)?
         .ok_or(ResponseError::GroupIdNotFound)?;
-    match slot
+    match shard
         .submit_write(broker, |token| Event::DeleteGroup(token, to_arc_str(&id.0)))
         .await?
     {

@@ -77,11 +77,11 @@ pub(crate) async fn fetch<R: Runtime>(
             .with_name(topic.name)
             .with_partitions(partitions)
     });
-    let answer = OffsetFetchResponse::default().with_topics(topics.collect());
+    let response = OffsetFetchResponse::default().with_topics(topics.collect());
     if version >= 2 {
-        answer.with_error_code(code)
+        response.with_error_code(code)
     } else {
-        answer
+        response
     }
 }
 
@@ -104,7 +104,7 @@ fn fetch_group<R: Runtime>(
         None => view.all(coordinator),
     };
     let found = match frontend.groups.shard(broker, &group.0) {
-        Ok(Some(slot)) => slot.read(|coordinator| look(Some(coordinator))),
+        Ok(Some(shard)) => shard.read(|coordinator| look(Some(coordinator))),
         Ok(None) => Ok(look(None)),
         Err(error) => Err(error),
     };
@@ -114,14 +114,16 @@ fn fetch_group<R: Runtime>(
         ResponseError::CoordinatorNotAvailable => ResponseError::NotCoordinator,
         error => error,
     });
-    let answer = OffsetFetchResponseGroup::default().with_group_id(group.clone());
+    let response = OffsetFetchResponseGroup::default().with_group_id(group.clone());
     match found {
-        Ok(topics) => answer.with_topics(topics),
+        Ok(topics) => response.with_topics(topics),
         Err(error) if version < 2 => {
             // The requested partitions carry the error.
-            answer.with_topics(look(None)).with_error_code(error.code())
+            response
+                .with_topics(look(None))
+                .with_error_code(error.code())
         }
-        Err(error) => answer.with_error_code(error.code()),
+        Err(error) => response.with_error_code(error.code()),
     }
 }
 

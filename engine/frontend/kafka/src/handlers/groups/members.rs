@@ -55,29 +55,29 @@ pub(crate) async fn join<R: Runtime>(
     // The response fields for a request that reaches no coordinator. The error code is set
     // separately.
     let unseen = JoinResponse::rejected(GroupError::NotCoordinator, to_arc_str(&request.member_id));
-    let refused = |error: ResponseError| join_response(version, error.code(), &unseen);
-    let slot = match frontend
+    let rejected = |error: ResponseError| join_response(version, error.code(), &unseen);
+    let shard = match frontend
         .groups
         .shard_for_write(broker, &request.group_id.0)
         .await
     {
-        Ok(slot) => slot,
-        Err(error) => return refused(error),
+        Ok(shard) => shard,
+        Err(error) => return rejected(error),
     };
-    match slot.submit(broker, |token| Event::Join(token, join)).await {
-        Ok(Response::Join(answer)) => {
-            let code = answer.error.map_or(0, |error| error.code());
-            join_response(version, code, &answer)
+    match shard.submit(broker, |token| Event::Join(token, join)).await {
+        Ok(Response::Join(response)) => {
+            let code = response.error.map_or(0, |error| error.code());
+            join_response(version, code, &response)
         }
         Ok(other) => unexpected_response(&other),
-        Err(error) => refused(error),
+        Err(error) => rejected(error),
     }
 }
 
-fn join_response(version: i16, code: i16, answer: &JoinResponse) -> JoinGroupResponse {
+fn join_response(version: i16, code: i16, response: &JoinResponse) -> JoinGroupResponse {
     // Before version 7 the protocol name is not nullable.
     let no_name = (version < 7).then(StrBytes::new);
-    let members = answer.members.iter().map(|member| {
+    let members = response.members.iter().map(|member| {
         JoinGroupResponseMember::default()
             .with_member_id(to_str_bytes(&member.member_id))
             .with_group_instance_id(member.instance_id.as_ref().map(to_str_bytes))
@@ -85,12 +85,18 @@ fn join_response(version: i16, code: i16, answer: &JoinResponse) -> JoinGroupRes
     });
     JoinGroupResponse::default()
         .with_error_code(code)
-        .with_generation_id(answer.generation)
-        .with_protocol_type(answer.protocol_type.as_ref().map(to_str_bytes))
-        .with_protocol_name(answer.protocol_name.as_ref().map(to_str_bytes).or(no_name))
-        .with_leader(to_str_bytes(&answer.leader))
-        .with_skip_assignment(version >= 9 && answer.skip_assignment)
-        .with_member_id(to_str_bytes(&answer.member_id))
+        .with_generation_id(response.generation)
+        .with_protocol_type(response.protocol_type.as_ref().map(to_str_bytes))
+        .with_protocol_name(
+            response
+                .protocol_name
+                .as_ref()
+                .map(to_str_bytes)
+                .or(no_name),
+        )
+        .with_leader(to_str_bytes(&response.leader))
+        .with_skip_assignment(version >= 9 && response.skip_assignment)
+        .with_member_id(to_str_bytes(&response.member_id))
         .with_members(members.collect())
 }
 
@@ -115,28 +121,28 @@ pub(crate) async fn sync<R: Runtime>(
         protocol_name: request.protocol_name.as_ref().map(to_arc_str),
         assignments: assignments.collect(),
     };
-    let refused = |code: i16| SyncGroupResponse::default().with_error_code(code);
-    let slot = match frontend
+    let rejected = |code: i16| SyncGroupResponse::default().with_error_code(code);
+    let shard = match frontend
         .groups
         .shard_for_write(broker, &request.group_id.0)
         .await
     {
-        Ok(slot) => slot,
+        Ok(shard) => shard,
         Err(error) => {
-            return refused(while_loading(
+            return rejected(while_loading(
                 error,
                 ResponseError::RebalanceInProgress.code(),
             ));
         }
     };
-    match slot.submit(broker, |token| Event::Sync(token, sync)).await {
-        Ok(Response::Sync(Ok(answer))) => SyncGroupResponse::default()
-            .with_protocol_type(answer.protocol_type.as_ref().map(to_str_bytes))
-            .with_protocol_name(answer.protocol_name.as_ref().map(to_str_bytes))
-            .with_assignment(answer.assignment),
-        Ok(Response::Sync(Err(error))) => refused(error.code()),
+    match shard.submit(broker, |token| Event::Sync(token, sync)).await {
+        Ok(Response::Sync(Ok(response))) => SyncGroupResponse::default()
+            .with_protocol_type(response.protocol_type.as_ref().map(to_str_bytes))
+            .with_protocol_name(response.protocol_name.as_ref().map(to_str_bytes))
+            .with_assignment(response.assignment),
+        Ok(Response::Sync(Err(error))) => rejected(error.code()),
         Ok(other) => unexpected_response(&other),
-        Err(error) => refused(while_loading(
+        Err(error) => rejected(while_loading(
             error,
             ResponseError::RebalanceInProgress.code(),
         )),
@@ -165,24 +171,24 @@ pub(crate) async fn heartbeat<R: Runtime>(
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
     };
-    let answer = HeartbeatResponse::default();
-    let slot = match frontend
+    let response = HeartbeatResponse::default();
+    let shard = match frontend
         .groups
         .shard_for_write(broker, &request.group_id.0)
         .await
     {
-        Ok(slot) => slot,
-        Err(error) => return answer.with_error_code(while_loading(error, 0)),
+        Ok(shard) => shard,
+        Err(error) => return response.with_error_code(while_loading(error, 0)),
     };
-    match slot
+    match shard
         .submit(broker, |token| Event::Heartbeat(token, beat))
         .await
     {
         Ok(Response::Heartbeat(result)) => {
-            answer.with_error_code(result.err().map_or(0, |error| error.code()))
+            response.with_error_code(result.err().map_or(0, |error| error.code()))
         }
         Ok(other) => unexpected_response(&other),
-        Err(error) => answer.with_error_code(while_loading(error, 0)),
+        Err(error) => response.with_error_code(while_loading(error, 0)),
     }
 }
 
@@ -209,23 +215,23 @@ pub(crate) async fn leave<R: Runtime>(
         group: to_arc_str(&request.group_id.0),
         members,
     };
-    let refused =
+    let rejected =
         |error: ResponseError| LeaveGroupResponse::default().with_error_code(error.code());
-    let slot = match frontend
+    let shard = match frontend
         .groups
         .shard_for_write(broker, &request.group_id.0)
         .await
     {
-        Ok(slot) => slot,
-        Err(error) => return refused(error),
+        Ok(shard) => shard,
+        Err(error) => return rejected(error),
     };
-    let results = match slot
+    let results = match shard
         .submit(broker, |token| Event::Leave(token, leave))
         .await
     {
         Ok(Response::Leave(results)) => results,
         Ok(other) => unexpected_response(&other),
-        Err(error) => return refused(error),
+        Err(error) => return rejected(error),
     };
     let code = |result: &Result<(), _>| result.as_ref().err().map_or(0, WireCode::code);
     if !is_batch {

@@ -39,15 +39,15 @@ pub(crate) async fn find<R: Runtime>(
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             let found = coordinator(broker, context, request.key_type, &key).await;
-            let answer = Coordinator::default()
+            let response = Coordinator::default()
                 .with_key(key)
                 .with_error_message(None);
             coordinators.push(match found {
-                Ok((id, host, port)) => answer
+                Ok((id, host, port)) => response
                     .with_node_id(id)
                     .with_host(StrBytes::from_string(host))
                     .with_port(port),
-                Err((error, why)) => answer
+                Err((error, why)) => response
                     .with_node_id(BrokerId(-1))
                     .with_port(-1)
                     .with_error_code(error.code())
@@ -57,13 +57,13 @@ pub(crate) async fn find<R: Runtime>(
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
     let found = coordinator(broker, context, request.key_type, &request.key).await;
-    let answer = FindCoordinatorResponse::default().with_error_message(None);
+    let response = FindCoordinatorResponse::default().with_error_message(None);
     match found {
-        Ok((id, host, port)) => answer
+        Ok((id, host, port)) => response
             .with_node_id(id)
             .with_host(StrBytes::from_string(host))
             .with_port(port),
-        Err((error, why)) => answer
+        Err((error, why)) => response
             .with_node_id(BrokerId(-1))
             .with_port(-1)
             .with_error_code(error.code())
@@ -128,6 +128,6 @@ fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
 
 /// Panics on a response of the wrong type for its request, which is a bug in the coordinator.
 #[track_caller]
-fn unexpected_response(answer: &Response) -> ! {
-    panic!("the coordinator returned a response of the wrong type: {answer:?}")
+fn unexpected_response(response: &Response) -> ! {
+    panic!("the coordinator returned a response of the wrong type: {response:?}")
 }

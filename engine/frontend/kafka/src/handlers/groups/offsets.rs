@@ -60,8 +60,8 @@ pub(crate) async fn commit<R: Runtime>(
                 .partitions
                 .iter()
                 .zip(refusals)
-                .map(|(partition, refusal)| {
-                    let code = match (refusal, &results) {
+                .map(|(partition, rejection)| {
+                    let code = match (rejection, &results) {
                         (Some(error), _) => error.code(),
                         (None, Err(error)) => error.code(),
                         (None, Ok(codes)) => {
@@ -98,21 +98,21 @@ fn validate_topic(
             .topic(&topic.name)
             .ok_or(ResponseError::UnknownTopicOrPartition)
     };
-    let refusals = topic.partitions.iter().map(|asked| {
+    let refusals = topic.partitions.iter().map(|requested| {
         let entry = match entry {
             Ok(entry) => entry,
             Err(error) => return Some(error),
         };
-        let Some(partition) = existing(entry.partitions.len(), asked.partition_index) else {
+        let Some(partition) = existing(entry.partitions.len(), requested.partition_index) else {
             return Some(ResponseError::UnknownTopicOrPartition);
         };
-        let metadata = asked.committed_metadata.as_ref();
+        let metadata = requested.committed_metadata.as_ref();
         offsets.push(CommitOffset {
             topic: Arc::clone(&entry.name),
             topic_id: entry.id,
             partition,
-            offset: asked.committed_offset,
-            leader_epoch: asked.committed_leader_epoch,
+            offset: requested.committed_offset,
+            leader_epoch: requested.committed_leader_epoch,
             metadata: metadata.map_or_else(|| Arc::from(""), to_arc_str),
         });
         None
@@ -131,7 +131,7 @@ async fn commit_offsets<R: Runtime>(
         // Retriable: the client's next commit succeeds once disk space has been freed.
         return Err(ResponseError::CoordinatorNotAvailable);
     }
-    let slot = frontend
+    let shard = frontend
         .groups
         .shard_for_write(broker, &request.group_id.0)
         .await?;
@@ -142,7 +142,7 @@ async fn commit_offsets<R: Runtime>(
         retention_ms: u64::try_from(request.retention_time_ms).ok(),
         offsets,
     };
-    match slot
+    match shard
         .submit_write(broker, |token| Event::Commit(token, commit))
         .await?
     {
@@ -174,23 +174,23 @@ pub(crate) async fn delete<R: Runtime>(
             continue;
         };
         let there = topic.partitions.iter();
-        let there =
-            there.filter_map(|asked| existing(entry.partitions.len(), asked.partition_index));
+        let there = there
+            .filter_map(|requested| existing(entry.partitions.len(), requested.partition_index));
         partitions.extend(there.map(|partition| (Arc::clone(&entry.name), partition)));
     }
-    let asked = partitions.clone();
+    let requested = partitions.clone();
     let results = match delete_offsets(frontend, &request, partitions).await {
         Ok(results) => results,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
     };
-    let codes: BTreeMap<(Arc<str>, u32), i16> = asked.into_iter().zip(results).collect();
+    let codes: BTreeMap<(Arc<str>, u32), i16> = requested.into_iter().zip(results).collect();
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| {
-            let index = u32::try_from(asked.partition_index).unwrap_or(u32::MAX);
+        let partitions = topic.partitions.iter().map(|requested| {
+            let index = u32::try_from(requested.partition_index).unwrap_or(u32::MAX);
             let code = codes.get(&(to_arc_str(&topic.name.0), index)).copied();
             let unknown = ResponseError::UnknownTopicOrPartition.code();
             OffsetDeleteResponsePartition::default()
-                .with_partition_index(asked.partition_index)
+                .with_partition_index(requested.partition_index)
                 .with_error_code(code.unwrap_or(unknown))
         });
         let partitions = partitions.collect();
@@ -207,13 +207,13 @@ async fn delete_offsets<R: Runtime>(
     partitions: Vec<(Arc<str>, u32)>,
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
-    let slot = frontend.groups.shard(broker, &request.group_id.0)?;
-    let slot = slot.ok_or(ResponseError::GroupIdNotFound)?;
+    let shard = frontend.groups.shard(broker, &request.group_id.0)?;
+    let shard = shard.ok_or(ResponseError::GroupIdNotFound)?;
     let delete = DeleteOffsets {
         group: to_arc_str(&request.group_id.0),
         partitions,
     };
-    match slot
+    match shard
         .submit_write(broker, |token| Event::DeleteOffsets(token, delete))
         .await?
     {

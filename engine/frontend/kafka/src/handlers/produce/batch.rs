@@ -177,8 +177,8 @@ impl<R: Runtime> Shared<'_, R> {
         error: ProduceError,
     ) -> BatchRejection {
         let (topic, index) = partition.key();
-        if let ProduceError::Log(AppendError::Producer(refusal)) = &error
-            && let ProducerRejection::OutOfOrder { expected, .. } = *refusal
+        if let ProduceError::Log(AppendError::Producer(rejection)) = &error
+            && let ProducerRejection::OutOfOrder { expected, .. } = *rejection
             && let Some(place) = batch::producer_sequence(wire)
             && let named = (topic, index.cast_signed())
             && let Some(later) = self

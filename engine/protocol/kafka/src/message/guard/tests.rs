@@ -132,12 +132,12 @@ fn corrupt_bodies_neither_panic_nor_take_much_memory() {
 fn a_four_byte_metadata_body_that_would_allocate_155_gb_is_rejected() {
     let body = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
     let count = i32::MAX as usize;
-    let refused = MalformedReason::CountTooLarge { count, left: 0 };
+    let rejected = MalformedReason::CountTooLarge { count, left: 0 };
     assert_eq!(
         check(ApiKey::Metadata, 0, &body),
         Err(Malformed {
             at: 4,
-            reason: refused
+            reason: rejected
         })
     );
 }
@@ -167,8 +167,8 @@ fn more_elements_than_a_cluster_has_partitions_are_rejected() {
         check(ApiKey::Metadata, 0, &body.freeze()).map_err(|malformed| malformed.reason)
     };
     assert_eq!(names(ELEMENTS_MAX), Ok(4 + 36 * ELEMENTS_MAX));
-    let refused = MalformedReason::TooMany(ELEMENTS_MAX + 1);
-    assert_eq!(names(ELEMENTS_MAX + 1), Err(refused));
+    let rejected = MalformedReason::TooMany(ELEMENTS_MAX + 1);
+    assert_eq!(names(ELEMENTS_MAX + 1), Err(rejected));
 }
 
 #[test]
