@@ -393,7 +393,7 @@ impl Disk for RealDisk {
 
 /// Rejects a data directory of an older release. Runs before the lock is taken, because locking
 /// writes to the lock file. Any other problem with `highwater.meta` is left to the engine.
-fn reject_older_format(root: &Path) -> Result<(), OpenError> {
+pub(crate) fn reject_older_format(root: &Path) -> Result<(), OpenError> {
     let content = fs::read(root.join(META_FILE)).unwrap_or_default();
     match highwater_log::older_format_version(&content) {
         Some(version) => Err(OpenError::OlderFormat {

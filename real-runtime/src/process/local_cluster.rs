@@ -70,6 +70,11 @@ pub(super) fn run(
             dir.path().display()
         ))
     })?;
+    // Checked here because `ports::nodes` writes to the cluster's directory.
+    for number in 1..=count {
+        crate::disk::reject_older_format(&dir.path().join(format!("node-{number}")))
+            .map_err(|error| start_error::directory_failed(&error))?;
+    }
     let nodes = ports::nodes(dir.path(), count)?;
     let settings = members::with_replicas(settings, usize::from(count));
     let local_brokers: Result<Vec<LocalBroker>, ProcessError> = (1..=count)
