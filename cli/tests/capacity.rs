@@ -12,6 +12,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use harness::{Broker, highwater, run_with_input, succeeded};
+use highwater_runtime::Disk;
 use tempfile::TempDir;
 
 /// The partitions of topic `t`.
@@ -89,6 +90,18 @@ impl Limited {
         }
         self.root = format!("/proc/{}/root{path}", self.mount.as_ref()?.id()).into();
         Some(())
+    }
+
+    /// Fills the tmpfs until `free_mib` MiB are left.
+    fn fill_disk(&self, free_mib: u64) {
+        let path = self.root.join("ballast");
+        let disk = highwater_real_runtime::RealDisk::open_read_only(&self.root);
+        let free = disk
+            .expect("it exists")
+            .free_bytes()
+            .expect("it is mounted");
+        let len = usize::try_from(free - (free_mib << 20)).expect("a small disk");
+        fs::write(path, vec![1; len]).expect("it fits");
     }
 
     fn launch(&mut self) {
@@ -197,7 +210,7 @@ fn partitions_beyond_any_limit_are_rejected_before_they_are_committed() {
             DiskSpace | Inodes => 300,
         };
         if let DiskSpace = it.limit {
-            fs::write(it.root.join("ballast"), vec![1; 32 << 20]).expect("it fits");
+            it.fill_disk(67);
         }
         it.rejects(&format!("topic create big -p {count} --dry-run"), "", name);
         it.rejects(&format!("topic create big -p {count}"), "", name);
@@ -284,7 +297,7 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
         }
         // Leaves about 60 MiB or 60 inodes.
         if let Limit::DiskSpace = it.limit {
-            fs::write(it.root.join("ballast"), vec![1; 38 << 20]).expect("it fits");
+            it.fill_disk(60);
         } else {
             let path = |number| it.root.join(format!("ballast{number}"));
             let created = (0..1_000).take_while(|n| File::create(path(*n)).is_ok());

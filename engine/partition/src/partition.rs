@@ -277,12 +277,22 @@ impl<R: Runtime> Partition<R> {
     ///
     /// The checkpoint is not marked clean if the disk lost records that have not been refetched.
     /// They may have been acknowledged, and the next startup would not know that they had existed.
+    ///
+    /// On a nearly full disk no producer snapshot is written; the next startup replays the log.
     pub async fn close(self: &Arc<Self>) -> LogCheckpoint {
+        /// The free MiB and inodes that the snapshots of many partitions must not use up: the clean
+        /// shutdown marker, the next startup and offset commits need them.
+        const RESERVE: u64 = 48;
+
         self.sync_now().await;
+        let limits = self.runtime.limits();
+        let has_space = limits.is_none_or(|it| it.free_inodes.min(it.free_bytes >> 20) > RESERVE);
         {
             let mut state = self.lock();
             state.is_closed = true;
-            state.log.close();
+            if has_space {
+                state.log.close();
+            }
         }
         self.sync_now().await;
         let state = self.lock();
