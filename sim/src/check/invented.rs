@@ -6,9 +6,14 @@ use std::collections::BTreeMap;
 use super::CheckInput;
 use super::durable::same;
 use crate::history::{Failure, SentRecord};
+use crate::plan::{Action, MessageFault};
 
 /// Checks every record of the final logs against the produced records.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    // A request that the network duplicates is an attempt whose response the producer never sees.
+    let has_duplicates = evidence.plan.steps.iter().any(|step| {
+        matches!(&step.action, Action::Messages(rule) if rule.fault == MessageFault::Duplicate)
+    });
     for (place, log) in &evidence.final_state.logs {
         let sent = evidence
             .history
@@ -30,7 +35,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     format!("{place}: {read:?}"),
                 ));
             }
-            if sent.is_some_and(|sent| sent.possible_writes == 0) {
+            if !has_duplicates && sent.is_some_and(|sent| sent.possible_writes == 0) {
                 return Err(Failure::safety(
                     "no rejected records: a record that was reported as not written is not stored",
                     format!("{place}: {read:?}"),
