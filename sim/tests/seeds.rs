@@ -66,7 +66,13 @@ fn a_failure_report_has_the_property_and_the_replay_command() {
 
 #[test]
 fn an_unknown_flag_is_a_usage_error() {
-    let (code, printed) = sim(&["swarm", "--seed", "3"]);
-    assert_eq!(code, 2);
-    assert!(printed.contains("\"--seed\" is not a flag"), "{printed}");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater-sim"));
+    let output = command.args(["swarm", "--seed", "3"]).output();
+    let output = output.expect("the simulator starts");
+    assert_eq!(output.status.code(), Some(2));
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        printed.contains("unexpected argument '--seed'"),
+        "{printed}"
+    );
 }

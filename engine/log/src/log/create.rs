@@ -69,7 +69,7 @@ impl<R: Runtime> Log<R> {
         config: LogConfig,
     ) -> Self {
         // Planted bug: all partitions of a topic accept each other's batches.
-        let partition = match rt.buggify("bug.crc-ignores-partition") {
+        let partition = match rt.planted_bug("bug.crc-ignores-partition") {
             true => 0,
             false => name.partition,
         };

@@ -278,15 +278,10 @@ fn two_nodes_use_the_newest_common_version() {
 
 #[test]
 fn only_a_node_that_reports_a_cluster_can_be_of_another_cluster() {
-    let is_other = |version, cluster, mine| {
-        let hello = Hello {
-            version,
-            cluster,
-            ..hello()
-        };
+    let is_other = |cluster, mine| {
+        let hello = Hello { cluster, ..hello() };
         hello.is_of_other_cluster(mine)
     };
-    assert!(is_other(2, 7, 8));
-    assert!(!is_other(2, 7, 7) && !is_other(2, 0, 7) && !is_other(2, 7, 0));
-    assert!(!is_other(1, 7, 8), "random bytes");
+    assert!(is_other(7, 8));
+    assert!(!is_other(7, 7) && !is_other(0, 7) && !is_other(7, 0));
 }
