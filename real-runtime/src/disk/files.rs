@@ -123,6 +123,22 @@ pub(super) fn free_bytes_and_inodes(path: &Path) -> io::Result<(u64, u64)> {
     Ok((facts.f_bavail * facts.f_frsize, inodes))
 }
 
+/// Fails with ENOSPC if `path` is a partition's first `partition.meta` and few inodes are free.
+///
+/// After a restart every partition writes that file for its new leader epoch. A log can do without
+/// it, but checkpoints, offset commits and the next startup cannot do without inodes.
+pub(super) fn check_inode_reserve(path: &Path) -> io::Result<()> {
+    const RESERVED_INODES: u64 = 44;
+
+    let is_new = path.ends_with("partition.meta") && !path.exists();
+    match path.parent() {
+        Some(dir) if is_new && free_bytes_and_inodes(dir)?.1 <= RESERVED_INODES => {
+            Err(io::Error::from_raw_os_error(libc::ENOSPC))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
 fn statvfs(path: &Path) -> io::Result<libc::statvfs> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut facts = MaybeUninit::<libc::statvfs>::uninit();

@@ -366,7 +366,8 @@ impl Disk for RealDisk {
         async move {
             rejected?;
             let done = pool.run(move || {
-                let published = publishing.publish(&absolute, &content);
+                let published = files::check_inode_reserve(&absolute)
+                    .and_then(|()| publishing.publish(&absolute, &content));
                 published.map_err(|error| disk_error("publish", &path, &error))
             });
             done.await
