@@ -67,10 +67,15 @@ fn changes_are_logged_and_requests_are_not() {
     stdout_of(&["topic", "delete", "orders", "--yes", "-b", b]);
     broker.stop();
     let log = fs::read_to_string(&path).expect("it was written");
-    // Strip the timestamp and the id, which differ between runs.
+    // Keep only the message, without the topic id, which differs between runs.
     let lines: Vec<&str> = log
         .lines()
-        .map(|line| line.split_once(' ').expect("a time is first").1)
+        .map(|line| {
+            line.split_once(": ")
+                .expect("the target ends with a colon")
+                .1
+        })
+        .map(|line| line.split(" node=").next().unwrap_or(line))
         .map(|line| line.split(", id ").next().unwrap_or(line))
         .collect();
     insta::assert_snapshot!(lines.join("\n"), @r#"
