@@ -23,6 +23,9 @@ const DESCRIPTORS_PER_CORE: u64 = 4;
 /// The smallest share of files and of connections, however low the limits are.
 const SHARE_MIN: u64 = 8;
 
+/// Under a low limit, files get up to two thirds of the descriptors to reach this number.
+const FILES_PREFERRED: u64 = 1_024;
+
 /// The budget of this process. Computed at first use, which is after the soft limit was raised.
 pub(crate) static BUDGET: LazyLock<Budget> = LazyLock::new(|| {
     let descriptors = limit_of(libc::RLIMIT_NOFILE).map_or(u64::MAX, |limit| limit.rlim_cur);
@@ -51,8 +54,11 @@ impl Budget {
     fn new(descriptors: u64, maps: u64, cores: u64) -> Self {
         let reserve = (descriptors / 8).clamp(RESERVE_MIN, RESERVE_MAX);
         let shared = descriptors.saturating_sub(reserve + cores * DESCRIPTORS_PER_CORE);
+        // Files can be closed and reopened, and connections cannot, so connections get the larger
+        // share unless that leaves too few files.
+        let files = (shared / 5 * 2).max((shared / 3 * 2).min(FILES_PREFERRED));
         // Half of the maps are left to the allocator, thread stacks and responses being sent.
-        let (files, files_limit) = match (shared / 3 * 2, maps / 2) {
+        let (files, files_limit) = match (files, maps / 2) {
             (files, mapped) if mapped < files => (mapped, ProcessLimit::MemoryMaps(maps)),
             (files, _) => (files, ProcessLimit::Descriptors(descriptors)),
         };
@@ -77,6 +83,8 @@ mod tests {
         };
         assert_eq!(shares(20), (8, ProcessLimit::Descriptors(20), 8));
         assert_eq!(shares(1_024), (576, ProcessLimit::Descriptors(1_024), 288));
+        let descriptors = ProcessLimit::Descriptors(20_000);
+        assert_eq!(shares(20_000), (7_586, descriptors, 11_382));
         let maps = ProcessLimit::MemoryMaps(MAPS_DEFAULT);
         assert_eq!(shares(524_288), (32_765, maps, 490_491));
     }
