@@ -33,6 +33,8 @@ pub struct RealRuntime {
 struct Shared {
     /// The `node` field of log events.
     node: Option<BrokerId>,
+    /// The number of brokers in this process, which share its descriptors.
+    broker_count: u64,
     net: RealNet,
     disk: RealDisk,
     clock: Clock,
@@ -53,14 +55,15 @@ impl RealRuntime {
     /// # Errors
     /// If the OS random source cannot be read; the broker cannot start.
     pub fn new(disk: RealDisk) -> io::Result<Self> {
-        Self::for_node(disk, None)
+        Self::for_node(disk, None, 1)
     }
 
-    /// Like [`RealRuntime::new`], with `node` as a field of every log event.
+    /// Like [`RealRuntime::new`], with `node` as a field of every log event. The broker gets an
+    /// equal share of the connections with the others of the `broker_count` in this process.
     ///
     /// # Errors
     /// As [`RealRuntime::new`].
-    pub fn for_node(disk: RealDisk, node: Option<BrokerId>) -> io::Result<Self> {
+    pub fn for_node(disk: RealDisk, node: Option<BrokerId>, broker_count: u8) -> io::Result<Self> {
         let incarnation = u64::from_ne_bytes(os_random()?);
         let streams = Streams {
             seeds: ChaCha8Rng::from_seed(os_random()?),
@@ -68,6 +71,7 @@ impl RealRuntime {
         };
         let shared = Shared {
             node,
+            broker_count: u64::from(broker_count.max(1)),
             net: RealNet,
             disk,
             clock: Clock::start(),
@@ -159,7 +163,7 @@ impl Runtime for RealRuntime {
         Some(ResourceLimits {
             open_files_max: BUDGET.files,
             open_files_limit: BUDGET.files_limit,
-            connections_max: BUDGET.connections,
+            connections_max: BUDGET.connections / self.shared.broker_count,
             free_bytes,
             free_inodes,
         })

@@ -210,6 +210,9 @@ impl GroupHistory {
 pub struct History {
     /// Records by partition, in the order in which they were first sent.
     pub sent: BTreeMap<TopicPartition, Vec<SentRecord>>,
+    /// The offsets (-1 for the high watermark) of DeleteRecords requests that failed with
+    /// KAFKA_STORAGE_ERROR.
+    pub failed_deletions: BTreeMap<TopicPartition, Vec<i64>>,
     /// The records that consumers read during the run, by offset.
     pub read: BTreeMap<TopicPartition, BTreeMap<i64, ReadRecord>>,
     /// The sequential offset commits of each group, in send order.

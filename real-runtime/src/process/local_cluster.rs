@@ -153,6 +153,7 @@ impl LocalBroker {
                 settings,
                 cluster,
                 cores: 1,
+                broker_count: count,
                 tail_bytes: TAIL_BYTES / usize::from(count),
             },
             commands: watch::channel(BrokerCommand::Serve).0,
@@ -233,7 +234,7 @@ fn run_broker(
     up: impl FnOnce(BrokerInfo),
 ) -> Result<(), ProcessError> {
     let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
-    let runtime = RealRuntime::for_node(disk, Some(BrokerId(number.into())));
+    let runtime = RealRuntime::for_node(disk, Some(BrokerId(number.into())), plan.broker_count);
     let runtime = runtime.map_err(|error| start_error::random_failed(&error))?;
     let ended = runtime::on_core(serve(plan, &runtime, dir, received, up));
     ended.map_err(|error| start_error::event_loop_failed(&error))?

@@ -85,6 +85,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
         cluster: members.as_ref().map(Members::config).transpose()?,
         cores: runtime::core_count(),
         tail_bytes: TAIL_BYTES,
+        broker_count: 1,
     };
     let broker = Layers::of_statics(&plan.settings).broker_settings();
     let dir = Directory::choose(options.ephemeral, &broker.data_dir)?;
@@ -120,7 +121,7 @@ pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessEr
 
 fn open_runtime(dir: &Directory, node: BrokerId) -> Result<RealRuntime, ProcessError> {
     let disk = RealDisk::open(dir.path()).map_err(|error| start_error::directory_failed(&error))?;
-    RealRuntime::for_node(disk, Some(node)).map_err(|error| start_error::random_failed(&error))
+    RealRuntime::for_node(disk, Some(node), 1).map_err(|error| start_error::random_failed(&error))
 }
 
 fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), ProcessError> {

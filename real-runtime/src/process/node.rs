@@ -35,6 +35,8 @@ pub(super) struct NodeConfig {
     pub cores: usize,
     /// Size of the tail cache, in bytes.
     pub tail_bytes: usize,
+    /// The number of brokers in this process.
+    pub broker_count: u8,
 }
 
 /// A running broker.
@@ -82,6 +84,14 @@ impl Node {
             Some(_) => rejecting_connections(&mut listeners, starting).await,
         };
         let (server, report) = started.map_err(|error| start_error::startup_failed(&error, dir))?;
+        for (name, why) in &report.offline {
+            highwater_runtime::error!(
+                runtime,
+                topic = %name.topic,
+                partition = name.partition,
+                "partition {name} is offline: {why}"
+            );
+        }
         let bound = listeners.iter().map(Listener::local_addr).collect();
         let cores = serve::Cores::start(
             &server,

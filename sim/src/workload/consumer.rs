@@ -381,8 +381,15 @@ impl Consumer {
         let (before, at) = std::mem::replace(&mut cursor.log_start, (start, exec::now()));
         // Fetch exposes a log start offset before it is durable, so a crash may revert it. Only the
         // DeleteRecords response waits for durability.
-        let died = self.workload.history.borrow().died_since(at);
-        if start < before && !died && self.workload.is_durable(place) {
+        let history = self.workload.history.borrow();
+        let died = history.died_since(at);
+        // So may a clean restart, if the only replica failed to write that offset. A storage fault
+        // on a single node is outside the fault model (docs/guarantees.md).
+        let mut failed = history.failed_deletions.get(&place).into_iter().flatten();
+        let was_not_written =
+            self.workload.cluster.is_single_node() && failed.any(|to| *to == before || *to < 0);
+        drop(history);
+        if start < before && !died && !was_not_written && self.workload.is_durable(place) {
             self.workload.fail(Failure::safety(
                 "log start offset monotonicity: a consumer never sees it decrease",
                 format!("{}, {place}: {start} after {before}", self.name),

@@ -85,6 +85,10 @@ async fn delete_records(
         format!("{place} to {to}: low watermark {low}, error {code}"),
     );
     route.on_partition_error(place, code);
+    if code == kafka_protocol::ResponseError::KafkaStorageError.code() {
+        let mut history = workload.history.borrow_mut();
+        history.failed_deletions.entry(place).or_default().push(to);
+    }
     // A deposed leader, or one that lost data, may lack acknowledged records.
     let is_leader = workload
         .cluster
