@@ -22,7 +22,7 @@ use highwater_runtime::{Runtime, warn};
 use highwater_types::{BrokerId, Offset};
 
 use crate::Broker;
-use crate::controller::commit_rejection;
+use crate::controller::{PROBE_LIMIT, commit_rejection};
 use crate::membership::registration::RETRY_BACKOFF;
 use crate::peer::Caller;
 
@@ -142,8 +142,11 @@ impl<R: Runtime> Broker<R> {
     /// Requests the log end offsets of `keys` from `other`; `None` if no response arrives in time.
     async fn request_end_offsets(&self, other: BrokerId, keys: &[PartitionKey]) -> Option<Reply> {
         let peers = self.cluster.peers.as_ref().filter(|_| !keys.is_empty())?;
+        // A connection of its own: the shared one may still be in its reconnect backoff when
+        // `other` has just started, and the comparison would then time out.
+        let link = peers.dial(other, PROBE_LIMIT).await.ok()?;
         let call = Call::LogEndOffsets(keys.to_vec());
-        peers.call(other, call, RESPONSE_TIMEOUT).await.ok()
+        link.call(call, RESPONSE_TIMEOUT).await.ok()
     }
 
     /// Handles [`Call::LogEndOffsets`]. Rejects the request until this broker has reported its data
