@@ -41,8 +41,11 @@ fn evicted_pages_are_prefetched_and_cached_pages_need_no_wait() {
     assert!(file.prefetch(0, LEN).is_none(), "it was just written");
     assert!(file.prefetch(10, 0).is_none());
     drop(file);
-    // Mapped pages cannot be evicted, so each range uses its own mapping.
+    // Each range has its own file: readahead continues in the background, and pages that are mapped
+    // or still being read cannot be evicted.
     for (position, len) in [(0, 4096), (1, 1), (4097, 700_000), (2 << 20, 4 << 20)] {
+        let world = World::new();
+        let disk = RealDisk::open(world.dir.path()).expect("it is not in use");
         world.drop_page_cache();
         let file = disk.open("f").expect("it is there");
         let fetching = file
@@ -61,8 +64,8 @@ fn evicted_pages_are_prefetched_and_cached_pages_need_no_wait() {
 fn prefetch_reads_ahead_of_the_requested_range() {
     let world = World::new();
     let disk = RealDisk::open(world.dir.path()).expect("it is not in use");
-    let file = disk.open("f").expect("it is there");
     world.drop_page_cache();
+    let file = disk.open("f").expect("it is there");
     let fetching = file
         .prefetch(0, 1 << 20)
         .expect("nothing of it is in memory");
