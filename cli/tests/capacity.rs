@@ -325,6 +325,38 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
     }
 }
 
+#[test]
+fn segment_rolls_of_all_partitions_leave_the_inodes_that_deletion_needs() {
+    let Some(mut it) = Limited::start(Limit::Inodes) else {
+        return;
+    };
+    it.ok("topic alter t -c segment.ms=300");
+    let input: String = (0..PARTITIONS)
+        .map(|partition| format!("{{\"partition\":{partition},\"value\":\"v\"}}\n"))
+        .collect();
+    let line = "produce t -i jsonl --same-partition --delivery-timeout 1";
+    // Leaves 240 inodes: a few rolls of every partition.
+    let path = |number| it.root.join(format!("ballast{number}"));
+    assert!((0..1_000).any(|number| File::create(path(number)).is_err()));
+    (0..240).for_each(|number| fs::remove_file(path(number)).expect("it exists"));
+    let accepted = (0..20).take_while(|_| {
+        std::thread::sleep(Duration::from_millis(600));
+        it.run(line, &input).status.success()
+    });
+    assert!(accepted.count() < 20, "{}", it.log());
+    await_log(&it, "inodes free: rejecting produce requests");
+    // Time for the scheduler to roll the remaining segments, if it wrongly does.
+    std::thread::sleep(Duration::from_millis(1_500));
+
+    let disk = highwater_real_runtime::RealDisk::open_read_only(&it.root).expect("it exists");
+    let free_inodes = disk.free_bytes().expect("it is mounted") >> 20;
+    assert!(free_inodes >= 64, "{free_inodes} inodes are free");
+    it.ok("topic delete t --yes");
+    await_log(&it, "accepting produce requests again");
+    it.ok("topic create small");
+    succeeded(&["produce"], it.run("produce small", "x"));
+}
+
 fn await_log(it: &Limited, text: &str) {
     let found = (0..3_000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));

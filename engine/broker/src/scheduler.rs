@@ -75,6 +75,8 @@ impl<R: Runtime> Broker<R> {
     }
 
     async fn run_due_jobs(self: &Arc<Self>, done: &mut LastRun) {
+        let replica_count = self.catalog().partitions().count();
+        self.disk_space.set_replica_count(replica_count);
         self.disk_space.check(&self.runtime);
         if self.metadata.has_waiting_changes() {
             self.publish_metadata().await;
@@ -94,6 +96,7 @@ impl<R: Runtime> Broker<R> {
         // old topic into this one can read the copy first. The interval is shorter while the disk
         // is full.
         let full = self.disk_is_full();
+        let may_roll = self.disk_space.allows_idle_rolls();
         if due(
             &mut done.retention,
             if full {
@@ -104,12 +107,12 @@ impl<R: Runtime> Broker<R> {
         ) {
             self.catalog()
                 .partitions()
-                .for_each(|partition| partition.apply_retention(now_ms));
+                .for_each(|partition| partition.apply_retention(now_ms, may_roll));
         }
         if due(&mut done.roll, ROLL_INTERVAL) {
             self.catalog()
                 .partitions()
-                .for_each(|partition| partition.roll_by_time(now_ms));
+                .for_each(|partition| partition.roll_by_time(now_ms, may_roll));
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
             self.catalog()

@@ -20,8 +20,9 @@ impl<R: Runtime> Partition<R> {
 
     /// Rolls the leader's active segment if it is due, or if it is corrupt, since only sealed
     /// segments can be repaired. On any replica, also queues for repair the segments that were
-    /// unreadable when the log was opened. Called by the broker's scheduler.
-    pub fn roll_by_time(self: &Arc<Self>, now_ms: i64) {
+    /// unreadable when the log was opened. Called by the broker's scheduler, which clears
+    /// `may_roll` to postpone time-based rolls while inodes are short.
+    pub fn roll_by_time(self: &Arc<Self>, now_ms: i64, may_roll: bool) {
         let mut state = self.lock();
         for no in std::mem::take(&mut state.broken) {
             self.suspect(&mut state, no);
@@ -40,7 +41,7 @@ impl<R: Runtime> Partition<R> {
                 state.subscribers.notify(self.key());
             }
         }
-        if state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
+        if !may_roll || state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }
         // On a full disk the segment stays active until retention has freed space.
@@ -55,9 +56,9 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Rolls by time, applies retention and expires idle producers. Called by the broker's
-    /// scheduler.
-    pub fn apply_retention(self: &Arc<Self>, now_ms: i64) {
+    /// Rolls by time if `may_roll`, applies retention and expires idle producers. Called by the
+    /// broker's scheduler.
+    pub fn apply_retention(self: &Arc<Self>, now_ms: i64, may_roll: bool) {
         let mut state = self.lock();
         if state.status != Status::Online {
             return;
@@ -87,8 +88,10 @@ impl<R: Runtime> Partition<R> {
             true => state.log.end(),
             false => state.offsets.high_watermark,
         };
-        // On a full disk the segment stays active. The retention below may free space.
-        let _ = state.log.roll_if_idle(now_ms);
+        if may_roll {
+            // On a full disk the segment stays active. The retention below may free space.
+            let _ = state.log.roll_if_idle(now_ms);
+        }
         let retained = state.log.apply_retention(limit, now_ms);
         state.log.release_idle();
         let start = state.log.start();

@@ -672,7 +672,7 @@ fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
     assert!(rt.disk().make_unreadable("orders-0/0.msg", 0, 512));
     let found = leader.find_time(0, Isolation::ReadUncommitted, None);
     found.expect_err("it cannot be read");
-    leader.roll_by_time(NOW_MS);
+    leader.roll_by_time(NOW_MS, true);
     assert_eq!(leader.take_suspects().len(), 1, "it is queued for repair");
 }
 
@@ -698,7 +698,7 @@ fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     assert!(other.disk().make_unreadable("orders-0/0.msg", 0, 512));
     let found = two.find_time(0, Isolation::ReadUncommitted, None);
     found.expect_err("it cannot be read");
-    two.roll_by_time(NOW_MS);
+    two.roll_by_time(NOW_MS, true);
     append(&two, 2, "c").expect("space");
     replicate(&rt, &two, &one);
     assert_eq!(active(&rt, &one), active(&other, &two));
@@ -716,7 +716,7 @@ fn idle_producers_expire_even_with_unlimited_retention() {
         append(&partition, 0, "a").expect("space");
         append(&partition, 9, "b").expect_err("a gap");
         partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]));
-        partition.apply_retention(NOW_MS + 2 * 24 * 3_600_000);
+        partition.apply_retention(NOW_MS + 2 * 24 * 3_600_000, true);
         partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]));
         append(&partition, 9, "b").expect("the producer has expired");
     }

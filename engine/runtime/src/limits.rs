@@ -19,6 +19,12 @@ pub struct ResourceLimits {
     pub free_inodes: u64,
 }
 
+impl ResourceLimits {
+    /// The most inodes that one segment roll takes: the segment, a producer snapshot and
+    /// `partition.meta`. All partitions can roll at once, so this many are reserved for each.
+    pub const INODES_PER_ROLL: u64 = 3;
+}
+
 /// A per-process limit of the operating system, with its current value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessLimit {

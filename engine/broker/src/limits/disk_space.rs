@@ -1,9 +1,9 @@
 //! Free-space watermarks: which writes are rejected as the disk fills up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use highwater_runtime::{Disk, Runtime, error, info};
+use highwater_runtime::{Disk, ResourceLimits, Runtime, error, info};
 
 /// Below this much free space, Produce is rejected. The rest is reserved for checkpoints, metadata,
 /// consumer groups and deletion.
@@ -27,6 +27,9 @@ pub struct DiskSpace {
     /// Shared with the partitions, whose followers read it.
     pub(crate) critical: Arc<AtomicBool>,
     unchecked_bytes: AtomicUsize,
+    /// The inodes that one roll of every local replica takes. They do not count as free.
+    roll_inodes: AtomicU64,
+    lacks_inodes: AtomicBool,
 }
 
 impl DiskSpace {
@@ -38,6 +41,18 @@ impl DiskSpace {
     /// Whether replication and offset commits must be rejected too.
     pub fn is_critical(&self) -> bool {
         self.critical.load(Ordering::Relaxed)
+    }
+
+    /// Whether segments may roll because of their age. Unlike appends, this continues when only
+    /// bytes are short, because retention can delete only sealed segments.
+    pub(crate) fn allows_idle_rolls(&self) -> bool {
+        !self.lacks_inodes.load(Ordering::Relaxed)
+    }
+
+    /// Sets the number of local replicas, for the next check.
+    pub(crate) fn set_replica_count(&self, count: usize) {
+        let inodes = count as u64 * ResourceLimits::INODES_PER_ROLL;
+        self.roll_inodes.store(inodes, Ordering::Relaxed);
     }
 
     /// Counts `bytes` that a producer appends, and checks the free space every few MiB.
@@ -63,22 +78,25 @@ impl DiskSpace {
             true => FREE_BYTES_RESUME,
             false => FREE_BYTES_MIN,
         };
-        let is_low = free < limit;
+        // One free inode counts as one free MiB.
+        let roll_inodes = self.roll_inodes.load(Ordering::Relaxed);
+        let free_inodes = runtime.limits().map_or(u64::MAX, |it| it.free_inodes);
+        let lacks_inodes = free_inodes < roll_inodes + (limit >> 20);
+        self.lacks_inodes.store(lacks_inodes, Ordering::Relaxed);
+        let is_low = free < limit || lacks_inodes;
         if self.low.swap(is_low, Ordering::Relaxed) == is_low {
             return;
         }
-        // `free_bytes` counts each free inode as at most 1 MiB.
-        let limits = runtime.limits();
-        let (count, unit) = match limits.filter(|it| it.free_inodes < it.free_bytes >> 20) {
-            Some(limits) => (limits.free_inodes, "inodes"),
-            None => (free >> 20, "MiB"),
+        let (count, unit, reserve) = match lacks_inodes || free_inodes <= free >> 20 {
+            true => (free_inodes, "inodes", roll_inodes),
+            false => (free >> 20, "MiB", 0),
         };
         match is_low {
             true => error!(
                 runtime,
                 "the disk has only {count} {unit} free: rejecting produce requests until it has \
                  {}. Delete topics or records, lower retention, or enlarge the disk",
-                FREE_BYTES_RESUME >> 20
+                (FREE_BYTES_RESUME >> 20) + reserve
             ),
             false => info!(
                 runtime,

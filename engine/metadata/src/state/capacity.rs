@@ -8,8 +8,9 @@ use super::{MetadataRecord, MetadataState, PartitionState};
 
 /// The inodes of a new replica: its directory and first segment.
 const INODES_AT_CREATION: u64 = 2;
-/// The inodes that any replica may still need: `partition.meta` and a producer snapshot.
-const INODES_LATER: u64 = 2;
+/// The inodes that any replica may still need: `partition.meta`, a producer snapshot, and the
+/// reserve for its next roll.
+const INODES_LATER: u64 = 2 + ResourceLimits::INODES_PER_ROLL;
 /// The space that a small file or a directory takes.
 const BLOCK_BYTES: u64 = 4 << 10;
 
@@ -166,15 +167,15 @@ mod tests {
 
     #[test]
     fn existing_replicas_keep_the_inodes_that_they_may_still_need() {
-        assert_eq!(capacity(1_000, 304).admit_count(10, false), Ok(()));
-        let (needed, free) = (304, 303);
+        assert_eq!(capacity(1_000, 634).admit_count(10, false), Ok(()));
+        let (needed, free) = (634, 633);
         let rejected = capacity(1_000, free).admit_count(10, false);
         assert_eq!(rejected, Err(CapacityError::Inodes { needed, free }));
     }
 
     #[test]
     fn only_an_internal_topic_may_use_the_reserve() {
-        for (free_mib, free_inodes, hosted) in [(40, 9_999, 1), (999, 40, 1), (999, 9_999, 900)] {
+        for (free_mib, free_inodes, hosted) in [(40, 9_999, 1), (999, 50, 1), (999, 9_999, 900)] {
             let mut capacity = capacity(free_mib, free_inodes);
             capacity.hosted = hosted;
             assert!(capacity.admit_count(4, false).is_err());
