@@ -125,6 +125,25 @@ fn an_unsupported_version_is_logged_but_the_api_versions_downgrade_is_not() {
 }
 
 #[test]
+fn an_old_message_format_is_logged() {
+    let events = logged_by(async |world, address| {
+        let mut client = connect_as(world, address, "sarama").await;
+        client.make("old").await;
+        let mut batch = BytesMut::from(packed(&batch_of(&["a"])));
+        batch[16] = 1;
+        let data = PartitionProduceData::default().with_records(Some(batch.freeze()));
+        let topic = TopicProduceData::default()
+            .with_name(name("old"))
+            .with_partition_data(vec![data]);
+        let produce = ProduceRequest::default()
+            .with_acks(1)
+            .with_topic_data(vec![topic]);
+        call(&mut client, ApiKey::Produce, 9, &produce).await;
+    });
+    assert_messages(&events, &["message format v1 is not supported"]);
+}
+
+#[test]
 fn transactions_and_other_coordinator_types_are_logged() {
     let events = logged_by(async |world, address| {
         let mut client = connect_as(world, address, "java").await;

@@ -32,6 +32,8 @@ pub(crate) enum Feature {
     UnknownApi,
     /// A version of a supported API, by key.
     Version(i16),
+    /// Message formats v0 and v1.
+    MessageFormat,
     Transactions,
     /// A coordinator for anything but consumer groups and transactions.
     CoordinatorType,
@@ -46,6 +48,7 @@ impl Feature {
         match self {
             Self::Api(_) | Self::UnknownApi => "api",
             Self::Version(_) => "api_version",
+            Self::MessageFormat => "message_format",
             Self::Transactions => "transactions",
             Self::CoordinatorType => "coordinator_type",
             Self::Setting => "setting",

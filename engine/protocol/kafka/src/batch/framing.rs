@@ -13,7 +13,7 @@ use super::inflate::XERIAL_MAGIC;
 
 /// Whether the framing of `payload`, the records of a batch, is on the allow-list.
 ///
-/// `payload` must have been decompressed without error, because checksums and block contents are
+/// `payload` must have been decompressed without error, because checksums are
 /// not verified here. The end of a gzip member is known only to the decompressor: see
 /// [`super::inflate::Inflate::is_single_stream`].
 pub(super) fn is_portable(codec: Codec, payload: &[u8]) -> bool {
@@ -85,13 +85,49 @@ fn check_lz4(payload: &[u8]) -> Option<()> {
             0 => break,
             // The Java client takes an empty block for the end mark.
             lz4::UNCOMPRESSED => return None,
-            len => rest.split_off(..(len & !lz4::UNCOMPRESSED) as usize)?,
-        };
+            len => {
+                let block = rest.split_off(..(len & !lz4::UNCOMPRESSED) as usize)?;
+                if len & lz4::UNCOMPRESSED == 0 {
+                    check_lz4_block(block)?;
+                }
+            }
+        }
     }
     if flags & lz4::CONTENT_CHECKSUM != 0 {
         take::<4>(&mut rest)?;
     }
     rest.is_empty().then_some(())
+}
+
+/// Allows a block that ends in at least 5 literals, and whose last match starts at least 12 bytes
+/// before its end. The reference decoder and the Java client rely on both; `lz4_flex` does not.
+///
+/// Source: LZ4 Block Format Description, "End of block conditions".
+fn check_lz4_block(mut block: &[u8]) -> Option<()> {
+    let mut last_match_len = None;
+    loop {
+        let [token] = take(&mut block)?;
+        let literals_len = take_lz4_len(token >> 4, &mut block)?;
+        block.split_off(..literals_len)?;
+        if block.is_empty() {
+            let is_allowed = |match_len| literals_len >= 5 && match_len + literals_len >= 12;
+            return last_match_len.is_none_or(is_allowed).then_some(());
+        }
+        let _distance = take::<2>(&mut block)?;
+        last_match_len = Some(4 + take_lz4_len(token & 0xf, &mut block)?);
+    }
+}
+
+/// Returns the length that starts with `nibble` of a token and may continue in `rest`.
+fn take_lz4_len(nibble: u8, rest: &mut &[u8]) -> Option<usize> {
+    let mut len = usize::from(nibble);
+    let mut continues = nibble == 0xf;
+    while continues {
+        let [byte] = take(rest)?;
+        len += usize::from(byte);
+        continues = byte == 0xff;
+    }
+    Some(len)
 }
 
 /// Source: RFC 8878, section 3.1.1.

@@ -7,7 +7,7 @@ use highwater_broker::{Broker, Catalog, HostedPartition, TopicEntry};
 use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
-use highwater_protocol_kafka::batch::{self, Limits, Timestamps};
+use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
 use highwater_protocol_peer::PEER_FRAME_BYTES_MAX;
 use highwater_runtime::Runtime;
 
@@ -15,6 +15,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{BatchRejection, ResponseError};
 use crate::handlers::groups::NO_TRANSACTIONS;
+use crate::unsupported::Feature;
 
 /// A batch is copied for the tail cache if it is at most this size, or less than half of its
 /// request. Otherwise it would pin the whole request buffer in memory.
@@ -125,6 +126,10 @@ impl<R: Runtime> Shared<'_, R> {
         self.broker
             .disk_space()
             .record_append(self.broker.runtime(), bytes);
+        if let Err(error @ BatchError::OldMagic(_)) = &decoded {
+            self.context
+                .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
+        }
         let mut decoded = decoded?;
         if decoded.is_transactional() {
             // Consumers would see the batch as committed, although its transaction never completes

@@ -113,6 +113,51 @@ fn only_one_lz4_frame_of_independent_blocks_is_served_unchanged() {
 }
 
 #[test]
+fn an_lz4_block_is_served_unchanged_only_if_it_meets_the_end_conditions() {
+    let batch = write(&WireBatch::of(vec![plain(&[0; 30])]), Codec::None);
+    // The record ends in 31 zeros, so a match at distance 1 can replace any run of them.
+    let records = &batch[HEADER_BYTES..];
+    let header = &lz4(&[], |info| info)[..7];
+    for (match_len, tail_len) in (4..=12).flat_map(|len| (1..=9).map(move |tail| (len, tail))) {
+        let head = &records[..records.len() - match_len - tail_len];
+        let token = [0xf0 | (match_len - 4) as u8, (head.len() - 15) as u8];
+        let last = [1, 0, (tail_len as u8) << 4];
+        let block = [&token, head, &last, &[0; 9][..tail_len]].concat();
+        let frame = [header, &(block.len() as u32).to_le_bytes(), &block, &[0; 4]].concat();
+        let what = format!("a match of {match_len}, then {tail_len} literals");
+        let wire = with_payload(&batch, Codec::Lz4, &frame);
+        let expected = tail_len >= 5 && match_len + tail_len >= 12;
+        assert_eq!(is_original(&wire, &batch, &what), expected, "{what}");
+    }
+}
+
+#[test]
+fn a_gzip_match_before_the_start_of_the_output_is_rejected() {
+    let batch = write(&WireBatch::of(vec![plain(&[0; 3])]), Codec::None);
+    let records = &batch[HEADER_BYTES..];
+    let valid = compress(records, Codec::Gzip);
+    // One block with fixed Huffman codes (RFC 1951, 3.2.6) that ends in a match of three zeros.
+    let with_distance_code = |distance: u32| {
+        let literals = records[..records.len() - 3].iter();
+        let codes = literals.map(|byte| (0x30 + u32::from(*byte), 8));
+        let extra_len = (distance / 2).saturating_sub(1);
+        let end = [(1, 7), (distance, 5), (0, extra_len), (0, 7)];
+        let bits: Vec<u8> = ([(0b110, 3)].into_iter().chain(codes).chain(end))
+            .flat_map(|(code, len)| (0..len).rev().map(move |bit| (code >> bit & 1) as u8))
+            .collect();
+        let pack = |bits: &[u8]| bits.iter().rev().fold(0, |byte, bit| byte << 1 | bit);
+        let deflated: Vec<u8> = bits.chunks(8).map(pack).collect();
+        let member = [&valid[..10], &deflated, &valid[valid.len() - 8..]].concat();
+        decoded(&with_payload(&batch, Codec::Gzip, &member)).err()
+    };
+    assert!(with_distance_code(0).is_none());
+    for code in 8..30 {
+        let got = with_distance_code(code);
+        assert!(matches!(got, Some(BatchError::Inflate { .. })), "{code}");
+    }
+}
+
+#[test]
 fn only_one_gzip_member_with_a_plain_header_is_served_unchanged() {
     let records = &large()[HEADER_BYTES..];
     let gzip = |part| compress(part, Codec::Gzip);
