@@ -327,7 +327,7 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
 
 #[test]
 fn segment_rolls_of_all_partitions_leave_the_inodes_that_deletion_needs() {
-    let Some(mut it) = Limited::start(Limit::Inodes) else {
+    let Some(it) = Limited::start(Limit::Inodes) else {
         return;
     };
     it.ok("topic alter t -c segment.ms=300");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::SettingsLimits;
+use highwater_metadata::settings::{Protocol, SettingsLimits};
 use highwater_runtime::{Net, Runtime};
 use highwater_server::Server;
 use highwater_types::BrokerId;
@@ -33,7 +33,8 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         Ok(listener) => listener,
         Err(error) => return format!("cannot listen: {error}"),
     };
-    runtime.spawn("serve", server.clone().serve(runtime.clone(), listener));
+    let listeners = vec![(Protocol::Kafka, listener)];
+    runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
     node.set_up(server.broker());
     node.stop_requested().await;
     match server.stop().await {

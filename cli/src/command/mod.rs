@@ -15,7 +15,6 @@ pub mod group;
 pub mod jsonl;
 pub mod log;
 pub mod output;
-pub mod partitioner;
 pub mod place;
 pub mod produce;
 pub mod start;

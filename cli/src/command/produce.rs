@@ -13,7 +13,6 @@ use highwater_protocol_kafka::batch::{Codec, WireRecord};
 use super::Bootstrap;
 use super::failure::Failure;
 use super::output::{self, Output};
-use super::partitioner;
 use super::topic::key_value;
 use crate::client::{Acks, Client, ClientError, Producer};
 use input::{Input, Lines};
@@ -361,7 +360,7 @@ impl ProduceArgs {
             return partition;
         }
         match &record.key {
-            Some(key) => partitioner::of_key(key, partitions),
+            Some(key) => highwater_record::partition_for_key(key, partitions).cast_signed(),
             None => i32::try_from(round_no % partitions).expect("a partition number"),
         }
     }

@@ -19,6 +19,7 @@ const EXAMPLES: &str = "\
 Examples:
   highwater start                                            data in ./highwater-data
   highwater start --kafka 0.0.0.0:9092 --advertised broker.example:9092
+  highwater start --kafka 0.0.0.0:9092 --mqtt 0.0.0.0:1883   both protocols, from any host
   highwater start --config highwater.toml -c num.partitions=8
   highwater start --ephemeral --kafka 127.0.0.1:0 --ready-file ready.json
   highwater start --nodes 3                                  three brokers, to try a cluster
@@ -41,6 +42,9 @@ pub struct StartArgs {
     /// Listen address for Kafka clients; port 0 picks a free port [default: 127.0.0.1:9092].
     #[arg(short, long, value_name = "HOST:PORT")]
     kafka: Option<String>,
+    /// Listen address for MQTT clients [default: 127.0.0.1:1883 if it is free; none with --kafka].
+    #[arg(short, long, value_name = "HOST:PORT")]
+    mqtt: Option<String>,
     /// Address advertised to clients [default: the listen address].
     #[arg(short, long, value_name = "HOST:PORT")]
     advertised: Option<String>,
@@ -56,7 +60,7 @@ pub struct StartArgs {
     /// Use a temporary data directory that is removed on exit.
     #[arg(long)]
     ephemeral: bool,
-    /// Run 2 to 9 brokers in this process, on consecutive ports starting at the --kafka port.
+    /// Run 2 to 9 brokers in this process, on consecutive ports starting at --kafka and --mqtt.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(2..=9))]
     nodes: Option<u8>,
     /// Format of the log on standard error.
@@ -125,6 +129,7 @@ impl StartArgs {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let flags = [
             ("--kafka", "listeners", self.kafka.clone()),
+            ("--mqtt", "mqtt.listeners", self.mqtt.clone()),
             (
                 "--advertised",
                 "advertised.listeners",

@@ -4,12 +4,12 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::Bytes;
-use highwater_protocol_peer::Reply;
-use highwater_types::TopicId;
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{Call, Reply};
+use highwater_types::{Offset, TopicId};
 
-/// The response to a request that another broker forwarded.
-pub type ForwardedResponse = Pin<Box<dyn Future<Output = Reply>>>;
+/// A front end's response to a call from another broker.
+pub type PeerResponse = Pin<Box<dyn Future<Output = Reply>>>;
 
 /// One client protocol on top of the core. The core may call it from any thread; no method blocks.
 pub trait Frontend: Send + Sync + 'static {
@@ -28,9 +28,14 @@ pub trait Frontend: Send + Sync + 'static {
     /// The broker is shutting down: fails all waiting requests and appends nothing more.
     fn close(&self);
 
-    /// Handles the request `frame` that another broker forwarded for the client at address
-    /// `client`. Returns `None` if the request does not belong to this front end.
-    fn handle_forwarded(self: Arc<Self>, client: &str, frame: Bytes) -> Option<ForwardedResponse>;
+    /// Handles `call` from a broker. Returns `None` if it does not belong to this front end.
+    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse>;
+
+    /// The offset from which this front end still needs the records of a partition of the topic
+    /// `name`. Retention and DeleteRecords wait until it has advanced.
+    fn retention_limit(&self, _name: &str, _partition: PartitionKey) -> Offset {
+        Offset::MAX
+    }
 }
 
 /// The front ends of a broker. They own the core, so the core refers to them weakly.

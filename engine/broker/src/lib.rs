@@ -8,6 +8,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `lifecycle` | startup, opening logs, shutdown |
+//! | `access` | appends and reads for front ends, on whichever broker leads the partition |
 //! | `publisher` | applies committed metadata to local partitions |
 //! | `membership` | bootstrap, registration, heartbeats, the leadership lease |
 //! | `replication` | replica fetcher, follower fetch, ISR changes |
@@ -18,6 +19,7 @@
 //! | `limits` | connections, request and response memory, log rate |
 //! | `scheduler` | periodic work: retention, flush, checkpoints |
 
+pub mod access;
 mod broker;
 mod catalog;
 mod cluster;
@@ -39,7 +41,7 @@ pub use broker::Broker;
 pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
 pub use cluster::ClusterConfig;
 pub use config::BrokerConfig;
-pub use frontend::{ForwardedResponse, Frontend};
+pub use frontend::{Frontend, PeerResponse};
 pub use lifecycle::start::{StartError, StartReport, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_partition::Partition;
 use highwater_runtime::Runtime;
 
-use crate::Broker;
+use crate::{Broker, access};
 
 /// How often the scheduler wakes up; each job has its own interval on top of this.
 const TICK: Duration = Duration::from_millis(250);
@@ -105,9 +105,13 @@ impl<R: Runtime> Broker<R> {
                 retention
             },
         ) {
-            self.catalog()
-                .partitions()
-                .for_each(|partition| partition.apply_retention(now_ms, may_roll));
+            for partition in self.catalog().partitions() {
+                partition.apply_retention(
+                    now_ms,
+                    may_roll,
+                    access::retention_limit(self, partition),
+                );
+            }
         }
         if due(&mut done.roll, ROLL_INTERVAL) {
             self.catalog()

@@ -56,9 +56,9 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Rolls by time if `may_roll`, applies retention and expires idle producers. Called by the
-    /// broker's scheduler.
-    pub fn apply_retention(self: &Arc<Self>, now_ms: i64, may_roll: bool) {
+    /// Rolls by time if `may_roll`, applies retention and expires idle producers. A leader keeps
+    /// the records from `keep_from` on. Called by the broker's scheduler.
+    pub fn apply_retention(self: &Arc<Self>, now_ms: i64, may_roll: bool, keep_from: Offset) {
         let mut state = self.lock();
         if state.status != Status::Online {
             return;
@@ -86,7 +86,7 @@ impl<R: Runtime> Partition<R> {
         // Planted bug: retention also deletes uncommitted records (KAFKA-5634).
         let limit = match self.runtime.planted_bug("bug.uncommitted-expires") {
             true => state.log.end(),
-            false => state.offsets.high_watermark,
+            false => state.offsets.high_watermark.min(keep_from),
         };
         if may_roll {
             // On a full disk the segment stays active. The retention below may free space.

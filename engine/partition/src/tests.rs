@@ -716,7 +716,7 @@ fn idle_producers_expire_even_with_unlimited_retention() {
         append(&partition, 0, "a").expect("space");
         append(&partition, 9, "b").expect_err("a gap");
         partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]));
-        partition.apply_retention(NOW_MS + 2 * 24 * 3_600_000, true);
+        partition.apply_retention(NOW_MS + 2 * 24 * 3_600_000, true, Offset::MAX);
         partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]));
         append(&partition, 9, "b").expect("the producer has expired");
     }

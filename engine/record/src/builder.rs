@@ -1,15 +1,11 @@
 //! Builds a stored batch. Records are written once; offsets and the leader epoch are filled in
 //! later, under the log's lock.
 
-use bytes::{BufMut, BytesMut};
-use highwater_types::{LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId};
+use bytes::BytesMut;
+use highwater_types::{LeaderEpoch, Offset};
 
-use crate::frame::{self, at};
 use crate::new_frame::NewFrame;
-use crate::{
-    BatchFacts, BatchKind, CrcSeed, FIXED_BYTES, Flags, Frames, Producer, TransactionMarker, crc,
-    wire_len,
-};
+use crate::{BatchFacts, BatchKind, Flags, MqttFields, Producer, StagedBatch, crc, wire_len};
 
 /// One record to be stored, borrowing the producer's bytes.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +30,8 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     /// The size of the batch so far as a v2 batch.
     wire_len: usize,
+    /// The buffer for a frame's protocol data.
+    protocol_data: Vec<u8>,
 }
 
 impl BatchBuilder {
@@ -58,6 +56,7 @@ impl BatchBuilder {
             facts,
             base_timestamp: -1,
             wire_len: wire_len::BATCH_HEADER_BYTES,
+            protocol_data: Vec::new(),
         }
     }
 
@@ -81,13 +80,33 @@ impl BatchBuilder {
     /// As [`BatchBuilder::push`].
     #[inline(always)]
     pub fn push_with_crc(&mut self, record: &NewRecord<'_>, data_crc: u32) {
+        self.push_frame(record, data_crc, None);
+    }
+
+    /// Like [`BatchBuilder::push`], for a batch with the flag [`Flags::ORIGIN_MQTT`].
+    ///
+    /// # Panics
+    /// As [`BatchBuilder::push`], or if the batch lacks the flag.
+    pub fn push_mqtt(&mut self, record: &NewRecord<'_>, fields: &MqttFields<'_>) {
+        assert!(self.flags.has(Flags::ORIGIN_MQTT), "not an MQTT batch");
+        let data_crc = crc::crc32c(record.value.unwrap_or_default());
+        self.push_frame(record, data_crc, Some(fields));
+    }
+
+    #[inline(always)]
+    fn push_frame(&mut self, record: &NewRecord<'_>, data_crc: u32, mqtt: Option<&MqttFields<'_>>) {
         let is_first = self.facts.record_count == 0;
-        let facts;
-        let protocol_data: &[u8] = if is_first {
-            // Only reserves space: `assign` overwrites it with the final batch facts.
-            facts = self.facts.encoded();
-            self.base_timestamp = record.timestamp;
-            &facts
+        let protocol_data: &[u8] = if is_first || mqtt.is_some() {
+            self.protocol_data.clear();
+            if is_first {
+                // Only reserves space: `assign` overwrites it with the final batch facts.
+                self.protocol_data.extend_from_slice(&self.facts.encoded());
+                self.base_timestamp = record.timestamp;
+            }
+            if let Some(fields) = mqtt {
+                fields.encode(&mut self.protocol_data);
+            }
+            &self.protocol_data
         } else {
             &[]
         };
@@ -104,7 +123,7 @@ impl BatchBuilder {
         };
         frame.put(&mut self.frames);
         let offset_delta = self.facts.record_count.into();
-        self.wire_len += wire_len::of_record(record, self.base_timestamp, offset_delta);
+        self.wire_len += wire_len::of_record(record, mqtt, self.base_timestamp, offset_delta);
         self.facts.record_count += 1;
         self.facts.max_timestamp = self.facts.max_timestamp.max(record.timestamp);
     }
@@ -132,16 +151,12 @@ impl BatchBuilder {
             u32::try_from(self.frames.len()).expect("validation limits a batch to under 4 GiB");
         self.facts.last_delta = self.facts.record_count - 1;
         self.facts.wire_len = wire_len::narrow(self.wire_len);
-        StagedBatch {
-            frames: self.frames,
-            facts: self.facts,
-            seed: None,
-        }
+        StagedBatch::new(self.frames, self.facts)
     }
 }
 
 /// Returns the batch facts of an empty batch of `kind`.
-fn empty_facts(kind: BatchKind) -> BatchFacts {
+pub(crate) fn empty_facts(kind: BatchKind) -> BatchFacts {
     BatchFacts {
         kind,
         base_delta: 0,
@@ -156,257 +171,4 @@ fn empty_facts(kind: BatchKind) -> BatchFacts {
         delete_horizon: None,
         marker: None,
     }
-}
-
-/// A complete batch without offsets. Its frames are valid only after [`StagedBatch::assign`].
-pub struct StagedBatch {
-    frames: BytesMut,
-    facts: BatchFacts,
-    /// The seed of the last `assign`; `None` while the frame CRCs have no location mask.
-    seed: Option<CrcSeed>,
-}
-
-impl std::fmt::Debug for StagedBatch {
-    /// Prints only the batch facts, which include the length; the frames would be too long.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StagedBatch")
-            .field("facts", &self.facts)
-            .finish_non_exhaustive()
-    }
-}
-
-impl StagedBatch {
-    /// Creates a placeholder batch: one frame that has no application record and occupies one
-    /// offset.
-    ///
-    /// # Panics
-    /// If `kind` is not [`BatchKind::Placeholder`]. Use [`BatchBuilder`] for records and
-    /// [`crate::SegmentHeader`] for segment headers.
-    #[must_use]
-    pub fn marker(kind: BatchKind, timestamp: i64) -> Self {
-        assert_eq!(
-            kind,
-            BatchKind::Placeholder,
-            "a marker batch must be a placeholder"
-        );
-        Self::of_one_frame(
-            BatchFacts {
-                max_timestamp: timestamp,
-                ..empty_facts(kind)
-            },
-            &[],
-        )
-    }
-
-    /// Creates the control batch that ends the open transaction of a producer. `timestamp` is in ms
-    /// since the Unix epoch. The frame has no key or value: the marker is in the batch facts.
-    #[must_use]
-    pub fn transaction_marker(
-        id: ProducerId,
-        epoch: ProducerEpoch,
-        marker: TransactionMarker,
-        timestamp: i64,
-    ) -> Self {
-        let facts = BatchFacts {
-            attributes: ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL,
-            max_timestamp: timestamp,
-            producer: Some(Producer {
-                id,
-                epoch,
-                base_sequence: -1,
-            }),
-            marker: Some(marker),
-            ..empty_facts(BatchKind::Control)
-        };
-        Self::of_one_frame(facts, &[])
-    }
-
-    /// Creates the placeholder that preserves `facts` after all records of their batch are removed.
-    #[must_use]
-    pub fn placeholder(facts: &BatchFacts) -> Self {
-        let kind = BatchKind::Placeholder;
-        // The frame gets the batch's last offset, which preserves the log end offset.
-        let base_delta = facts.last_delta;
-        Self::of_one_frame(
-            BatchFacts {
-                kind,
-                base_delta,
-                marker: None,
-                ..facts.clone()
-            },
-            &[],
-        )
-    }
-
-    /// Creates a batch of one frame without key or value; `extra` is the kind-specific data after
-    /// the batch facts.
-    pub(crate) fn of_one_frame(facts: BatchFacts, extra: &[u8]) -> Self {
-        let mut protocol_data = facts.encoded();
-        protocol_data.put_slice(extra);
-        let transactional = u16::from(facts.marker.is_some()) * Flags::TRANSACTIONAL;
-        let frame = NewFrame {
-            offset: Offset::ZERO,
-            batch_flags: Flags::FIRST_OF_BATCH | Flags::CONTROL | transactional,
-            timestamp: facts.max_timestamp,
-            data_crc: crc::crc32c(&[]),
-            key: None,
-            headers: &[],
-            protocol_data: &protocol_data,
-            value: None,
-        };
-        let mut frames = BytesMut::new();
-        frame.put(&mut frames);
-        let frames_len = frames.len() as u32;
-        let facts = BatchFacts {
-            record_count: 1,
-            frames_len,
-            ..facts
-        };
-        let mut staged = Self {
-            frames,
-            facts,
-            seed: None,
-        };
-        staged.facts.wire_len = staged.compute_wire_len();
-        staged
-    }
-
-    /// Returns the batch facts; `leader_epoch` is 0 until [`StagedBatch::assign`] is called.
-    #[must_use]
-    pub fn facts(&self) -> &BatchFacts {
-        &self.facts
-    }
-
-    /// Returns the total size of the frames in bytes.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.frames.len()
-    }
-
-    /// Always false: a batch has at least one frame.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        false
-    }
-
-    /// Overwrites the timestamps of the batch and all its records with `now_ms` and sets the
-    /// append-time bits (`message.timestamp.type=LogAppendTime`). Recomputes the frame CRCs.
-    pub fn stamp_append_time(&mut self, now_ms: i64) {
-        self.facts.max_timestamp = now_ms;
-        self.facts.attributes |= ATTRIBUTE_APPEND_TIME;
-        let mut start = 0;
-        while start < self.frames.len() {
-            let frame = &mut self.frames[start..];
-            let flags = u16::from_be_bytes([frame[at::FLAGS], frame[at::FLAGS + 1]]);
-            let flags = flags | Flags::APPEND_TIME;
-            frame[at::FLAGS..at::TIMESTAMP].copy_from_slice(&flags.to_be_bytes());
-            frame[at::TIMESTAMP..at::DATA_CRC].copy_from_slice(&now_ms.to_be_bytes());
-            let (frame_len, data_at) = frame_lens(frame);
-            let frame_crc = frame::frame_crc(&frame[..data_at]);
-            frame[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
-            start += frame_len;
-        }
-        // All timestamp deltas are now 0.
-        self.facts.wire_len = self.compute_wire_len();
-        if let Some(seed) = self.seed.take() {
-            let base = Offset(offset_of(&self.frames).0 - u64::from(self.facts.base_delta));
-            self.assign(seed, base, self.facts.leader_epoch);
-        }
-    }
-
-    /// Assigns offsets starting at `base` and the leader epoch, and binds the frame CRCs to them
-    /// and to the partition of `seed`. May be called again after a failed append; the last call
-    /// wins.
-    pub fn assign(&mut self, seed: CrcSeed, base: Offset, epoch: LeaderEpoch) {
-        let old_seed = self.seed.replace(seed);
-        let old_epoch = std::mem::replace(&mut self.facts.leader_epoch, epoch);
-        let first = base.plus(u64::from(self.facts.base_delta));
-        let mut start = self.seal_first_frame(seed, first);
-        let mut offset = first.0 + 1;
-        while start < self.frames.len() {
-            let frame = &mut self.frames[start..];
-            let mut mask = seed.mask(Offset(offset), Some(epoch));
-            if let Some(old_seed) = old_seed {
-                mask ^= old_seed.mask(offset_of(frame), Some(old_epoch));
-            }
-            frame[..at::TOTAL_LEN].copy_from_slice(&offset.to_be_bytes());
-            frame::toggle_mask(frame, mask);
-            start += FIXED_BYTES + read_u32(frame, at::TOTAL_LEN) as usize;
-            offset += 1;
-        }
-        assert_eq!(
-            offset,
-            first.0 + u64::from(self.facts.record_count),
-            "one offset per record"
-        );
-    }
-
-    /// Returns the frames in their on-disk form.
-    #[must_use]
-    pub fn bytes(&self) -> &[u8] {
-        &self.frames
-    }
-
-    /// Consumes the batch and returns the frames in their on-disk form.
-    #[must_use]
-    pub fn into_bytes(self) -> BytesMut {
-        self.frames
-    }
-
-    /// Computes `wire_len` from the frames, whose offsets need not be assigned yet.
-    fn compute_wire_len(&self) -> u32 {
-        let frames = Frames {
-            rest: &self.frames,
-            at: Position(0),
-        };
-        let frames = frames.zip(0..).map(|(frame, delta)| {
-            let mut frame = frame.expect("this module wrote complete frames");
-            frame.offset = Offset(delta);
-            frame
-        });
-        wire_len::of_batch(&self.facts, Offset::ZERO, frames)
-    }
-
-    /// Writes `offset` and the batch facts into the first frame, and recomputes that frame's CRC.
-    /// Returns the frame's length.
-    fn seal_first_frame(&mut self, seed: CrcSeed, offset: Offset) -> usize {
-        self.frames[..at::TOTAL_LEN].copy_from_slice(&offset.0.to_be_bytes());
-        let facts = self.facts.encoded();
-        let facts_at = at::METADATA + read_u32(&self.frames, at::METADATA_LEN) as usize + 4;
-        self.frames[facts_at..facts_at + facts.len()].copy_from_slice(&facts);
-        let (frame_len, data_at) = frame_lens(&self.frames);
-        let frame_crc = frame::frame_crc(&self.frames[..data_at]) ^ seed.mask(offset, None);
-        self.frames[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
-        frame_len
-    }
-}
-
-/// The timestamp type bit in Kafka's batch attributes; set for `LogAppendTime`.
-const ATTRIBUTE_APPEND_TIME: u16 = 1 << 3;
-/// The attribute bit of a batch that is part of a transaction.
-const ATTRIBUTE_TRANSACTIONAL: u16 = 1 << 4;
-/// The attribute bit of a control batch.
-const ATTRIBUTE_CONTROL: u16 = 1 << 5;
-
-/// Returns the length of the first frame in `frames`, with and without its data. This module wrote
-/// the frame, so its length fields are trusted.
-fn frame_lens(frames: &[u8]) -> (usize, usize) {
-    let frame_len = FIXED_BYTES + read_u32(frames, at::TOTAL_LEN) as usize;
-    let protocol_data_at = at::METADATA + read_u32(frames, at::METADATA_LEN) as usize;
-    let protocol_data_len = read_u32(frames, protocol_data_at) as usize;
-    (frame_len, protocol_data_at + 4 + protocol_data_len + 4)
-}
-
-fn offset_of(frame: &[u8]) -> Offset {
-    let field = frame
-        .first_chunk()
-        .expect("this module wrote complete frames");
-    Offset(u64::from_be_bytes(*field))
-}
-
-fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    let field = bytes[at..]
-        .first_chunk()
-        .expect("this module wrote complete frames");
-    u32::from_be_bytes(*field)
 }

@@ -60,7 +60,7 @@ impl StoredBatch<'_> {
 
     /// Appends `frame` to `out`. With `facts`, it becomes the first frame of the new batch.
     fn put(&self, frame: &FrameView<'_>, facts: Option<&BatchFacts>, out: &mut BytesMut) {
-        let own_data = self.own_data(frame);
+        let own_data = frame.own_protocol_data();
         let with_facts = facts.map(|facts| [&facts.encoded()[..], own_data].concat());
         let first = u16::from(facts.is_some()) * Flags::FIRST_OF_BATCH;
         let start = out.len();
@@ -77,14 +77,5 @@ impl StoredBatch<'_> {
         new.put(out);
         let epoch = facts.is_none().then_some(self.head.facts.leader_epoch);
         toggle_mask(&mut out[start..], self.seed.mask(frame.offset, epoch));
-    }
-
-    /// Returns the protocol data of `frame` without the batch facts.
-    fn own_data<'f>(&self, frame: &FrameView<'f>) -> &'f [u8] {
-        let facts_len = match frame.flags.has(Flags::FIRST_OF_BATCH) {
-            true => self.head.facts.encoded().len(),
-            false => 0,
-        };
-        &frame.protocol_data[facts_len.min(frame.protocol_data.len())..]
     }
 }

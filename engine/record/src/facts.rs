@@ -278,6 +278,15 @@ impl BatchFacts {
     }
 }
 
+/// Returns what follows the batch facts in the protocol data of a batch's first frame.
+pub(crate) fn skip(protocol_data: &[u8]) -> &[u8] {
+    let present = protocol_data.get(2).copied().unwrap_or(0);
+    let optional = [(HAS_PRODUCER, 14), (HAS_DELETE_HORIZON, 8), (HAS_MARKER, 5)];
+    let lens = optional.map(|(bit, len)| if present & bit != 0 { len } else { 0 });
+    let len = FACTS_FIXED_BYTES + lens.iter().sum::<usize>();
+    protocol_data.get(len..).unwrap_or_default()
+}
+
 /// Removes and returns the first `N` bytes of `rest`.
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], CorruptReason> {
     let (field, after) = rest.split_first_chunk().ok_or(CorruptReason::Facts)?;

@@ -12,17 +12,25 @@ pub mod crc;
 mod crc_seed;
 mod facts;
 mod frame;
+mod headers;
+mod mqtt;
 mod new_frame;
+mod partitioner;
 mod segment_header;
+mod staged;
 mod stored;
 mod wire_len;
 
-pub use builder::{BatchBuilder, NewRecord, StagedBatch};
+pub use builder::{BatchBuilder, NewRecord};
 pub use corrupt::{Corrupt, CorruptReason};
 pub use crc_seed::CrcSeed;
 pub use facts::{BatchFacts, BatchKind, Producer, TransactionMarker, TransactionOutcome};
 pub use frame::{Check, FIXED_BYTES, Flags, FrameView, SECTIONS_BYTES_MAX};
+pub use headers::{Headers, HeadersBuilder};
+pub use mqtt::MqttFields;
+pub use partitioner::partition_for_key;
 pub use segment_header::SegmentHeader;
+pub use staged::StagedBatch;
 pub use stored::{BatchHead, Frames, StoredBatch, VerifiedFrames};
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 
 use highwater_types::Offset;
 
-use crate::{BatchFacts, BatchKind, FrameView, NewRecord, TransactionMarker};
+use crate::{BatchFacts, BatchKind, FrameView, MqttFields, NewRecord, TransactionMarker};
 
 /// The size of a v2 batch without records, in bytes.
 pub(crate) const BATCH_HEADER_BYTES: usize = 61;
@@ -38,25 +38,35 @@ pub(crate) fn of_batch<'a>(
             headers: frame.headers,
         };
         let base_timestamp = *base_timestamp.get_or_insert(frame.timestamp);
-        len += of_record(&record, base_timestamp, frame.offset.0.wrapping_sub(base.0));
+        let offset_delta = frame.offset.0.wrapping_sub(base.0);
+        len += of_record(&record, frame.mqtt().as_ref(), base_timestamp, offset_delta);
     }
     narrow(len)
 }
 
 /// Returns the size of `record` in a v2 batch, in bytes.
 #[inline(always)]
-pub(crate) fn of_record(record: &NewRecord<'_>, base_timestamp: i64, offset_delta: u64) -> usize {
+pub(crate) fn of_record(
+    record: &NewRecord<'_>,
+    mqtt: Option<&MqttFields<'_>>,
+    base_timestamp: i64,
+    offset_delta: u64,
+) -> usize {
     // The length of null is -1, which takes one byte, as 0 does.
     let field = |bytes: Option<&[u8]>| with_length(bytes.map_or(0, <[u8]>::len));
     let attributes_len = 1;
+    let headers_len = match mqtt {
+        Some(fields) => fields.headers_len(record.headers),
+        // Without headers, their count of 0 takes one byte.
+        None => record.headers.len().max(1),
+    };
     with_length(
         attributes_len
             + varint_len(record.timestamp.wrapping_sub(base_timestamp))
             + varint_len(offset_delta as i64)
             + field(record.key)
             + field(record.value)
-            // Without headers, their count of 0 takes one byte.
-            + record.headers.len().max(1),
+            + headers_len,
     )
 }
 
@@ -67,13 +77,13 @@ pub(crate) fn narrow(len: usize) -> u32 {
 
 /// The size of `len` bytes with their varint length prefix.
 #[inline(always)]
-fn with_length(len: usize) -> usize {
+pub(crate) fn with_length(len: usize) -> usize {
     varint_len(len as i64) + len
 }
 
 /// The size of a zigzag varint: seven bits per byte, and one byte for zero.
 #[inline(always)]
-fn varint_len(value: i64) -> usize {
+pub(crate) fn varint_len(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     // Equal to `ilog2 / 7 + 1` for every `ilog2` below 64.
     ((zigzag | 1).ilog2() as usize * 9 + 73) / 64

@@ -3,10 +3,16 @@
 //! The production process and the simulator both run a [`Server`]. This is the only engine crate
 //! that knows every front end, so a new client protocol is added here.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 
 use highwater_broker::{Broker, BrokerConfig, Frontend, StartError, StartReport};
 use highwater_frontend_kafka::KafkaFrontend;
+use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
+use highwater_metadata::settings::Protocol;
 use highwater_runtime::{DiskError, Listener, Runtime};
 
 /// A running broker. Clones share it and may be sent to other cores.
@@ -16,11 +22,12 @@ use highwater_runtime::{DiskError, Listener, Runtime};
 pub struct Server<R: Runtime> {
     broker: Arc<Broker<R>>,
     kafka: Arc<KafkaFrontend<R>>,
+    mqtt: Arc<MqttFrontend<R>>,
 }
 
 impl<R: Runtime> Server<R> {
     /// Opens and recovers the data directory of `runtime`, and joins the cluster. No client is
-    /// served yet: bind a listener, then call [`Server::serve`] on every core.
+    /// served yet: bind the listeners, then call [`Server::serve`] on every core.
     ///
     /// # Errors
     /// [`StartError`]; the operator must act. The data directory has lost nothing.
@@ -31,8 +38,17 @@ impl<R: Runtime> Server<R> {
         let startup = Broker::open(runtime, config).await?;
         let broker = Arc::clone(startup.broker());
         let kafka = KafkaFrontend::new(Arc::clone(&broker));
-        let report = startup.run(&[kafka.clone() as Arc<dyn Frontend>]).await;
-        Ok((Self { broker, kafka }, report))
+        let mqtt = MqttFrontend::new(Arc::clone(&broker));
+        let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
+        let report = startup.run(&frontends).await;
+        Ok((
+            Self {
+                broker,
+                kafka,
+                mqtt,
+            },
+            report,
+        ))
     }
 
     /// The protocol-neutral core.
@@ -40,18 +56,39 @@ impl<R: Runtime> Server<R> {
         &self.broker
     }
 
-    /// Serves Kafka clients from `listener` until the broker stops. `runtime` must belong to the
-    /// calling core.
-    pub async fn serve<L: Listener>(self, runtime: R, listener: L) {
-        self.kafka.serve(runtime, listener).await;
+    /// The MQTT front end's counters.
+    pub fn mqtt_stats(&self) -> &MqttStats {
+        self.mqtt.stats()
     }
 
-    /// Shuts down cleanly: see [`Broker::stop`].
+    /// Serves the clients of `listeners` on the calling core, to which `runtime` must belong, until
+    /// the broker stops. Call it once per core. Dropping the future only stops accepting.
+    pub async fn serve<L: Listener>(self, runtime: R, listeners: Vec<(Protocol, L)>) {
+        let hub = Hub::new(&self.mqtt);
+        let accept = |(protocol, listener)| -> Pin<Box<dyn Future<Output = ()>>> {
+            match protocol {
+                Protocol::Kafka => Box::pin(self.kafka.clone().serve(runtime.clone(), listener)),
+                Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve::<L>(listener)),
+            }
+        };
+        let mut loops: Vec<_> = listeners.into_iter().map(accept).collect();
+        poll_fn(|context| {
+            loops.retain_mut(|it| it.as_mut().poll(context).is_pending());
+            match loops.is_empty() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        })
+        .await;
+    }
+
+    /// Disconnects the MQTT clients, publishes their wills, and shuts down cleanly: see [`Broker::stop`].
     ///
     /// # Errors
     /// The clean-shutdown marker was not written. Nothing acknowledged is lost; the next startup
     /// runs log recovery.
     pub async fn stop(&self) -> Result<(), DiskError> {
+        self.mqtt.drain().await;
         self.broker.stop().await
     }
 }

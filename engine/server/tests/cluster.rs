@@ -104,7 +104,8 @@ fn begin_as(runtime: &TestRuntime, config: BrokerConfig) -> oneshot::Receiver<Te
         let listener = on.net().listen("0.0.0.0:9092").await.expect("a free port");
         let server = broker.clone();
         let serves = on.clone();
-        on.spawn("serve", async move { server.serve(serves, listener).await });
+        let listeners = vec![(highwater_metadata::settings::Protocol::Kafka, listener)];
+        on.spawn("serve", server.serve(serves, listeners));
         assert!(sender.send(TestBroker(broker)).is_ok(), "the test waits");
     });
     started

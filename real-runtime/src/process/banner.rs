@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
-use std::net::SocketAddr;
 
 use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Durability, Layers};
 
 use super::data_dir::Directory;
+use super::listeners::{Bound, MQTT_PORT};
 use super::members::{self, Members};
 use super::node::Node;
 use crate::text;
@@ -29,7 +29,7 @@ pub(super) struct BannerInfo<'a> {
 
 /// The banner's content for each broker started by `--nodes`.
 pub(super) struct BrokerInfo {
-    pub bound: Vec<SocketAddr>,
+    pub bound: Bound,
     pub advertised: (String, u16),
     pub cluster_id: String,
     pub report: StartReport,
@@ -80,35 +80,66 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
         durability(facts.settings),
     );
     let (host, port) = &node.advertised;
-    for bound in &node.bound {
+    for bound in &node.bound.kafka {
         let _ = writeln!(text, "  Kafka    {bound}   advertised as {host}:{port}");
     }
+    mqtt(&mut text, "MQTT   ", &node.bound);
     if let Some(members) = facts.members {
         cluster(&mut text, members, node);
     }
-    if node.bound.iter().any(|bound| !bound.ip().is_loopback()) {
+    if node
+        .bound
+        .kafka
+        .iter()
+        .chain(&node.bound.mqtt)
+        .any(|bound| !bound.ip().is_loopback())
+    {
         text.push_str(
             "  No authentication: any client that reaches this port can read and write.\n",
         );
     }
     recovery(&mut text, "Recovery", &node.report);
-    let flag = match node.bound.first() {
+    let flag = match node.bound.kafka.first() {
         Some(bound) if !facts.default_port || bound.port() != 9092 => {
             format!(" -b 127.0.0.1:{}", bound.port())
         }
         _ => String::new(),
     };
-    example_commands(&mut text, &flag);
+    example_commands(&mut text, &flag, &node.bound);
     let _ = writeln!(text, "Ready in {ready_ms} ms.");
     text
 }
 
-fn example_commands(text: &mut String, flag: &str) {
+/// Appends a broker's MQTT listeners, or why it has none.
+fn mqtt(text: &mut String, label: &str, bound: &Bound) {
+    for address in &bound.mqtt {
+        let _ = writeln!(text, "  {label}  {address}   MQTT 3.1, 3.1.1 and 5");
+    }
+    if let Some(why) = &bound.mqtt_skipped {
+        let _ = writeln!(
+            text,
+            "  {label}  no MQTT: {why}. Choose a port with --mqtt HOST:PORT."
+        );
+    }
+}
+
+fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
     let _ = writeln!(
         text,
         "Try:  echo hello | highwater produce greetings{flag}   then   \
          highwater consume greetings -o start{flag}"
     );
+    if let Some(port) = bound.mqtt.first().map(|address| address.port()) {
+        let mqtt = match port {
+            MQTT_PORT => String::new(),
+            port => format!(" --mqtt 127.0.0.1:{port}"),
+        };
+        let _ = writeln!(
+            text,
+            "      highwater pub sensors/a 21.5{mqtt}   then   \
+             highwater consume mqtt.messages -o start{flag}"
+        );
+    }
 }
 
 /// Appends the cluster's nodes and its controller.
@@ -156,12 +187,13 @@ pub(super) fn of_several(
     );
     for (one, number) in brokers.iter().zip(1..) {
         let (host, port) = &one.advertised;
-        for bound in &one.bound {
+        for bound in &one.bound.kafka {
             let _ = writeln!(
                 text,
                 "  Broker {number}  {bound}   advertised as {host}:{port}"
             );
         }
+        mqtt(&mut text, &format!("Broker {number}"), &one.bound);
     }
     let layers = Layers::of_statics(settings);
     let replicas = layers.broker_settings().default_replication_factor;
@@ -181,9 +213,13 @@ pub(super) fn of_several(
             &one.report,
         );
     }
-    let addresses = brokers.iter().flat_map(|one| one.bound.first());
+    let addresses = brokers.iter().flat_map(|one| one.bound.kafka.first());
     let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
-    example_commands(&mut text, &format!(" -b {}", addresses.join(",")));
+    example_commands(
+        &mut text,
+        &format!(" -b {}", addresses.join(",")),
+        &brokers[0].bound,
+    );
     let _ = writeln!(text, "Ready in {ready_ms} ms.");
     text
 }

@@ -14,7 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Layers, Listener as Address};
+use highwater_metadata::settings::{Address, Layers, Protocol};
 use highwater_types::BrokerId;
 use tokio::sync::{mpsc, watch};
 
@@ -24,7 +24,7 @@ use super::members::{self, Members};
 use super::node::{Node, NodeConfig};
 use super::ready::ReadyFile;
 use super::signals::Signals;
-use super::{ProcessError, TAIL_BYTES, keys, ports, start_error, stop};
+use super::{ProcessError, TAIL_BYTES, keys, listeners, ports, start_error, stop};
 use crate::disk::RealDisk;
 use crate::runtime::{self, RealRuntime};
 
@@ -38,6 +38,12 @@ const MANAGED_SETTINGS: [&str; 4] = [
     "cluster.nodes",
     "internal.listener",
     "cluster.secret.file",
+];
+
+/// The setting that holds the listen addresses of each protocol.
+const LISTENER_SETTINGS: [(Protocol, &str); 2] = [
+    (Protocol::Kafka, "listeners"),
+    (Protocol::Mqtt, "mqtt.listeners"),
 ];
 
 /// Runs `count` brokers until the process receives a signal.
@@ -135,8 +141,15 @@ impl LocalBroker {
             ("node.id", number.to_string()),
             ("cluster.nodes", nodes.to_owned()),
             ("data_dir", dir.display().to_string()),
-            ("listeners", nth(&known.listeners, number)?),
         ];
+        for (protocol, key) in LISTENER_SETTINGS {
+            let listeners = known.listeners.iter().filter(|it| it.protocol == protocol);
+            let addresses: Vec<Address> = listeners.map(|it| it.address.clone()).collect();
+            if !addresses.is_empty() {
+                own.push((key, nth(&addresses, number)?));
+            }
+        }
+        let default_mqtt = listeners::default_mqtt(settings, number - 1);
         if !known.advertised_listeners.is_empty() {
             let reported = nth(&known.advertised_listeners, number)?;
             own.push(("advertised.listeners", reported));
@@ -151,6 +164,7 @@ impl LocalBroker {
             directory: dir,
             plan: NodeConfig {
                 settings,
+                default_mqtt,
                 cluster,
                 cores: 1,
                 broker_count: count,
@@ -182,12 +196,19 @@ impl LocalBroker {
         Ok(())
     }
 
-    /// Pins the port that the OS assigned, so that clients find the broker again after a restart.
+    /// Pins the ports that the OS assigned, so that clients find the broker again after a restart.
     fn keep_port(&mut self, info: &BrokerInfo) {
-        if let Some(bound) = info.bound.first() {
+        let bound = [&info.bound.kafka, &info.bound.mqtt];
+        for ((_, key), bound) in LISTENER_SETTINGS.into_iter().zip(bound) {
+            let Some(bound) = bound
+                .first()
+                .filter(|_| self.plan.settings.value(key).is_some())
+            else {
+                continue;
+            };
             let bound = bound.to_string();
             let settings = self.plan.settings.clone();
-            let settings = settings.overridden_by([("listeners", bound.as_str())]);
+            let settings = settings.overridden_by([(key, bound.as_str())]);
             self.plan.settings = settings.expect("the address was bound");
         }
     }
@@ -206,7 +227,7 @@ impl LocalBroker {
 fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
     let [address] = addresses else {
         return Err(ProcessError::usage(
-            "--nodes takes exactly one client address: the first broker's. The other brokers use \
+            "--nodes takes exactly one address per protocol: the first broker's. The other brokers use \
              the following ports.",
         ));
     };
@@ -217,7 +238,7 @@ fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
     let port = port.ok_or_else(|| {
         ProcessError::usage(format!(
             "the port of broker {number} is out of range when starting at {}: choose a lower port \
-             with --kafka.",
+             with --kafka or --mqtt.",
             address.port
         ))
     })?;
@@ -307,8 +328,7 @@ impl LocalCluster<'_> {
             }
         };
         if let Some(ready) = &self.ready {
-            let first = brokers.iter().filter_map(|one| one.bound.first().copied());
-            ready.write(&first.collect::<Vec<_>>())?;
+            ready.write(&brokers.iter().map(|one| &one.bound).collect::<Vec<_>>())?;
         }
         let ready_ms = self.began.elapsed().as_millis();
         let text = banner::of_several(self.directory, &self.settings, &brokers, ready_ms);

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{IpAddr, ToSocketAddrs};
 
 use highwater_broker::ClusterConfig;
-use highwater_metadata::settings::{ClusterNode, Layers, Listener as Address};
+use highwater_metadata::settings::{Address, ClusterNode, Layers};
 use highwater_metadata::{StaticSettings, read_state};
 use highwater_types::BrokerId;
 

@@ -8,6 +8,7 @@ mod data_dir;
 mod error;
 mod keys;
 mod limits;
+mod listeners;
 mod local_cluster;
 mod members;
 mod node;
@@ -81,6 +82,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     let members = Members::of(&settings)?;
     let count = members.as_ref().map_or(1, Members::count);
     let plan = NodeConfig {
+        default_mqtt: listeners::default_mqtt(&settings, 0),
         settings: members::with_replicas(settings, count),
         cluster: members.as_ref().map(Members::config).transpose()?,
         cores: runtime::core_count(),
@@ -162,7 +164,7 @@ impl Startup<'_> {
             None => Signals::new()?,
         };
         if let Some(ready) = &self.ready {
-            ready.write(&node.bound[..1])?;
+            ready.write(&[&node.bound])?;
         }
         banner::print(&banner::of_one(&banner::BannerInfo {
             directory: self.directory,

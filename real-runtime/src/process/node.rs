@@ -1,16 +1,16 @@
 //! The lifecycle of one broker in this process, from startup to clean shutdown.
 
 use std::future::{Future, poll_fn};
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig, StartReport};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{BrokerSettings, Layers};
-use highwater_runtime::{Listener, Net, Runtime};
+use highwater_metadata::settings::{Address, BrokerSettings, Layers, Protocol};
+use highwater_runtime::Listener;
 use highwater_server::Server;
 
+use super::listeners::{self, Bound};
 use super::{ProcessError, limits, serve, start_error};
 use crate::net::RealListener;
 use crate::runtime::RealRuntime;
@@ -29,6 +29,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct NodeConfig {
     pub settings: StaticSettings,
+    /// An MQTT address that is served only if it is free.
+    pub default_mqtt: Option<Address>,
     /// `None` for a single-node broker.
     pub cluster: Option<ClusterConfig>,
     /// The number of cores that serve clients.
@@ -44,7 +46,7 @@ pub(super) struct Node {
     pub server: Server<RealRuntime>,
     pub report: StartReport,
     /// The bound addresses of the client listeners.
-    pub bound: Vec<SocketAddr>,
+    pub bound: Bound,
     /// The address advertised to clients.
     pub advertised: (String, u16),
     cores: serve::Cores,
@@ -64,12 +66,9 @@ impl Node {
     ) -> Result<Self, ProcessError> {
         let settings = Layers::of_statics(&plan.settings).broker_settings();
         // Bind before recovery, so that a port in use is reported before the directory is modified.
-        let mut listeners = Vec::new();
-        for address in &settings.listeners {
-            let listening = runtime.net().listen(&address.addr()).await;
-            listeners.push(listening.map_err(|error| start_error::listen_failed(address, &error))?);
-        }
-        let advertised = advertised(&settings, &listeners);
+        let (mut listeners, bound) =
+            listeners::bind(runtime, &plan.settings, plan.default_mqtt.as_ref()).await?;
+        let advertised = advertised(&settings, &bound);
         let config = BrokerConfig {
             settings: plan.settings.clone(),
             advertised: advertised.clone(),
@@ -92,7 +91,6 @@ impl Node {
                 "partition {name} is offline: {why}"
             );
         }
-        let bound = listeners.iter().map(Listener::local_addr).collect();
         let cores = serve::Cores::start(
             &server,
             runtime,
@@ -140,11 +138,10 @@ impl Node {
 
 /// The advertised address: `advertised.listeners` if set, otherwise the listen address. Clients
 /// cannot connect to a wildcard address, so it is replaced by the host name.
-fn advertised(settings: &BrokerSettings, listeners: &[RealListener]) -> (String, u16) {
+fn advertised(settings: &BrokerSettings, bound: &Bound) -> (String, u16) {
     let set = settings.advertised_listeners.first();
-    let bound = listeners.first().map(Listener::local_addr);
-    let port = bound.map_or(0, |bound| bound.port());
-    let address = set.or(settings.listeners.first());
+    let port = bound.kafka.first().map_or(0, |bound| bound.port());
+    let address = set.or(settings.listeners.first().map(|it| &it.address));
     let host = address
         .map(|address| address.host.clone())
         .unwrap_or_default();
@@ -162,16 +159,16 @@ fn advertised(settings: &BrokerSettings, listeners: &[RealListener]) -> (String,
 /// Awaits `start` while closing every incoming connection. Clients then try another broker
 /// immediately, instead of hanging for as long as the quorum has no majority.
 async fn rejecting_connections<T>(
-    listeners: &mut [RealListener],
+    listeners: &mut [(Protocol, RealListener)],
     start: impl Future<Output = T>,
 ) -> T {
-    let doors = listeners.iter_mut();
-    let mut doors: Vec<_> = doors
-        .map(|listener| Box::pin(reject_connections(listener)))
+    let mut rejecting: Vec<_> = listeners
+        .iter_mut()
+        .map(|(_, listener)| Box::pin(reject_connections(listener)))
         .collect();
     let mut start = pin!(start);
     poll_fn(|cx| {
-        for listener in &mut doors {
+        for listener in &mut rejecting {
             // This future never completes.
             let _ = listener.as_mut().poll(cx);
         }

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process;
 
 use serde_json::json;
 
 use super::ProcessError;
+use super::listeners::Bound;
 
 /// A file that exists while the broker is serving.
 pub(super) struct ReadyFile(PathBuf);
@@ -24,12 +24,16 @@ impl ReadyFile {
         }
     }
 
-    /// Atomically writes the file with the address of each broker in this process.
-    pub(super) fn write(&self, brokers: &[SocketAddr]) -> Result<(), ProcessError> {
-        let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+    /// Atomically writes the file with the addresses of each broker in this process. An MQTT address is
+    /// null if the broker has none.
+    pub(super) fn write(&self, bound: &[&Bound]) -> Result<(), ProcessError> {
+        let brokers: Vec<_> = bound.iter().map(|it| it.kafka.first()).collect();
+        let mqtt: Vec<_> = bound.iter().map(|it| it.mqtt.first()).collect();
         let content = json!({
             "kafka": brokers.first(),
             "brokers": brokers,
+            "mqtt": mqtt.first(),
+            "mqtt_brokers": mqtt,
             "pid": process::id(),
         });
         let mut beside = self.0.clone().into_os_string();

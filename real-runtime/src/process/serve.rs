@@ -4,6 +4,7 @@
 use std::io;
 use std::thread::{self, JoinHandle};
 
+use highwater_metadata::settings::Protocol;
 use highwater_server::Server;
 use tokio::sync::watch;
 
@@ -40,17 +41,18 @@ impl Cores {
     pub(super) fn start(
         server: &Server<RealRuntime>,
         runtime: &RealRuntime,
-        listeners: Vec<RealListener>,
+        listeners: Vec<(Protocol, RealListener)>,
         (count, is_alone): (usize, bool),
     ) -> Result<Self, ProcessError> {
         let threads = if is_alone { count - 1 } else { count };
         let loops: io::Result<Vec<EventLoop>> = (0..threads).map(|_| EventLoop::new()).collect();
         let loops = loops.map_err(|error| start_error::event_loop_failed(&error))?;
         let (phase, seen) = watch::channel(Phase::Serving);
-        let mut shares: Vec<Vec<RealListener>> = (0..count).map(|_| Vec::new()).collect();
-        for listener in listeners {
+        let mut shares: Vec<Vec<(Protocol, RealListener)>> =
+            (0..count).map(|_| Vec::new()).collect();
+        for (protocol, listener) in listeners {
             for (core, share) in shares.iter_mut().zip(listener.split(count)) {
-                core.push(share);
+                core.push((protocol, share));
             }
         }
         let mut shares = shares.into_iter();
@@ -102,21 +104,19 @@ impl Drop for Cores {
     }
 }
 
-/// Spawns an accept loop on this core for each of `listeners`.
+/// Spawns the accept loops of this core for `listeners`.
 fn serve_all(
     server: &Server<RealRuntime>,
     runtime: &RealRuntime,
-    listeners: Vec<RealListener>,
+    listeners: Vec<(Protocol, RealListener)>,
     seen: &watch::Receiver<Phase>,
 ) {
     use highwater_runtime::Runtime;
-    for listener in listeners {
-        let (server, own, mut seen) = (server.clone(), runtime.clone(), seen.clone());
-        runtime.spawn("accept", async move {
-            tokio::select! {
-                () = server.serve(own, listener) => {}
-                _ = seen.wait_for(|phase| *phase >= Phase::Draining) => {}
-            }
-        });
-    }
+    let (server, own, mut seen) = (server.clone(), runtime.clone(), seen.clone());
+    runtime.spawn("accept", async move {
+        tokio::select! {
+            () = server.serve(own, listeners) => {}
+            _ = seen.wait_for(|phase| *phase >= Phase::Draining) => {}
+        }
+    });
 }

@@ -4,22 +4,29 @@ use std::io;
 
 use highwater_broker::StartError;
 use highwater_log::DataDirError;
-use highwater_metadata::settings::Listener as Address;
+use highwater_metadata::settings::{Listener, Protocol};
 use highwater_runtime::{DiskErrorKind, NetError};
 
 use super::{ProcessError, ProcessErrorKind};
 use crate::blocking::JobLost;
 use crate::disk::OpenError;
 
-/// The broker cannot listen for clients at `address`.
-pub(super) fn listen_failed(address: &Address, error: &NetError) -> ProcessError {
-    let (why, fix) = explain_listen_error(error, address.port, "--kafka HOST:PORT");
+/// The broker cannot bind `listener`.
+pub(super) fn listen_failed(listener: &Listener, error: &NetError) -> ProcessError {
+    let (address, (protocol, flag)) = (
+        &listener.address,
+        match listener.protocol {
+            Protocol::Kafka => ("Kafka", "--kafka HOST:PORT"),
+            Protocol::Mqtt => ("MQTT", "--mqtt HOST:PORT"),
+        },
+    );
+    let (why, fix) = explain_listen_error(error, address.port, flag);
     let free = match error {
         NetError::InUse => " (port 0 picks a free one)",
         _ => "",
     };
     ProcessError::failed(format!(
-        "cannot serve Kafka clients on {}: {why}. {fix}{free}.",
+        "cannot serve {protocol} clients on {}: {why}. {fix}{free}.",
         address.addr()
     ))
 }

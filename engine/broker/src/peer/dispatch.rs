@@ -3,16 +3,17 @@
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use highwater_metadata::state::{AlterIsrError, Loss};
 use highwater_protocol_peer::{AlterIsrErrorCode, Call, Notice, PeerRejection, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::IsrChange;
 
-use crate::Broker;
 use crate::controller::commit_rejection;
 use crate::membership::bootstrap::PeerDispatcher;
 use crate::peer::{Caller, Service};
+use crate::{Broker, access};
 
 impl<R: Runtime> Service for PeerDispatcher<R> {
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
@@ -72,6 +73,10 @@ impl<R: Runtime> Broker<R> {
                 | Call::Segment(_)
                 | Call::Records { .. }
                 | Call::LogEndOffsets(_)
+                | Call::Append { .. }
+                | Call::Read { .. }
+                | Call::CommittedEnd(_)
+                | Call::Mqtt(_)
         );
         if needs_controller && !self.metadata.is_controller() {
             if let Call::Join { node, address, .. } = &call {
@@ -93,15 +98,34 @@ impl<R: Runtime> Broker<R> {
                 Ok((first, end)) => Reply::ProducerIds { first, end },
                 Err(error) => commit_rejection(error),
             },
-            Call::Forward { client, frame } => {
+            Call::Forward { .. } | Call::Mqtt(_) => {
                 let mut frontends = self.frontends.iter();
-                match frontends.find_map(|one| one.handle_forwarded(&client, frame.clone())) {
+                match frontends.find_map(|one| one.handle_call(&call)) {
                     Some(response) => response.await,
                     None => {
-                        let why = "no front end handles the forwarded request".to_owned();
+                        let why = "no front end handles the request".to_owned();
                         Reply::Rejected(PeerRejection::Impossible(why))
                     }
                 }
+            }
+            // Boxed, because some of these call the controller, which may be this node.
+            Call::CreateTopics(topics) => {
+                Box::pin(access::handle_create_topics(self, topics)).await
+            }
+            Call::Append { partition, batch } => {
+                Box::pin(access::handle_append(self, partition, batch)).await
+            }
+            Call::Read {
+                partition,
+                from,
+                bytes_max,
+                wait_ms,
+            } => {
+                let wait = Duration::from_millis(wait_ms.into());
+                Box::pin(access::handle_read(self, partition, from, bytes_max, wait)).await
+            }
+            Call::CommittedEnd(partition) => {
+                Box::pin(access::handle_committed_end(self, partition)).await
             }
             Call::Fetch(fetch) => self.handle_follower_fetch(from, &fetch).await,
             Call::Sealed(reports) => self.handle_sealed_reports(from, reports).await,

@@ -85,6 +85,12 @@ impl<R: Runtime> Peers<R> {
         })
     }
 
+    /// Creates another pool for this node, with no known addresses. Its connections run on the
+    /// calling core.
+    pub(crate) fn for_this_core(&self) -> Arc<Self> {
+        Self::new(self.runtime.clone(), self.me.clone())
+    }
+
     /// Sets this node's cluster id: see [`Identity::set_cluster_id`].
     pub(crate) fn set_cluster_id(&self, id: &str) {
         self.me.set_cluster_id(id);

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_broker::{Broker, ForwardedResponse, Frontend};
+use highwater_broker::{Broker, Frontend, PeerResponse};
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
+use highwater_protocol_peer::Call;
 use highwater_runtime::{Listener, LogLimiter, Runtime, warn};
 use highwater_types::TopicId;
 
@@ -139,8 +140,11 @@ impl<R: Runtime> Frontend for KafkaFrontend<R> {
         self.groups.close();
     }
 
-    fn handle_forwarded(self: Arc<Self>, client: &str, frame: Bytes) -> Option<ForwardedResponse> {
-        let client = client.to_owned();
+    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
+        let Call::Forward { client, frame } = call else {
+            return None;
+        };
+        let (client, frame) = (client.clone(), frame.clone());
         Some(Box::pin(async move {
             self.handle_forwarded_request(&client, frame).await
         }))

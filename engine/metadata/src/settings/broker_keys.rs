@@ -209,6 +209,34 @@ pub static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
+    key(
+        "mqtt.client.id.header",
+        bool(),
+        Some("true"),
+        "Whether Kafka consumers see the publisher's client id, in the header `mqtt.client-id`, on records that are published through this broker.",
+    )
+    .at_start(),
+    key(
+        "mqtt.listeners",
+        Kind::Listeners,
+        None,
+        "The addresses to listen on for MQTT clients. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves MQTT on 127.0.0.1:1883 when that port is free.",
+    )
+    .at_start(),
+    key(
+        "mqtt.max.packet.bytes",
+        Kind::Int { min: 1024, max: 48 << 20 },
+        Some("16777216"),
+        "The maximum size of a packet from an MQTT client. `max.message.bytes` does not apply to MQTT.",
+    )
+    .at_start(),
+    key(
+        "mqtt.max.topic.bytes",
+        Kind::Int { min: 1, max: 65_535 },
+        Some("1024"),
+        "The maximum length of the topic name that an MQTT client publishes to.",
+    )
+    .at_start(),
     key("node.id", int(1), Some("1"), "The broker's id in its cluster. It must not change.")
         .aliases(&["broker.id"])
         .at_start(),

@@ -1,17 +1,53 @@
-//! Addresses in settings: Kafka's `PLAINTEXT://HOST:PORT` and the short `HOST:PORT`.
+//! Client listeners, and addresses in settings: Kafka's `PLAINTEXT://HOST:PORT` and the short `HOST:PORT`.
 
 use super::error::BadValue;
 
-/// An address to bind or advertise.
+/// The client protocol that a listener serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// Kafka's protocol.
+    Kafka,
+    /// MQTT 3.1, 3.1.1 and 5 over TCP.
+    Mqtt,
+}
+
+/// An address on which a broker serves one client protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
+    /// The name: `PLAINTEXT` for the addresses in `listeners`, `MQTT` for those in `mqtt.listeners`.
+    pub name: String,
+    /// The protocol.
+    pub protocol: Protocol,
+    /// The address to bind.
+    pub address: Address,
+}
+
+impl Listener {
+    /// A listener with the default name of `protocol`.
+    #[must_use]
+    pub fn new(protocol: Protocol, address: Address) -> Self {
+        let name = match protocol {
+            Protocol::Kafka => "PLAINTEXT",
+            Protocol::Mqtt => "MQTT",
+        };
+        Self {
+            name: name.to_owned(),
+            protocol,
+            address,
+        }
+    }
+}
+
+/// An address to bind or advertise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
     /// A host name or IP address, without brackets for IPv6. Empty means all interfaces.
     pub host: String,
     /// The port; 0 lets the system pick one.
     pub port: u16,
 }
 
-impl Listener {
+impl Address {
     /// The address as `host:port`, with brackets around an IPv6 address.
     #[must_use]
     pub fn addr(&self) -> String {
@@ -28,7 +64,7 @@ impl Listener {
 ///
 /// # Errors
 /// [`BadValue`] if an entry is not an address or its protocol is not supported.
-pub fn parse(text: &str) -> Result<Vec<Listener>, BadValue> {
+pub fn parse(text: &str) -> Result<Vec<Address>, BadValue> {
     let parts: Vec<&str> = text
         .split(',')
         .map(str::trim)
@@ -44,7 +80,7 @@ pub fn parse(text: &str) -> Result<Vec<Listener>, BadValue> {
 ///
 /// # Errors
 /// As [`parse`].
-pub(super) fn parse_one(part: &str) -> Result<Listener, BadValue> {
+pub(super) fn parse_one(part: &str) -> Result<Address, BadValue> {
     let bad = || BadValue::Listener {
         part: part.to_owned(),
     };
@@ -67,7 +103,7 @@ pub(super) fn parse_one(part: &str) -> Result<Listener, BadValue> {
         None if host.contains([':', '[', ']', '/']) => return Err(bad()),
         None => host,
     };
-    Ok(Listener {
+    Ok(Address {
         host: host.to_owned(),
         port,
     })
@@ -93,7 +129,7 @@ mod tests {
             let read = parse(text).expect(text);
             assert_eq!(
                 read,
-                [Listener {
+                [Address {
                     host: host.to_owned(),
                     port
                 }],

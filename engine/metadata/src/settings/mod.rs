@@ -26,10 +26,12 @@ pub use key::{Key, SettingsLimits, Synonym, Update};
 pub(crate) use kind::NO_COMPACTION;
 pub use kind::{Kind, ValueType};
 pub use layers::{Layers, Source, SourcedValue};
-pub use listeners::{Listener, parse as parse_listeners};
+pub use listeners::{Address, Listener, Protocol, parse as parse_listeners};
 pub use nearest::nearest;
 pub use nodes::{ClusterNode, parse as parse_nodes};
 pub use registry::{broker_key, topic_key};
 pub use statics::{Configs, StaticSettings};
 pub use topic_keys::TOPIC_KEYS;
-pub use view::{BrokerSettings, CleanupPolicy, Durability, TimestampType, TopicSettings};
+pub use view::{
+    BrokerSettings, CleanupPolicy, Durability, MqttSettings, TimestampType, TopicSettings,
+};

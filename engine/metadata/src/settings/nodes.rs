@@ -3,7 +3,7 @@
 use highwater_types::BrokerId;
 
 use super::error::BadValue;
-use super::listeners::{self, Listener};
+use super::listeners::{self, Address};
 
 /// One node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub struct ClusterNode {
     /// The node id.
     pub id: BrokerId,
     /// The node's inter-broker address.
-    pub address: Listener,
+    pub address: Address,
 }
 
 /// Parses a non-empty, comma-separated list of nodes. Returns them sorted by id, so that all

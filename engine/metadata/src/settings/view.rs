@@ -1,7 +1,7 @@
 //! Typed views of the effective topic and broker settings.
 
 use super::layers::Layers;
-use super::listeners::{self, Listener};
+use super::listeners::{self, Address, Listener, Protocol};
 use super::nodes::{self, ClusterNode};
 use super::statics::Configs;
 
@@ -71,7 +71,7 @@ pub struct TopicSettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSettings {
     /// `advertised.listeners`; empty means the bound addresses.
-    pub advertised_listeners: Vec<Listener>,
+    pub advertised_listeners: Vec<Address>,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
     /// `auto.leader.rebalance.enable`.
@@ -111,8 +111,8 @@ pub struct BrokerSettings {
     /// `group.max.size`.
     pub group_size_max: u32,
     /// `internal.listener`.
-    pub internal_listener: Option<Listener>,
-    /// `listeners`.
+    pub internal_listener: Option<Address>,
+    /// `listeners`, then `mqtt.listeners`.
     pub listeners: Vec<Listener>,
     /// `log.flush.interval.ms`.
     pub flush_interval_ms: u64,
@@ -126,6 +126,8 @@ pub struct BrokerSettings {
     pub connections_max: u32,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_session_slots: u32,
+    /// The settings of the MQTT front end.
+    pub mqtt: MqttSettings,
     /// `node.id`.
     pub node_id: u32,
     /// `num.partitions`.
@@ -144,6 +146,17 @@ pub struct BrokerSettings {
     pub producer_id_expiration_ms: u64,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: u64,
+}
+
+/// The settings of the MQTT front end, fixed at startup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MqttSettings {
+    /// `mqtt.client.id.header`.
+    pub client_id_header: bool,
+    /// `mqtt.max.packet.bytes`.
+    pub packet_bytes_max: usize,
+    /// `mqtt.max.topic.bytes`.
+    pub topic_bytes_max: usize,
 }
 
 impl Layers<'_> {
@@ -192,7 +205,7 @@ impl Layers<'_> {
         let text = |name| self.broker_value(name).expect("it has a default").value;
         let flag = |name| text(name) == "true";
         let count = |name| u64::try_from(self.number(name)).expect("the bounds keep it positive");
-        let listeners = |name| -> Vec<Listener> {
+        let listeners = |name| -> Vec<Address> {
             self.broker_value(name).map_or_else(Vec::new, |sourced| {
                 listeners::parse(&sourced.value).expect("values are checked when they are set")
             })
@@ -223,7 +236,22 @@ impl Layers<'_> {
             group_session_timeout_ms_min: count("group.min.session.timeout.ms"),
             group_size_max: narrow(self.number("group.max.size")),
             internal_listener: listeners("internal.listener").into_iter().next(),
-            listeners: listeners("listeners"),
+            listeners: [
+                (Protocol::Kafka, "listeners"),
+                (Protocol::Mqtt, "mqtt.listeners"),
+            ]
+            .into_iter()
+            .flat_map(|(protocol, key)| {
+                listeners(key)
+                    .into_iter()
+                    .map(move |address| Listener::new(protocol, address))
+            })
+            .collect(),
+            mqtt: MqttSettings {
+                client_id_header: flag("mqtt.client.id.header"),
+                packet_bytes_max: count("mqtt.max.packet.bytes") as usize,
+                topic_bytes_max: count("mqtt.max.topic.bytes") as usize,
+            },
             flush_interval_ms: count("log.flush.interval.ms"),
             checkpoint_interval_ms: count("log.flush.offset.checkpoint.interval.ms"),
             retention_check_interval_ms: count("log.retention.check.interval.ms"),

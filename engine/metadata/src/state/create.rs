@@ -74,6 +74,9 @@ pub struct Assignment {
 /// The topic that stores committed offsets. It is always internal and compacted.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// The topic that stores MQTT's retained messages. It is always internal and compacted.
+pub const RETAINED_TOPIC: &str = "__mqtt_retained";
+
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
@@ -134,7 +137,7 @@ impl MetadataState {
             }
         };
         let partition = |replicas| rules.partition(replicas);
-        let internal = new.name == OFFSETS_TOPIC;
+        let internal = [OFFSETS_TOPIC, RETAINED_TOPIC].contains(&new.name.as_str());
         let ops: Vec<ConfigOp> = new
             .configs
             .iter()
@@ -213,6 +216,7 @@ impl MetadataState {
     ) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {
         let count = match new.partitions {
             -1 if new.name == OFFSETS_TOPIC => rules.offsets_topic_partitions,
+            -1 if new.name == RETAINED_TOPIC => 1,
             -1 => rules.partitions_default,
             count => u32::try_from(count).unwrap_or(0),
         };

@@ -11,9 +11,9 @@ use highwater_types::{
 
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
-    AlterIsrErrorCode, BadReason, Call, Heartbeat, Notice, PartitionFetchResponse, PeerRejection,
-    Registration, ReplicaFetch, ReplicaPosition, Reply, SealedSegment, SegmentBoundary,
-    SegmentFetch,
+    AlterIsrErrorCode, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat, MqttCall, NewTopic,
+    Notice, PartitionFetchResponse, PeerRejection, Registration, ReplicaFetch, ReplicaPosition,
+    Reply, RetainedQuery, SealedSegment, SegmentBoundary, SegmentFetch,
 };
 
 /// Implements `Field` for a struct: its fields in order.
@@ -88,6 +88,11 @@ tagged!(Call {
     13 Unreadable(partitions),
     14 LogEndOffsets(partitions),
     15 Behind { ahead, partitions },
+    16 CreateTopics(topics),
+    17 Append { partition, batch },
+    18 Read { partition, from, bytes_max, wait_ms },
+    19 CommittedEnd(partition),
+    20 Mqtt(call),
 });
 
 tagged!(Reply {
@@ -102,6 +107,44 @@ tagged!(Reply {
     72 Fetched(update),
     73 Chunk(bytes),
     74 LogEndOffsets(ends),
+    75 Committed,
+    76 SequenceGap,
+    77 OutOfRange { start, end },
+    78 Offsets(offsets),
+    79 Claimed(outcomes),
+    80 Retained { frames, next },
+});
+
+tagged!(MqttCall {
+    1 Takeover(claims),
+    2 Retained(query),
+    3 CopiedOffsets(topic),
+});
+
+tagged!(ClaimOutcome {
+    1 Granted,
+    2 Connecting,
+    3 Connected(timestamp),
+});
+
+fields!(NewTopic {
+    name: String,
+    partitions: Option<u32>,
+    replication: Option<u16>,
+    configs: Vec<(String, Option<String>)>,
+});
+
+fields!(ClientIdClaim {
+    client_id: String,
+    timestamp: u64,
+    node: BrokerId,
+});
+
+fields!(RetainedQuery {
+    filter: String,
+    after: String,
+    topic: TopicId,
+    starts: Vec<Offset>,
 });
 
 tagged!(Notice {

@@ -6,6 +6,7 @@ mod fields;
 mod frame;
 mod hello;
 mod message;
+mod mqtt;
 #[cfg(test)]
 #[path = "../../testing.rs"]
 mod testing;
@@ -17,7 +18,8 @@ pub use frame::{
 };
 pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 pub use message::{
-    AlterIsrErrorCode, Call, Heartbeat, Notice, PartitionFetchResponse, PeerRejection,
+    AlterIsrErrorCode, Call, Heartbeat, NewTopic, Notice, PartitionFetchResponse, PeerRejection,
     Registration, ReplicaFetch, ReplicaPosition, Reply, SealedSegment, SegmentBoundary,
     SegmentFetch,
 };
+pub use mqtt::{ClaimOutcome, ClientIdClaim, MqttCall, RetainedQuery};

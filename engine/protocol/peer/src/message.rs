@@ -6,6 +6,8 @@ use highwater_types::{
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
+use crate::{ClaimOutcome, MqttCall};
+
 /// A request. Each gets one [`Reply`]; replies may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
@@ -70,6 +72,44 @@ pub enum Call {
         /// The partitions.
         partitions: Vec<(TopicId, u32)>,
     },
+    /// Asks the controller to create topics that a broker needs. Errors of single topics are not
+    /// reported: the sender looks for the topics in its metadata.
+    CreateTopics(Vec<NewTopic>),
+    /// Asks a partition's leader to append a batch with acks=all.
+    Append {
+        /// The topic and partition.
+        partition: (TopicId, u32),
+        /// One stored batch, with the CRCs of this partition and any base offset.
+        batch: Bytes,
+    },
+    /// Reads committed batches from a partition's leader.
+    Read {
+        /// The topic and partition.
+        partition: (TopicId, u32),
+        /// The first batch contains this offset.
+        from: Offset,
+        /// Limit on the bytes of the response; a single batch may exceed it.
+        bytes_max: u32,
+        /// How long the leader may wait for records, in milliseconds.
+        wait_ms: u32,
+    },
+    /// Requests the log end offset of a partition's leader, once that offset is committed.
+    CommittedEnd((TopicId, u32)),
+    /// A request for the receiver's MQTT front end.
+    Mqtt(MqttCall),
+}
+
+/// A topic to create, with automatic replica placement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewTopic {
+    /// The name.
+    pub name: String,
+    /// The partition count; `None` for the default.
+    pub partitions: Option<u32>,
+    /// The replication factor; `None` for the default.
+    pub replication: Option<u16>,
+    /// The setting overrides.
+    pub configs: Vec<(String, Option<String>)>,
 }
 
 /// The response to a [`Call`].
@@ -119,11 +159,34 @@ pub enum Reply {
     Fetched(Vec<PartitionFetchResponse>),
     /// Response to [`Call::Segment`]: at most 1 MiB of the segment file, empty at its end. Response
     /// to [`Call::Records`]: about 1 MiB of whole stored batches, at least one; empty at the log
-    /// end.
+    /// end. Response to [`Call::Read`]: whole stored batches, none if the wait time expired.
     Chunk(Bytes),
     /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline,
     /// or missing records.
     LogEndOffsets(Vec<Option<Offset>>),
+    /// Response to [`Call::CreateTopics`] and [`Call::Append`]: the change is committed.
+    Committed,
+    /// Response to [`Call::Append`]: the confirmed leader lacks the producer's previous batch.
+    SequenceGap,
+    /// Response to [`Call::Read`]: the offset is outside the log.
+    OutOfRange {
+        /// The log start offset.
+        start: Offset,
+        /// The log end offset.
+        end: Offset,
+    },
+    /// Response to [`Call::CommittedEnd`], with one offset, and to [`MqttCall::CopiedOffsets`], with
+    /// one for each partition.
+    Offsets(Vec<Offset>),
+    /// Response to [`MqttCall::Takeover`], in request order.
+    Claimed(Vec<ClaimOutcome>),
+    /// Response to [`MqttCall::Retained`].
+    Retained {
+        /// The frames of the messages, ordered by topic name.
+        frames: Bytes,
+        /// The topic name after which the next page starts; `None` on the last page.
+        next: Option<String>,
+    },
     /// Response to any call: the request was rejected.
     Rejected(PeerRejection),
 }

@@ -65,7 +65,8 @@ pub async fn start_with(
     let address = listener.local_addr().to_string();
     let server = broker.clone();
     let on = runtime.clone();
-    runtime.spawn("serve", async move { server.serve(on, listener).await });
+    let listeners = vec![(highwater_metadata::settings::Protocol::Kafka, listener)];
+    runtime.spawn("serve", server.serve(on, listeners));
     (TestBroker(broker), report, address)
 }
 

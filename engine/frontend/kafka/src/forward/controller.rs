@@ -5,14 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_broker::{Broker, ControllerCallError};
-use highwater_metadata::NewTopic;
-use highwater_protocol_kafka::message::messages::create_topics_request::{
-    CreatableTopic, CreatableTopicConfig,
-};
-use highwater_protocol_kafka::message::messages::{
-    CreateTopicsRequest, ProduceRequest, RequestHeader as WireHeader, TopicName,
-};
+use highwater_broker::ControllerCallError;
+use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{Call, PeerRejection, Reply as PeerReply};
 use highwater_runtime::{Runtime, warn};
@@ -30,9 +24,6 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// Timeout for read-only requests. An operator may send them to find out why the controller is not
 /// responding.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The version of this broker's own CreateTopics requests.
-const CREATE_VERSION: i16 = 7;
 
 /// Whether only the controller can handle `request`.
 pub(crate) fn needs_controller(request: &Request) -> bool {
@@ -194,34 +185,6 @@ impl<R: Runtime> KafkaFrontend<R> {
     }
 }
 
-/// Creates topics through the controller and waits until they are served. Errors are only
-/// logged: the caller checks the metadata for the result.
-pub(crate) async fn auto_create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
-    if broker.metadata().is_controller() || broker.is_alone() {
-        match broker.metadata().create_topics(topics, false).await {
-            Ok((results, _)) => broker.log_capacity_errors(topics, &results),
-            Err(error) => warn!(
-                broker.runtime(),
-                "cannot create {} topics: {error}",
-                topics.len()
-            ),
-        }
-        return broker.await_propagation().await;
-    }
-    let call = Call::Forward {
-        client: "127.0.0.1:0".to_owned(),
-        frame: create_frame(topics),
-    };
-    if let Err(error) = broker.call_controller(call, LIMIT).await {
-        warn!(
-            broker.runtime(),
-            "cannot create {} topics: {error}",
-            topics.len()
-        );
-    }
-    broker.publish_metadata().await;
-}
-
 pub(super) fn joined(parts: &[Bytes]) -> Bytes {
     match parts {
         [one] => one.clone(),
@@ -245,25 +208,4 @@ pub(super) fn frame_of(key: ApiKey, version: i16, request: &impl Encodable) -> B
         .encode(&mut frame, version)
         .expect("the request encodes");
     frame.freeze()
-}
-
-/// A CreateTopics request for `topics`.
-fn create_frame(topics: &[NewTopic]) -> Bytes {
-    let text = |text: &str| StrBytes::from_string(text.to_owned());
-    let topics = topics.iter().map(|topic| {
-        let configs = topic.configs.iter().map(|(key, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(value.as_deref().map(text))
-        });
-        CreatableTopic::default()
-            .with_name(TopicName(text(&topic.name)))
-            .with_num_partitions(topic.partitions)
-            .with_replication_factor(topic.replication)
-            .with_configs(configs.collect())
-    });
-    let request = CreateTopicsRequest::default()
-        .with_topics(topics.collect())
-        .with_timeout_ms(i32::try_from(LIMIT.as_millis()).expect("it is short"));
-    frame_of(ApiKey::CreateTopics, CREATE_VERSION, &request)
 }

@@ -12,7 +12,6 @@ mod queue;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
-pub(crate) use controller::auto_create_topics;
 use order::ForwardOrder;
 use queue::Queue;
 

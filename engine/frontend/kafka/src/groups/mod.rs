@@ -279,7 +279,7 @@ async fn create_offsets_topic<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
         configs: vec![set("segment.bytes", SEGMENT_BYTES)],
         ..NewTopic::named(OFFSETS_TOPIC)
     };
-    crate::forward::auto_create_topics(broker, &[topic]).await;
+    highwater_broker::access::create_topics(broker, &[topic]).await;
     broker.metadata().state().topic(OFFSETS_TOPIC).is_some()
 }
 

@@ -211,7 +211,7 @@ async fn auto_create_missing<R: Runtime>(
     if allowed && broker.settings().auto_create_topics && !missing.is_empty() {
         missing.truncate(AUTO_CREATED_MAX);
         // If creation is rejected, the topic is reported as unknown and the client retries.
-        crate::forward::auto_create_topics(broker, &missing).await;
+        highwater_broker::access::create_topics(broker, &missing).await;
         coming = true;
     }
     if coming {

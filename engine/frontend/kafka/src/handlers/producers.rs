@@ -1,22 +1,17 @@
 //! InitProducerId: allocates producer ids for idempotent producers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_broker::Broker;
+use highwater_broker::access::{self, ProducerIdError};
 use highwater_protocol_kafka::message::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProducerId,
 };
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_runtime::Runtime;
-use highwater_types::ProducerId as Given;
 
 use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::handlers::groups::NO_TRANSACTIONS;
-
-/// Timeout for allocating a block of producer ids from the controller.
-const ALLOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Kafka's "no producer id".
 const NO_ID: i64 = -1;
@@ -51,36 +46,13 @@ pub(crate) async fn init<R: Runtime>(
         }
         None => {}
     }
-    let given = match broker.metadata().take_producer_id() {
-        Some(id) => Ok(id),
-        None => allocate_id_block(broker).await,
-    };
-    match given {
+    match access::next_producer_id(broker).await {
         Ok(id) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(id.0))
             .with_producer_epoch(0),
-        Err(error) => rejected(error),
-    }
-}
-
-/// Gets a new block of ids from the controller and returns its first id.
-async fn allocate_id_block<R: Runtime>(broker: &Arc<Broker<R>>) -> Result<Given, ResponseError> {
-    let block = match broker
-        .call_controller(Call::ProducerIds, ALLOCATE_TIMEOUT)
-        .await
-    {
-        Ok(Reply::ProducerIds { first, end }) => (first, end),
-        // On a single-node broker this means a disk error. In a cluster it means that there is no
-        // majority, which the next arm handles.
-        Ok(Reply::Rejected(PeerRejection::Unavailable(_))) if broker.is_alone() => {
-            return Err(ResponseError::KafkaStorageError);
-        }
+        Err(ProducerIdError::Storage) => rejected(ResponseError::KafkaStorageError),
         // A retriable error. COORDINATOR_NOT_AVAILABLE would make Java producers look for a
         // transaction coordinator, which does not exist.
-        Ok(_) | Err(_) => return Err(ResponseError::CoordinatorLoadInProgress),
-    };
-    broker
-        .metadata()
-        .set_producer_id_block(block.0 + 1, block.1);
-    Ok(Given(block.0))
+        Err(ProducerIdError::NoController) => rejected(ResponseError::CoordinatorLoadInProgress),
+    }
 }

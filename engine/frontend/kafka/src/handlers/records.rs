@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, access};
 use highwater_partition::{OffsetError, Partition};
 use highwater_protocol_kafka::message::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -18,6 +18,10 @@ use crate::error_code::{ResponseError, WireCode};
 /// The offset in a request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
+/// A request waits at least this long for the retention limit, and checks it at this interval.
+const RETENTION_LIMIT_WAIT_MIN: Duration = Duration::from_secs(2);
+const RETENTION_LIMIT_INTERVAL: Duration = Duration::from_millis(25);
+
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete<R: Runtime>(
     broker: &Arc<Broker<R>>,
@@ -26,13 +30,14 @@ pub(crate) async fn delete<R: Runtime>(
 ) -> DeleteRecordsResponse {
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = broker.runtime().mono() + limit;
+    let limit_deadline = broker.runtime().mono() + limit.max(RETENTION_LIMIT_WAIT_MIN);
     // Delete locally in all partitions before waiting for any follower, so that followers catch up
     // on all partitions concurrently.
     let mut begun = Vec::new();
     for topic in &request.topics {
         for requested in &topic.partitions {
             let place = (requested.partition_index, requested.offset);
-            begun.push(delete_one(broker, &topic.name, place).await);
+            begun.push(delete_one(broker, &topic.name, place, limit_deadline).await);
         }
     }
     let mut begun = begun.into_iter();
@@ -81,6 +86,7 @@ async fn delete_one<R: Runtime>(
     broker: &Arc<Broker<R>>,
     topic: &str,
     (index, offset): (i32, i64),
+    limit_deadline: Duration,
 ) -> Result<Deletion<R>, ResponseError> {
     let partition = broker
         .partition_by_name(topic, index)
@@ -93,6 +99,7 @@ async fn delete_one<R: Runtime>(
         (_, Some(offset)) => Some(offset),
         (_, None) => return Err(ResponseError::OffsetOutOfRange),
     };
+    let to = await_retention_limit(broker, &partition, to, limit_deadline).await?;
     match partition.delete_records(to, Duration::ZERO).await {
         Ok(low) => Ok(Deletion::Done(low)),
         Err(OffsetError::DeleteNotReplicated) => {
@@ -101,4 +108,29 @@ async fn delete_one<R: Runtime>(
         }
         Err(error) => Err(error.wire()),
     }
+}
+
+/// Waits until no front end needs the records before `to`, where `None` is the high watermark.
+/// Returns the offset before which to delete.
+async fn await_retention_limit<R: Runtime>(
+    broker: &Broker<R>,
+    partition: &Partition<R>,
+    to: Option<Offset>,
+    deadline: Duration,
+) -> Result<Option<Offset>, ResponseError> {
+    if access::retention_limit(broker, partition) == Offset::MAX {
+        return Ok(to);
+    }
+    let (offsets, _) = partition.watermarks(None).map_err(|error| error.wire())?;
+    let to = to.unwrap_or(offsets.high_watermark);
+    if to > offsets.high_watermark {
+        return Err(ResponseError::OffsetOutOfRange);
+    }
+    while access::retention_limit(broker, partition) < to {
+        if broker.runtime().mono() >= deadline {
+            return Err(ResponseError::RequestTimedOut);
+        }
+        broker.runtime().sleep(RETENTION_LIMIT_INTERVAL).await;
+    }
+    Ok(Some(to))
 }

@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 use highwater_record::{
-    BatchFacts, BatchKind, Check, Corrupt, FrameView, Producer, StoredBatch, TransactionMarker,
-    VerifiedFrames, crc,
+    BatchFacts, BatchKind, Check, Corrupt, Flags, FrameView, HeadersBuilder, Producer, StoredBatch,
+    TransactionMarker, VerifiedFrames, crc,
 };
 use highwater_types::Offset;
 
@@ -181,15 +181,19 @@ fn write_piece(
     out: &mut BytesMut,
 ) -> Result<(), Corrupt> {
     let facts = &batch.head.facts;
-    // Records are shorter on the wire than as frames.
+    // An estimate: only the headers of MQTT fields can make a record longer than its frame.
     out.reserve(batch.bytes.len().min(PIECE_BYTES_MAX) + HEADER_BYTES + 2 * PREFIX_BYTES);
     let mut piece: Option<Piece> = None;
+    let mut headers = HeadersBuilder::default();
     for _ in 0..extent.frame_count {
         let frame = frames.step(Check::Head).expect("the extent was scanned")?;
         let piece = piece.get_or_insert_with(|| {
             Piece::start(facts, batch.head.base_offset(), base, Some(&frame), out)
         });
-        piece.push(&frame, out);
+        match frame.flags.has(Flags::ORIGIN_MQTT) {
+            true => piece.push_mqtt(frame, &mut headers, out),
+            false => piece.push(&frame, out),
+        }
     }
     let piece = piece.expect("an extent has a frame");
     let is_whole = extent.is_last && base == batch.head.base_offset();
@@ -314,7 +318,22 @@ impl Piece {
         }
     }
 
-    #[inline]
+    /// Like [`Piece::push`], with the record's MQTT fields as headers after its own.
+    #[inline(never)]
+    fn push_mqtt(
+        &mut self,
+        frame: FrameView<'_>,
+        builder: &mut HeadersBuilder,
+        out: &mut BytesMut,
+    ) {
+        let headers = match frame.mqtt() {
+            Some(fields) => fields.to_headers(frame.headers, builder),
+            None => frame.headers,
+        };
+        self.push(&FrameView { headers, ..frame }, out);
+    }
+
+    #[inline(always)]
     fn push(&mut self, frame: &FrameView<'_>, out: &mut BytesMut) {
         let timestamp_delta = frame.timestamp.wrapping_sub(self.header.base_timestamp);
         let offset_delta = frame.offset.0 as i64 - self.header.base_offset;

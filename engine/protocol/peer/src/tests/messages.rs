@@ -227,6 +227,67 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
             Frame::Notice(Notice::Progress(vec![position()])),
         ),
     ]
+    .into_iter()
+    .chain(front_end_samples())
+    .collect()
+}
+
+/// The calls with which front ends reach other brokers, and their responses.
+fn front_end_samples() -> [(&'static str, Frame); 13] {
+    let (partition, bytes) = ((TOPIC, 3), || Bytes::from_static(b"frames"));
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        partitions: Some(4),
+        replication: None,
+        configs: vec![("k".to_owned(), Some("v".to_owned()))],
+    };
+    let append = Call::Append {
+        partition,
+        batch: bytes(),
+    };
+    let read = Call::Read {
+        partition,
+        from: Offset(7),
+        bytes_max: 1024,
+        wait_ms: 500,
+    };
+    let claim = ClientIdClaim {
+        client_id: "c".to_owned(),
+        timestamp: 9,
+        node: BrokerId(2),
+    };
+    let query = RetainedQuery {
+        filter: "a/#".to_owned(),
+        after: "a/b".to_owned(),
+        topic: TOPIC,
+        starts: vec![Offset(7)],
+    };
+    let (start, end) = (Offset(7), Offset(9));
+    let outcomes = vec![
+        ClaimOutcome::Granted,
+        ClaimOutcome::Connecting,
+        ClaimOutcome::Connected(9),
+    ];
+    let page = Reply::Retained {
+        frames: bytes(),
+        next: Some("a/c".to_owned()),
+    };
+    let mqtt = |request| call(Call::Mqtt(request));
+    [
+        ("create_topics", call(Call::CreateTopics(vec![topic]))),
+        ("append", call(append)),
+        ("read", call(read)),
+        ("committed_end", call(Call::CommittedEnd(partition))),
+        ("takeover", mqtt(MqttCall::Takeover(vec![claim]))),
+        ("retained", mqtt(MqttCall::Retained(query))),
+        ("copied_offsets", mqtt(MqttCall::CopiedOffsets(TOPIC))),
+        ("committed", reply(Reply::Committed)),
+        ("sequence_gap", reply(Reply::SequenceGap)),
+        ("out_of_range", reply(Reply::OutOfRange { start, end })),
+        ("offsets", reply(Reply::Offsets(vec![start, end]))),
+        ("claimed", reply(Reply::Claimed(outcomes))),
+        ("retained_page", reply(page)),
+    ]
 }
 
 fn bytes(draw: &mut Draw) -> Bytes {

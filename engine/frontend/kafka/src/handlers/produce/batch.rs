@@ -3,27 +3,23 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_broker::access::{AppendRejection, append_to_leader};
 use highwater_broker::{Broker, Catalog, HostedPartition, TopicEntry};
 use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_protocol_peer::PEER_FRAME_BYTES_MAX;
 use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
 use crate::context::Context;
-use crate::error_code::{BatchRejection, ResponseError};
+use crate::error_code::{BatchRejection, ResponseError, WireCode};
 use crate::handlers::groups::NO_TRANSACTIONS;
 use crate::unsupported::Feature;
 
 /// A batch is copied for the tail cache if it is at most this size, or less than half of its
 /// request. Otherwise it would pin the whole request buffer in memory.
 const COPY_BYTES_MAX: usize = 16 << 10;
-
-/// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
-/// records.
-const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
 
 /// State shared by all batches of one Produce request.
 pub(super) struct Shared<'a, R: Runtime> {
@@ -108,10 +104,6 @@ impl<R: Runtime> Shared<'_, R> {
         acks: Acks,
         work: &mut usize,
     ) -> Result<Appended, BatchRejection> {
-        if self.broker.disk_is_full() {
-            let why = "the disk is nearly full: free space or delete records".to_owned();
-            return Err(BatchRejection::new(ResponseError::KafkaStorageError, why));
-        }
         let now_ms = self.broker.runtime().wall_ms();
         let limits = limits(self.version, &topic.settings, now_ms);
         let mut scratch = self.frontend.scratch.take();
@@ -122,10 +114,6 @@ impl<R: Runtime> Shared<'_, R> {
             Ok(decoded) => decoded.batch.len(),
             Err(_) => limits.inflated_bytes_max,
         };
-        let bytes = decoded.as_ref().map_or(0, |decoded| decoded.batch.len());
-        self.broker
-            .disk_space()
-            .record_append(self.broker.runtime(), bytes);
         if let Err(error @ BatchError::OldMagic(_)) = &decoded {
             self.context
                 .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
@@ -142,17 +130,6 @@ impl<R: Runtime> Shared<'_, R> {
             let why = format!("a batch of {bytes} bytes exceeds segment.bytes ({segment_bytes})");
             return Err(BatchRejection::new(ResponseError::RecordListTooLarge, why));
         }
-        if decoded.batch.len() > STORED_BYTES_MAX {
-            let why = format!(
-                "the batch takes {} bytes when stored, over the limit of {STORED_BYTES_MAX}: send \
-                 smaller batches",
-                decoded.batch.len()
-            );
-            return Err(BatchRejection::new(ResponseError::MessageTooLarge, why));
-        }
-        if limits.timestamps == Timestamps::Append {
-            decoded.batch.stamp_append_time(now_ms);
-        }
         let original = (decoded.is_original && self.broker.has_tail_cache()).then(|| {
             let wire = wire.slice(..decoded.wire_len);
             if wire.len() <= COPY_BYTES_MAX || wire.len() < self.bytes / 2 {
@@ -161,16 +138,12 @@ impl<R: Runtime> Shared<'_, R> {
                 wire
             }
         });
-        match partition.append(&mut decoded.batch, original, acks, now_ms) {
-            // Another broker may be the leader by now and have the producer's earlier batches.
-            // Producers treat this error as fatal, so it must not be returned.
-            Err(ProduceError::Log(AppendError::Producer(_))) if self.broker.lease_expired() => {
-                self.broker.runtime().mark("produce.lease-expired");
-                Err(ResponseError::NotLeaderOrFollower.into())
-            }
-            Err(error) => Err(self.to_rejection(partition, wire, error)),
-            Ok(appended) => Ok(appended),
-        }
+        let leader = (partition, &topic.settings);
+        let appended = append_to_leader(self.broker, leader, &mut decoded.batch, original, acks);
+        appended.map_err(|rejection| match rejection {
+            AppendRejection::Partition(error) => self.to_rejection(partition, wire, error),
+            other => BatchRejection::new(other.wire(), other.to_string()),
+        })
     }
 
     /// Maps `error` to a wire error. A sequence gap caused by an earlier retriable rejection gets

@@ -1,12 +1,12 @@
 //! Key-based partitioning, compatible with Kafka's default partitioner.
 
-/// The partition of `key` among `partitions`.
+/// The partition of `key` among `partitions`, which must not be 0.
 ///
 /// Source: Kafka, `BuiltInPartitioner.partitionForKey` and `Utils.murmur2`.
 #[must_use]
-pub fn of_key(key: &[u8], partitions: usize) -> i32 {
+pub fn partition_for_key(key: &[u8], partitions: usize) -> u32 {
     let hash = (murmur2(key) & 0x7FFF_FFFF) as usize;
-    i32::try_from(hash % partitions).expect("a partition number is a positive 32-bit number")
+    (hash % partitions) as u32
 }
 
 fn murmur2(data: &[u8]) -> u32 {

@@ -1,0 +1,129 @@
+//! Appends a client's batch on the partition's leader, with the checks that all protocols share.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_log::AppendError;
+use highwater_metadata::settings::{TimestampType, TopicSettings};
+use highwater_partition::{Ack, Acks, Appended, Partition, PartitionKey, ProduceError};
+use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PeerRejection, Reply};
+use highwater_record::{CrcSeed, StagedBatch};
+use highwater_runtime::Runtime;
+
+use super::unavailable;
+use crate::Broker;
+
+/// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
+/// records.
+const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
+
+/// Why a batch was not appended.
+#[derive(Debug, thiserror::Error)]
+pub enum AppendRejection {
+    /// Retry once the operator or retention has freed space.
+    #[error("the disk is nearly full: free space or delete records")]
+    DiskFull,
+    /// The batch cannot be replicated; a retry fails too.
+    #[error(
+        "the batch takes {0} bytes when stored, over the limit of {STORED_BYTES_MAX}: send smaller \
+         batches"
+    )]
+    TooLarge(usize),
+    /// The producer's sequence does not fit, but another broker may be the leader by now and have
+    /// the producer's earlier batches. Look up the leader and retry.
+    #[error("the leadership lease of this broker has expired")]
+    LeaseExpired,
+    /// The partition rejected the batch.
+    #[error(transparent)]
+    Partition(ProduceError),
+}
+
+/// Appends `batch` to `partition`, a local replica of a topic with `settings`. `original` and
+/// `acks` are as in [`Partition::append`].
+///
+/// # Errors
+/// [`AppendRejection`]; nothing was appended.
+pub fn append_to_leader<R: Runtime>(
+    broker: &Broker<R>,
+    (partition, settings): (&Arc<Partition<R>>, &TopicSettings),
+    batch: &mut StagedBatch,
+    original: Option<Bytes>,
+    acks: Acks,
+) -> Result<Appended, AppendRejection> {
+    if broker.disk_is_full() {
+        return Err(AppendRejection::DiskFull);
+    }
+    if batch.len() > STORED_BYTES_MAX {
+        return Err(AppendRejection::TooLarge(batch.len()));
+    }
+    broker
+        .disk_space
+        .record_append(&broker.runtime, batch.len());
+    let now_ms = broker.runtime.wall_ms();
+    if settings.timestamp_type == TimestampType::LogAppendTime {
+        batch.stamp_append_time(now_ms);
+    }
+    match partition.append(batch, original, acks, now_ms) {
+        Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
+            broker.runtime.mark("produce.lease-expired");
+            Err(AppendRejection::LeaseExpired)
+        }
+        appended => appended.map_err(AppendRejection::Partition),
+    }
+}
+
+/// Handles `Call::Append`. The batch is appended before the first await, so the batches of one peer
+/// connection keep their order.
+pub(crate) async fn handle_append<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    key: PartitionKey,
+    bytes: Bytes,
+) -> Reply {
+    let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.0, key.1)) {
+        Ok(mut batch) => append_and_commit(broker, key, &mut batch),
+        Err(corrupt) => return Reply::Rejected(PeerRejection::Impossible(corrupt.to_string())),
+    };
+    drop(bytes);
+    committed.await
+}
+
+/// Appends `batch` now if this broker leads the partition. The future returns the response to
+/// `Call::Append`.
+pub(super) fn append_and_commit<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    key: PartitionKey,
+    batch: &mut StagedBatch,
+) -> impl Future<Output = Reply> + use<R> {
+    let catalog = broker.catalog();
+    let replica = catalog.with_key(key).zip(catalog.with_id(key.0));
+    let appended = replica.map(|(partition, topic)| {
+        let appended =
+            append_to_leader(broker, (partition, &topic.settings), batch, None, Acks::All);
+        if let (Err(_), Some(producer)) = (&appended, &batch.facts().producer) {
+            partition.record_rejection(producer);
+        }
+        appended.map(|appended| appended.ack)
+    });
+    let broker = Arc::clone(broker);
+    async move {
+        match appended {
+            None => unavailable("this broker has no open replica of the partition"),
+            Some(Ok(Ack::Done)) => Reply::Committed,
+            Some(Ok(Ack::Wait(ack))) => match ack.await {
+                Ok(Ok(())) => Reply::Committed,
+                Ok(Err(error)) => unavailable(error),
+                Err(_) => unavailable("the broker is stopping"),
+            },
+            // Only the current leader knows that the previous batch is missing.
+            Some(Err(AppendRejection::Partition(ProduceError::Log(AppendError::Producer(_)))))
+                if broker.confirm_leadership(key).await =>
+            {
+                Reply::SequenceGap
+            }
+            Some(Err(error @ AppendRejection::TooLarge(_))) => {
+                Reply::Rejected(PeerRejection::Impossible(error.to_string()))
+            }
+            Some(Err(error)) => unavailable(error),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Requests that front ends make to the controller: new topics and producer ids.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::NewTopic;
+use highwater_protocol_peer::{self as peer, Call, PeerRejection, Reply};
+use highwater_runtime::{Runtime, warn};
+use highwater_types::ProducerId;
+
+use crate::Broker;
+use crate::controller::commit_rejection;
+
+/// Timeout for creating topics.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Timeout for allocating a block of producer ids.
+const ALLOCATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why no producer id was allocated. Retry later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProducerIdError {
+    /// The disk of a single-node broker failed or is full.
+    #[error("the metadata cannot be written")]
+    Storage,
+    /// There is no controller, or it has no majority.
+    #[error("the controller is not available")]
+    NoController,
+}
+
+/// Creates `topics`, which have no manual assignment, and waits until the brokers serve them.
+/// Errors are only logged: the caller checks the metadata for the result.
+pub async fn create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
+    let topics = topics.iter().map(|topic| peer::NewTopic {
+        name: topic.name.clone(),
+        partitions: topic.partitions.try_into().ok(),
+        replication: topic.replication.try_into().ok(),
+        configs: topic.configs.clone(),
+    });
+    let count = topics.len();
+    let reply = match broker.is_alone() || broker.metadata.is_controller() {
+        true => Ok(handle_create_topics(broker, topics.collect()).await),
+        false => {
+            let call = Call::CreateTopics(topics.collect());
+            let reply = broker.call_controller(call, CREATE_TIMEOUT).await;
+            broker.publish_metadata().await;
+            reply
+        }
+    };
+    let why = match reply {
+        Ok(Reply::Rejected(PeerRejection::Unavailable(why))) => why,
+        Ok(_) => return,
+        Err(error) => error.to_string(),
+    };
+    warn!(broker.runtime, "cannot create {count} topics: {why}");
+}
+
+/// Handles `Call::CreateTopics`.
+pub(crate) async fn handle_create_topics<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    topics: Vec<peer::NewTopic>,
+) -> Reply {
+    let topics = topics.into_iter().map(|topic| NewTopic {
+        name: topic.name,
+        partitions: topic.partitions.map_or(-1, u32::cast_signed),
+        replication: topic.replication.map_or(-1, u16::cast_signed),
+        assignments: Vec::new(),
+        configs: topic.configs,
+    });
+    let topics: Vec<NewTopic> = topics.collect();
+    let reply = match broker.metadata.create_topics(&topics, false).await {
+        Ok((results, _)) => {
+            broker.log_capacity_errors(&topics, &results);
+            Reply::Committed
+        }
+        Err(error) => commit_rejection(error),
+    };
+    broker.await_propagation().await;
+    reply
+}
+
+/// Returns a producer id that was never used, after getting a new block from the controller if
+/// this broker's is used up.
+///
+/// # Errors
+/// [`ProducerIdError`].
+pub async fn next_producer_id<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+) -> Result<ProducerId, ProducerIdError> {
+    if let Some(id) = broker.metadata.take_producer_id() {
+        return Ok(id);
+    }
+    match broker
+        .call_controller(Call::ProducerIds, ALLOCATE_TIMEOUT)
+        .await
+    {
+        Ok(Reply::ProducerIds { first, end }) => {
+            broker.metadata.set_producer_id_block(first + 1, end);
+            Ok(ProducerId(first))
+        }
+        Ok(Reply::Rejected(PeerRejection::Unavailable(_))) if broker.is_alone() => {
+            Err(ProducerIdError::Storage)
+        }
+        Ok(_) | Err(_) => Err(ProducerIdError::NoController),
+    }
+}

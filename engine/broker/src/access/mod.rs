@@ -1,0 +1,48 @@
+//! What front ends need from partitions and the controller, on whichever broker these are.
+//!
+//! Kafka clients find a partition's leader themselves. MQTT clients cannot be redirected, so their
+//! broker acts as a client of the leader:
+//!
+//! ```text
+//!  PartitionWriter (idempotent, retries) --+
+//!  Router::read, Router::committed_end ----+-- Router -- local replica, or peer call to the leader
+//! ```
+//! A [`Router`] and its writers belong to one core.
+
+mod append;
+mod controller;
+mod read;
+mod router;
+mod writer;
+
+use highwater_partition::Partition;
+use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_runtime::Runtime;
+use highwater_types::Offset;
+
+pub(crate) use append::handle_append;
+pub use append::{AppendRejection, append_to_leader};
+pub(crate) use controller::handle_create_topics;
+pub use controller::{ProducerIdError, create_topics, next_producer_id};
+pub use read::{ReadFailure, Records, read_local};
+pub(crate) use read::{handle_committed_end, handle_read};
+pub use router::Router;
+pub use writer::{DeliveryFailed, PartitionWriter, Receipt};
+
+use crate::Broker;
+
+/// The offset from which the records of `partition` must not be deleted yet: see
+/// [`crate::Frontend::retention_limit`].
+pub fn retention_limit<R: Runtime>(broker: &Broker<R>, partition: &Partition<R>) -> Offset {
+    let (name, key) = (&partition.name().topic, partition.key());
+    let limits = broker
+        .frontends
+        .iter()
+        .map(|it| it.retention_limit(name, key));
+    limits.min().unwrap_or(Offset::MAX)
+}
+
+/// The response that tells the caller to retry.
+fn unavailable(why: impl ToString) -> Reply {
+    Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
+}

@@ -1,0 +1,261 @@
+//! Reads committed records from a local replica that may serve them, or else from the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_partition::{
+    DelayedFetch, Isolation, OffsetError, Partition, PartitionKey, ReadBudget, Readable,
+};
+use highwater_protocol_peer::{Call, Reply};
+use highwater_record::{Corrupt, CrcSeed, Flags, FrameView, StoredBatch};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::timeout;
+use highwater_types::{Offset, Position};
+
+use super::router::LEADER_CHECK_INTERVAL;
+use super::{Router, unavailable};
+use crate::Broker;
+
+/// How long the leader may take to respond, on top of the time that it may wait for records.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a leader waits for its log end offset to be committed.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NO_REPLICA: &str = "this broker has no open replica of the partition";
+
+/// Consecutive committed batches whose CRCs are verified. The bytes may be a view of a segment
+/// file: copy what is kept across an await.
+#[derive(Debug)]
+pub struct Records {
+    bytes: Bytes,
+    from: Offset,
+    end: Offset,
+}
+
+/// Why a read returned no records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadFailure {
+    /// The offset is below the log start offset, because the records were deleted, or above the log
+    /// end offset, because committed records were lost. Choose another offset.
+    OutOfRange {
+        /// The log start offset.
+        start: Offset,
+        /// The log end offset.
+        end: Offset,
+    },
+    /// No broker can serve the read now. Retry after a backoff.
+    Unavailable,
+}
+
+impl Records {
+    /// Verifies `bytes`, which were read at `from`. A corrupt batch ends the result.
+    ///
+    /// # Errors
+    /// [`Corrupt`] if that is the first batch.
+    fn verify(bytes: &Bytes, seed: CrcSeed, from: Offset) -> Result<Self, Corrupt> {
+        let (mut len, mut end) = (0, from);
+        loop {
+            let batch = StoredBatch::parse(&bytes[len..], Position(len as u64), seed);
+            let verify = |batch: StoredBatch<'_>| batch.verify().map(|()| batch.head);
+            match batch.and_then(|batch| batch.map(verify).transpose()) {
+                Ok(Some(head)) => (len, end) = (len + head.len(), end.max(head.end_offset())),
+                Err(corrupt) if len == 0 => return Err(corrupt),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        let bytes = bytes.slice(..len);
+        Ok(Self { bytes, from, end })
+    }
+
+    /// The offset at which the next read continues.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+
+    /// The size of the batches in bytes.
+    #[must_use]
+    pub fn stored_len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The application records from the requested offset on.
+    pub fn frames(&self) -> impl Iterator<Item = FrameView<'_>> {
+        let all = self.frames_with_bytes().map(|(frame, _)| frame);
+        all.filter(|frame| frame.offset >= self.from)
+    }
+
+    /// The application record at `offset` with its stored bytes, if one of the batches has it.
+    #[must_use]
+    pub fn frame_at(&self, offset: Offset) -> Option<(FrameView<'_>, &[u8])> {
+        self.frames_with_bytes()
+            .find(|(frame, _)| frame.offset == offset)
+    }
+
+    fn frames_with_bytes(&self) -> impl Iterator<Item = (FrameView<'_>, &[u8])> {
+        let mut rest = &self.bytes[..];
+        let all = std::iter::from_fn(move || {
+            let frame = FrameView::decode(rest, Position(0)).ok()??;
+            Some((frame, rest.split_off(..frame.frame_len)?))
+        });
+        all.filter(|(frame, _)| !frame.flags.has(Flags::CONTROL))
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Reads about `bytes_max` bytes of committed records at `from`, at least one batch. If there is
+    /// none, waits up to `wait` and may return no records.
+    ///
+    /// # Errors
+    /// [`ReadFailure`].
+    pub async fn read(
+        &self,
+        partition: PartitionKey,
+        from: Offset,
+        bytes_max: u32,
+        wait: Duration,
+    ) -> Result<Records, ReadFailure> {
+        let (broker, seed) = (&self.broker, CrcSeed::new(partition.0, partition.1));
+        let replica = broker.catalog().with_key(partition).cloned();
+        if let Some(replica) = replica
+            && let Some(records) = read_local(broker, &replica, from, bytes_max, wait).await
+        {
+            return Ok(records);
+        }
+        broker.runtime.mark("access.read-from-leader");
+        let call = Call::Read {
+            partition,
+            from,
+            bytes_max,
+            wait_ms: wait.as_millis().try_into().unwrap_or(u32::MAX),
+        };
+        match Box::pin(self.call_leader(partition, call, wait + RESPONSE_TIMEOUT)).await {
+            Reply::Chunk(bytes) => {
+                Records::verify(&bytes, seed, from).map_err(|_| ReadFailure::Unavailable)
+            }
+            Reply::OutOfRange { start, end } => Err(ReadFailure::OutOfRange { start, end }),
+            _ => Err(ReadFailure::Unavailable),
+        }
+    }
+
+    /// Returns the leader's log end offset, once it is committed: every record that was appended
+    /// before this call is below it. After `None`, retry with a backoff.
+    pub async fn committed_end(&self, partition: PartitionKey) -> Option<Offset> {
+        let call = Call::CommittedEnd(partition);
+        match self.call_leader(partition, call, RESPONSE_TIMEOUT).await {
+            Reply::Offsets(offsets) => offsets.first().copied(),
+            _ => None,
+        }
+    }
+}
+
+/// Like [`Router::read`], on the local `replica` only. Returns `None` if it cannot serve the read.
+pub async fn read_local<R: Runtime>(
+    broker: &Broker<R>,
+    replica: &Arc<Partition<R>>,
+    from: Offset,
+    bytes_max: u32,
+    wait: Duration,
+) -> Option<Records> {
+    let bytes = read_replica(broker, replica, from, bytes_max, wait)
+        .await
+        .ok()?;
+    let (topic, partition) = replica.key();
+    let verified = Records::verify(&bytes, CrcSeed::new(topic, partition), from);
+    let report = |corrupt: &Corrupt| {
+        broker.log_corrupt(&replica.name().to_string(), corrupt);
+        replica.suspect_at(from);
+    };
+    verified.inspect_err(report).ok()
+}
+
+/// Reads from a leader or an in-sync follower, and waits up to `wait` if there is nothing to read.
+async fn read_replica<R: Runtime>(
+    broker: &Broker<R>,
+    replica: &Arc<Partition<R>>,
+    from: Offset,
+    bytes_max: u32,
+    wait: Duration,
+) -> Result<Bytes, OffsetError> {
+    let isolation = Isolation::ReadCommitted;
+    let budget = ReadBudget {
+        max_bytes: bytes_max as usize,
+        at_least_one: true,
+        tail: false,
+        any_replica: true,
+        stall: false,
+    };
+    let mut may_wait = !wait.is_zero();
+    loop {
+        let read = replica
+            .read_with_prefetch(from, budget, isolation, None)
+            .await;
+        if let Err(OffsetError::Log(error) | OffsetError::Corrupt(error)) = &read {
+            broker.log_corrupt(&replica.name().to_string(), error);
+        }
+        let Readable::Stored { bytes, offsets, .. } = read? else {
+            unreachable!("the budget excludes the tail cache")
+        };
+        if !bytes.is_empty() || !std::mem::take(&mut may_wait) {
+            return Ok(bytes);
+        }
+        let fetch = DelayedFetch::new(0);
+        let _parked = replica.park(&fetch, isolation, isolation.limit(&offsets));
+        timeout(&broker.runtime, wait, fetch.woken()).await;
+    }
+}
+
+/// Handles `Call::Read`.
+pub(crate) async fn handle_read<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    key: PartitionKey,
+    from: Offset,
+    bytes_max: u32,
+    wait: Duration,
+) -> Reply {
+    let Some(replica) = broker.catalog().with_key(key).cloned() else {
+        return unavailable(NO_REPLICA);
+    };
+    match read_replica(broker, &replica, from, bytes_max, wait).await {
+        Ok(bytes) => Reply::Chunk(bytes),
+        // A deposed leader lacks the records of its successor.
+        Err(OffsetError::OutOfRange { start, end, .. })
+            if from < start || broker.confirm_leadership(key).await =>
+        {
+            Reply::OutOfRange { start, end }
+        }
+        Err(error) => unavailable(error),
+    }
+}
+
+/// Handles `Call::CommittedEnd`.
+pub(crate) async fn handle_committed_end<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    key: PartitionKey,
+) -> Reply {
+    let Some(replica) = broker.catalog().with_key(key).cloned() else {
+        return unavailable(NO_REPLICA);
+    };
+    if broker.lease_expired() {
+        return unavailable("another broker may lead the partition");
+    }
+    let deadline = broker.runtime.mono() + COMMIT_TIMEOUT;
+    let mut first = None;
+    while broker.runtime.mono() < deadline {
+        // The fence ensures that the end offset is committed in the epoch in which it was read.
+        let (offsets, epoch) = match replica.watermarks(first.map(|(_, epoch)| epoch)) {
+            Ok(watermarks) => watermarks,
+            Err(error) => return unavailable(error),
+        };
+        let (end, _) = *first.get_or_insert((offsets.end, epoch));
+        if offsets.high_watermark >= end {
+            return Reply::Offsets(vec![end]);
+        }
+        let fetch = DelayedFetch::new(0);
+        let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);
+        timeout(&broker.runtime, LEADER_CHECK_INTERVAL, fetch.woken()).await;
+    }
+    unavailable("the log end offset was not committed in time")
+}

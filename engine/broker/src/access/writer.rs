@@ -1,0 +1,382 @@
+//! Gathers the records of one core into batches and delivers them to a partition's leader.
+//!
+//! The writer is an idempotent producer (KIP-98): it numbers its batches, keeps at most five in
+//! flight, and resends them after an error or a leader change. A record is therefore stored at most
+//! once and in push order. There is no linger time: a batch is sent when the writer's task runs,
+//! which is after the other ready tasks of the core have pushed their records.
+
+mod receipt;
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_record::{BatchBuilder, CrcSeed, Flags, Producer, StagedBatch};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Runtime, warn};
+use highwater_types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+
+use super::append::append_and_commit;
+use super::router::LEADER_CHECK_INTERVAL;
+use super::{Router, next_producer_id, unavailable};
+use receipt::Outcome;
+pub use receipt::{DeliveryFailed, Receipt};
+
+/// The leader detects duplicates of a producer's last five batches (kafka rule 73).
+const IN_FLIGHT_MAX: usize = 5;
+
+/// A batch takes no more records once it has this many bytes.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Above this many uncommitted bytes, [`PartitionWriter::backpressure`] stops the callers.
+const QUEUED_BYTES_MAX: usize = 2 << 20;
+
+/// How long a batch is retried. Kafka's producer: `delivery.timeout.ms`.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long another broker may take to respond to one attempt.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Only reserves space in a batch; the real fields are set when it is sent.
+const UNASSIGNED: Producer = Producer {
+    id: ProducerId(0),
+    epoch: ProducerEpoch(0),
+    base_sequence: 0,
+};
+
+/// Appends records to one partition with acks=all. Dropping it ends its task once the pushed records
+/// are committed or have failed.
+pub struct PartitionWriter {
+    queue: Rc<RefCell<Queue>>,
+    flags: Flags,
+}
+
+/// The state that a writer shares with its task.
+#[derive(Default)]
+struct Queue {
+    /// The batches that were not sent yet. The last one takes new records.
+    unsent: VecDeque<BatchBuilder>,
+    /// The outcomes of all uncommitted batches, oldest first.
+    outcomes: VecDeque<Rc<Outcome>>,
+    /// The size of all uncommitted batches.
+    bytes: usize,
+    task: Option<Waker>,
+    is_dropped: bool,
+}
+
+impl PartitionWriter {
+    /// Starts a writer on the calling core. Its batches have the batch-level `flags`.
+    pub fn new<R: Runtime>(router: &Rc<Router<R>>, partition: PartitionKey, flags: Flags) -> Self {
+        let queue = Rc::default();
+        let task = WriterTask {
+            router: Rc::clone(router),
+            partition,
+            queue: Rc::clone(&queue),
+            producer: None,
+            batches: VecDeque::new(),
+            in_flight: VecDeque::new(),
+            leader: None,
+            is_accepted: false,
+        };
+        router.broker.runtime.spawn("partition writer", task.run());
+        Self { queue, flags }
+    }
+
+    /// If too many bytes are uncommitted, returns a receipt to await before asking again. Callers
+    /// stop reading from their clients meanwhile.
+    #[must_use]
+    pub fn backpressure(&self) -> Option<Receipt> {
+        let queue = self.queue.borrow();
+        let oldest = queue.outcomes.front();
+        oldest
+            .filter(|_| queue.bytes >= QUEUED_BYTES_MAX)
+            .map(Receipt::new)
+    }
+
+    /// Lets `push` add at least one record to the open batch, and returns that batch's receipt.
+    #[inline]
+    pub fn push(&self, push: impl FnOnce(&mut BatchBuilder)) -> Receipt {
+        let queue = &mut *self.queue.borrow_mut();
+        if queue
+            .unsent
+            .back()
+            .is_none_or(|batch| batch.len() >= BATCH_BYTES)
+        {
+            let batch = BatchBuilder::new(self.flags, 0, Some(UNASSIGNED), 1 << 10);
+            queue.outcomes.push_back(Rc::default());
+            queue.unsent.push_back(batch);
+            queue.task.take().into_iter().for_each(Waker::wake);
+        }
+        let batch = queue.unsent.back_mut().expect("a batch is open");
+        let before = batch.len();
+        push(batch);
+        queue.bytes += batch.len() - before;
+        Receipt::new(queue.outcomes.back().expect("one for each batch"))
+    }
+}
+
+impl Drop for PartitionWriter {
+    fn drop(&mut self) {
+        let mut queue = self.queue.borrow_mut();
+        queue.is_dropped = true;
+        queue.task.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+/// One attempt to append a batch.
+struct Attempt {
+    response: Pin<Box<dyn Future<Output = Reply>>>,
+    /// Whether all earlier batches were committed when it was sent.
+    was_first: bool,
+}
+
+struct WriterTask<R: Runtime> {
+    router: Rc<Router<R>>,
+    partition: PartitionKey,
+    queue: Rc<RefCell<Queue>>,
+    /// The producer fields of the first of `batches`; `None` until an id is allocated.
+    producer: Option<Producer>,
+    /// The closed, uncommitted batches, each with the time at which it fails.
+    batches: VecDeque<(StagedBatch, Duration)>,
+    /// The attempts for the first of `batches`.
+    in_flight: VecDeque<Attempt>,
+    /// The leader that the attempts were sent to.
+    leader: Option<(BrokerId, LeaderEpoch)>,
+    /// Whether `leader` committed the previous batch. Until then only one batch is in flight,
+    /// because a leader without state for this producer accepts any sequence number.
+    is_accepted: bool,
+}
+
+impl<R: Runtime> WriterTask<R> {
+    async fn run(mut self) {
+        let broker = std::sync::Arc::clone(&self.router.broker);
+        let runtime = &broker.runtime;
+        while !self.batches.is_empty() || self.await_records().await {
+            let reply = match self.send().await {
+                Err(why) => unavailable(why),
+                Ok(()) => match timeout(runtime, LEADER_CHECK_INTERVAL, self.next_response()).await
+                {
+                    Some(Some(reply)) => reply,
+                    None if self.is_expired() => unavailable("the ISR did not acknowledge them"),
+                    Some(None) | None => continue,
+                },
+            };
+            if !self.handle_response(reply) {
+                runtime.sleep(RETRY_BACKOFF).await;
+            }
+        }
+    }
+
+    /// Waits until a record is pushed. Returns `false` if the writer was dropped instead.
+    async fn await_records(&self) -> bool {
+        poll_fn(|context| {
+            let mut queue = self.queue.borrow_mut();
+            if queue.unsent.is_empty() && !queue.is_dropped {
+                queue.task = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(!queue.unsent.is_empty())
+        })
+        .await
+    }
+
+    /// Waits for the response to the oldest attempt. Returns `None` if another batch can be sent.
+    async fn next_response(&mut self) -> Option<Reply> {
+        let has_room = self.in_flight.len() < self.window();
+        poll_fn(|context| {
+            let oldest = self.in_flight.front_mut().expect("a batch was sent");
+            if let Poll::Ready(reply) = oldest.response.as_mut().poll(context) {
+                return Poll::Ready(Some(reply));
+            }
+            let mut queue = self.queue.borrow_mut();
+            if has_room && !queue.unsent.is_empty() {
+                return Poll::Ready(None);
+            }
+            queue.task = has_room.then(|| context.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn window(&self) -> usize {
+        if self.is_accepted { IN_FLIGHT_MAX } else { 1 }
+    }
+
+    fn is_expired(&self) -> bool {
+        let now = self.router.broker.runtime.mono();
+        self.batches
+            .front()
+            .is_some_and(|(_, deadline)| now >= *deadline)
+    }
+
+    /// Closes the oldest unsent batch. Returns whether there was one.
+    fn close_batch(&mut self) -> bool {
+        let Some(batch) = self.queue.borrow_mut().unsent.pop_front() else {
+            return false;
+        };
+        let deadline = self.router.broker.runtime.mono() + DELIVERY_TIMEOUT;
+        self.batches.push_back((batch.finish(), deadline));
+        true
+    }
+
+    /// Sends batches until the window is full. On success at least one is in flight.
+    async fn send(&mut self) -> Result<(), String> {
+        if self.batches.is_empty() {
+            self.close_batch();
+        }
+        let first = match self.producer {
+            Some(producer) => producer,
+            None => {
+                let id = next_producer_id(&self.router.broker).await;
+                let id = id.map_err(|error| error.to_string())?;
+                *self.producer.insert(Producer { id, ..UNASSIGNED })
+            }
+        };
+        let leader = self.router.leader(self.partition);
+        if std::mem::replace(&mut self.leader, leader) != leader {
+            self.abandon_attempts();
+        }
+        let (leader, _) = leader.ok_or("the partition has no leader")?;
+        while self.in_flight.len() < self.window()
+            && (self.in_flight.len() < self.batches.len() || self.close_batch())
+        {
+            let index = self.in_flight.len();
+            let earlier = self.batches.range(..index);
+            let producer = earlier.fold(first, |producer, (batch, _)| after(producer, batch));
+            let batch = &mut self.batches[index].0;
+            batch.set_producer(producer);
+            self.in_flight.push_back(Attempt {
+                response: send_to(&self.router, leader, self.partition, batch),
+                was_first: index == 0,
+            });
+        }
+        Ok(())
+    }
+
+    /// Handles the response to the oldest batch. Returns whether the batch is committed.
+    fn handle_response(&mut self, reply: Reply) -> bool {
+        let broker = &self.router.broker;
+        let was_first = self.in_flight.pop_front().is_some_and(|it| it.was_first);
+        match reply {
+            Reply::Committed => {
+                let (batch, _) = self.batches.pop_front().expect("it was in flight");
+                self.producer = self.producer.map(|producer| after(producer, &batch));
+                self.is_accepted = true;
+                let mut queue = self.queue.borrow_mut();
+                queue.bytes -= batch.len();
+                let outcome = queue.outcomes.pop_front().expect("one for each batch");
+                outcome.complete(Ok(()));
+                return true;
+            }
+            // The partition lost committed batches, in an unclean election for example. It has none
+            // of the remaining ones, so numbering them again stores nothing twice. For a later
+            // batch the gap may only mean that it overtook an earlier one.
+            Reply::SequenceGap if was_first => {
+                broker.runtime.mark("writer.sequence-gap");
+                self.bump_epoch();
+            }
+            Reply::Rejected(PeerRejection::Impossible(why)) => self.fail_all(&why),
+            _ if broker
+                .metadata
+                .state()
+                .partition_by_id(self.partition)
+                .is_none() =>
+            {
+                self.fail_all("the topic was deleted");
+            }
+            Reply::Rejected(PeerRejection::Unavailable(why)) if self.is_expired() => {
+                self.fail_all(&format!("{why} (retried for {DELIVERY_TIMEOUT:?})"));
+            }
+            _ => broker.runtime.mark("writer.retry"),
+        }
+        self.abandon_attempts();
+        false
+    }
+
+    /// Stops waiting for responses, so that all closed batches are sent again.
+    fn abandon_attempts(&mut self) {
+        self.in_flight.clear();
+        self.is_accepted = false;
+    }
+
+    /// Starts a new sequence. Its first batch fences delayed attempts of the old one.
+    fn bump_epoch(&mut self) {
+        self.producer = self.producer.and_then(|old| {
+            let epoch = ProducerEpoch(old.epoch.0.checked_add(1)?);
+            Some(Producer {
+                epoch,
+                base_sequence: 0,
+                ..old
+            })
+        });
+    }
+
+    /// Fails every uncommitted batch, so that no record is stored after a lost predecessor.
+    fn fail_all(&mut self, why: &str) {
+        let Router {
+            broker,
+            failed_deliveries,
+            ..
+        } = &*self.router;
+        failed_deliveries.set(failed_deliveries.get() + 1);
+        let catalog = broker.catalog();
+        let topic = catalog.with_id(self.partition.0).map_or("?", |it| &it.name);
+        let partition = self.partition.1;
+        warn!(
+            broker.runtime,
+            topic = topic,
+            partition = partition,
+            "cannot append records to {topic}-{partition}: {why}; their clients get no acknowledgement"
+        );
+        self.batches.clear();
+        self.bump_epoch();
+        let mut queue = self.queue.borrow_mut();
+        queue.unsent.clear();
+        queue.bytes = 0;
+        for outcome in queue.outcomes.drain(..) {
+            outcome.complete(Err(DeliveryFailed));
+        }
+    }
+}
+
+/// Starts one attempt to append `batch` on `leader`. Attempts reach a leader in call order.
+fn send_to<R: Runtime>(
+    router: &Router<R>,
+    leader: BrokerId,
+    partition: PartitionKey,
+    batch: &mut StagedBatch,
+) -> Pin<Box<dyn Future<Output = Reply>>> {
+    if leader == router.broker.metadata.broker() {
+        return Box::pin(append_and_commit(&router.broker, partition, batch));
+    }
+    router.broker.runtime.mark("writer.forwarded");
+    batch.assign(
+        CrcSeed::new(partition.0, partition.1),
+        Offset::ZERO,
+        LeaderEpoch(0),
+    );
+    let batch = Bytes::copy_from_slice(batch.bytes());
+    let response = router.call(leader, Call::Append { partition, batch }, REQUEST_TIMEOUT);
+    Box::pin(async move { response.await.unwrap_or_else(unavailable) })
+}
+
+/// The producer fields of the batch that follows `batch`. Sequence numbers wrap from `i32::MAX` to 0
+/// (kafka rule 75).
+fn after(producer: Producer, batch: &StagedBatch) -> Producer {
+    let next = producer
+        .base_sequence
+        .wrapping_add_unsigned(batch.facts().record_count);
+    Producer {
+        base_sequence: next & i32::MAX,
+        ..producer
+    }
+}

@@ -1,0 +1,247 @@
+//! Reads a client's CONNECT and decides its CONNACK. Source: MQTT 5, 3.1 and 3.2.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use highwater_protocol_mqtt::{
+    ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version,
+};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Reader, Runtime, Writer};
+
+use super::input::{Input, InputError};
+use super::{ClientOptions, FLUSH_TIMEOUT, RECEIVE_MAXIMUM, TOPIC_ALIAS_MAXIMUM, inbound};
+use crate::mapping::{OwnedPublish, encode_properties};
+use crate::registry::Registration;
+use crate::{Hub, takeover};
+
+/// How long a client may take to send its CONNECT.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+const CLIENT_ID_BYTES_MAX: usize = 1_024;
+
+/// The first byte of a CONNECT, and that of a TLS handshake.
+const CONNECT_BYTE: u8 = 0x10;
+const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+
+/// A connection that holds its client id.
+pub(super) struct Accepted {
+    pub(super) registration: Registration,
+    pub(super) options: ClientOptions,
+    pub(super) will: Option<Box<OwnedPublish>>,
+    pub(super) connack: Bytes,
+}
+
+/// Handles the first packet of a connection. Returns `None` if the connection must be closed.
+pub(super) async fn accept<R: Runtime>(
+    hub: &Hub<R>,
+    input: &mut Input<impl Reader>,
+    writer: &mut impl Writer,
+    peer: SocketAddr,
+) -> Option<Box<Accepted>> {
+    let len = timeout(
+        hub.runtime(),
+        CONNECT_TIMEOUT,
+        read_connect(hub, input, peer),
+    )
+    .await??;
+    let packet = &input.buffered()[..len];
+    let (version, reason) = match Packet::decode(packet, Version::V5, Sender::Client) {
+        Ok(Packet::Connect(connect)) => match admit(hub, &connect, peer).await {
+            Ok(accepted) => {
+                input.consume(len);
+                return Some(Box::new(accepted));
+            }
+            Err(reason) => (connect.version, reason),
+        },
+        Ok(_) => unreachable!("the first byte was checked"),
+        Err(error) => {
+            hub.frontend
+                .log_closed(peer, "", format_args!("invalid CONNECT: {error}"));
+            match (Connect::peek_version(packet), error.reason_code()) {
+                // Every version can read the short form that a client of an unknown one gets.
+                (_, reason @ ReasonCode::UNSUPPORTED_PROTOCOL_VERSION) => (Version::V311, reason),
+                (Some(Version::V5), reason) => (Version::V5, reason),
+                // Earlier versions have no return code for a malformed packet.
+                _ => return None,
+            }
+        }
+    };
+    let mut parts = vec![connack(version, reason, &[])];
+    // The connection is closed either way.
+    timeout(hub.runtime(), FLUSH_TIMEOUT, writer.write_all(&mut parts)).await;
+    None
+}
+
+/// Reads until the input starts with a whole CONNECT, and returns its length.
+async fn read_connect<R: Runtime>(
+    hub: &Hub<R>,
+    input: &mut Input<impl Reader>,
+    peer: SocketAddr,
+) -> Option<usize> {
+    let frontend = &hub.frontend;
+    loop {
+        input.fill(&frontend.broker).await.ok()?;
+        let why = match (
+            input.buffered()[0],
+            input.next_packet_len(frontend.settings.packet_bytes_max),
+        ) {
+            (CONNECT_BYTE, Ok(Some(len))) => return Some(len),
+            (CONNECT_BYTE, Ok(None)) => continue,
+            (CONNECT_BYTE, Err(InputError::TooLarge(_))) => {
+                "its CONNECT exceeds mqtt.max.packet.bytes"
+            }
+            (TLS_HANDSHAKE_BYTE, _) => {
+                let why =
+                    "it started a TLS handshake on a plaintext listener; disable TLS in the client";
+                frontend.log_unsupported(peer, "", why);
+                return None;
+            }
+            _ => "its first packet is not a valid CONNECT; this port serves MQTT over TCP only",
+        };
+        frontend.log_closed(peer, "", why);
+        return None;
+    }
+}
+
+/// Checks `connect` and takes over its client id.
+async fn admit<R: Runtime>(
+    hub: &Hub<R>,
+    connect: &Connect<'_>,
+    peer: SocketAddr,
+) -> Result<Accepted, ReasonCode> {
+    let (frontend, runtime) = (&hub.frontend, hub.runtime());
+    check(hub, connect, peer)?;
+    if frontend.is_unavailable() || !hub.ensure_topics().await {
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    let is_assigned = connect.client_id.is_empty();
+    let client_id: Arc<str> = match is_assigned {
+        true => format!(
+            "highwater-{:016x}",
+            runtime.draw("mqtt.client-id") ^ runtime.incarnation()
+        )
+        .into(),
+        false => connect.client_id.into(),
+    };
+    let (registration, previous) = frontend.registry.register(client_id, runtime.wall_ms());
+    if let Some(ended) = previous {
+        runtime.mark("mqtt.takeover");
+        // Its will comes first, or a retained "offline" would overwrite this client's "online". If
+        // this connection is taken over meanwhile, its successor waits for it in turn.
+        let _ = ended.await;
+    }
+    let is_claimed =
+        is_assigned || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
+    if frontend.is_unavailable() {
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    if !is_claimed || !registration.set_connected() {
+        return Err(ReasonCode::SERVER_BUSY);
+    }
+    let options = options_of(connect);
+    let properties = [
+        options
+            .has_session_expiry
+            .then_some(Property::SessionExpiryInterval(0)),
+        is_assigned.then_some(Property::AssignedClientIdentifier(&registration.client_id)),
+        Some(Property::ReceiveMaximum(RECEIVE_MAXIMUM)),
+        Some(Property::TopicAliasMaximum(TOPIC_ALIAS_MAXIMUM)),
+        Some(Property::MaximumPacketSize(
+            frontend.settings.packet_bytes_max as u32,
+        )),
+        Some(Property::SharedSubscriptionAvailable(false)),
+    ];
+    let properties = encode_properties(properties.into_iter().flatten());
+    let connack = connack(connect.version, ReasonCode::SUCCESS, &properties);
+    if connack.len() > options.packet_bytes_max {
+        return Err(ReasonCode::PACKET_TOO_LARGE);
+    }
+    let will = connect.will.map(|will| OwnedPublish {
+        topic: will.topic.into(),
+        properties: will.properties.as_bytes().into(),
+        payload: will.payload.into(),
+        qos: will.qos,
+        retain: will.retain,
+    });
+    Ok(Accepted {
+        registration,
+        options,
+        will: will.map(Box::new),
+        connack,
+    })
+}
+
+/// Rejects what the broker cannot serve.
+fn check<R: Runtime>(
+    hub: &Hub<R>,
+    connect: &Connect<'_>,
+    peer: SocketAddr,
+) -> Result<(), ReasonCode> {
+    let (frontend, client_id) = (&hub.frontend, connect.client_id);
+    let is_persistent = connect.version != Version::V5 && !connect.clean_start;
+    let needs_id = is_persistent || connect.version == Version::V31;
+    if client_id.len() > CLIENT_ID_BYTES_MAX || client_id.is_empty() && needs_id {
+        let why = format_args!("its client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes");
+        frontend.log_closed(peer, client_id, why);
+        return Err(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID);
+    }
+    if is_persistent {
+        let why = "this broker does not store sessions; set clean session in the client";
+        frontend.log_unsupported(peer, client_id, why);
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    if connect
+        .properties
+        .into_iter()
+        .any(|it| matches!(it, Property::AuthenticationMethod(_)))
+    {
+        frontend.log_unsupported(peer, client_id, "this broker has no authentication methods");
+        return Err(ReasonCode::BAD_AUTHENTICATION_METHOD);
+    }
+    if let Some(will) = &connect.will
+        && let Err((reason, why)) = inbound::check_topic(will.topic, &frontend.settings)
+    {
+        frontend.log_closed(peer, client_id, format_args!("invalid will: {why}"));
+        return Err(reason);
+    }
+    Ok(())
+}
+
+fn options_of(connect: &Connect<'_>) -> ClientOptions {
+    let mut options = ClientOptions {
+        version: connect.version,
+        is_bridge: connect.is_bridge,
+        keep_alive_s: connect.keep_alive_s,
+        receive_maximum: u16::MAX,
+        topic_alias_maximum: 0,
+        packet_bytes_max: highwater_protocol_mqtt::PACKET_BYTES_MAX,
+        has_session_expiry: false,
+    };
+    for property in connect.properties {
+        match property {
+            Property::ReceiveMaximum(count) => options.receive_maximum = count,
+            Property::TopicAliasMaximum(count) => {
+                options.topic_alias_maximum = count.min(TOPIC_ALIAS_MAXIMUM)
+            }
+            Property::MaximumPacketSize(len) => options.packet_bytes_max = len as usize,
+            Property::SessionExpiryInterval(seconds) => options.has_session_expiry = seconds > 0,
+            _ => {}
+        }
+    }
+    options
+}
+
+fn connack(version: Version, reason: ReasonCode, properties: &[u8]) -> Bytes {
+    let mut out = BytesMut::new();
+    let properties = Properties::from_encoded(properties);
+    Packet::ConnAck(ConnAck {
+        session_present: false,
+        reason,
+        properties,
+    })
+    .encode(version, &mut out);
+    out.freeze()
+}

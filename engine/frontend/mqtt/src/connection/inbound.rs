@@ -1,0 +1,279 @@
+//! Handles the packets from a client, one at a time and in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_metadata::settings::MqttSettings;
+use highwater_protocol_mqtt::{
+    Ack, Packet, PacketType, Property, Publish, QoS, Reason, ReasonCode, Sender, Version,
+};
+use highwater_runtime::task::yield_now;
+use highwater_runtime::{Reader, Runtime};
+
+use super::input::{Input, InputError};
+use super::responses::Response;
+use super::{Connection, End, RECEIVE_MAXIMUM, TOPIC_ALIAS_MAXIMUM, subscribe, until};
+use crate::mapping;
+use crate::publisher::Blocked;
+
+/// The loop yields to the other tasks of the core after this many bytes.
+const TURN_BYTES: usize = 32 << 10;
+
+/// The state of the inbound direction.
+#[derive(Default)]
+struct Inbound {
+    /// The ids of the stored QoS 2 publishes that wait for PUBREL. Source: MQTT 5, 4.3.3.
+    unreleased: BTreeSet<u16>,
+    /// Source: MQTT 5, 3.3.2.3.4.
+    aliases: BTreeMap<u16, Box<str>>,
+    /// The number of levels in the session's topic filters.
+    filter_levels: usize,
+}
+
+/// What handling a packet needs next.
+enum Step {
+    Done,
+    /// Wait, then handle the packet again.
+    Blocked(Blocked),
+    /// Handle it as a SUBSCRIBE.
+    Subscribe,
+}
+
+/// Handles packets until the connection must end.
+pub(super) async fn run<R: Runtime>(
+    connection: &Connection<R>,
+    input: &mut Input<impl Reader>,
+) -> End {
+    let Connection {
+        hub,
+        is_reading,
+        last_input,
+        ..
+    } = connection;
+    let (mut state, mut turn_bytes) = (Inbound::default(), 0);
+    loop {
+        let len = match input.next_packet_len(hub.frontend.settings.packet_bytes_max) {
+            Ok(Some(len)) => len,
+            Ok(None) => {
+                last_input.set(hub.runtime().mono());
+                is_reading.set(true);
+                match input.fill(&hub.frontend.broker).await {
+                    Ok(()) => is_reading.set(false),
+                    Err(error) => return input_failed(connection, error),
+                }
+                last_input.set(hub.runtime().mono());
+                continue;
+            }
+            Err(error) => return input_failed(connection, error),
+        };
+        until(|| !connection.responses.borrow().is_full()).await;
+        let packet = &input.buffered()[..len];
+        match state.handle(connection, packet) {
+            Ok(Step::Done) => {}
+            Ok(Step::Blocked(blocked)) => match Box::pin(hub.unblock(blocked)).await {
+                true => continue,
+                false => return End::Closed(ReasonCode::SERVER_BUSY),
+            },
+            Ok(Step::Subscribe) => {
+                let subscribed = subscribe::subscribe(connection, packet, &mut state.filter_levels);
+                if let Err(end) = Box::pin(subscribed).await {
+                    return end;
+                }
+            }
+            Err(end) => return end,
+        }
+        input.consume(len);
+        turn_bytes += len;
+        if turn_bytes >= TURN_BYTES {
+            turn_bytes = 0;
+            yield_now().await;
+        }
+    }
+}
+
+fn input_failed<R: Runtime>(connection: &Connection<R>, error: InputError) -> End {
+    match error {
+        InputError::Closed => End::Lost,
+        InputError::TooSlow => connection.reject(
+            ReasonCode::UNSPECIFIED_ERROR,
+            "the rest of a packet did not arrive in time",
+        ),
+        InputError::TooLarge(len) => connection.reject(
+            ReasonCode::PACKET_TOO_LARGE,
+            format_args!("a packet of {len} bytes exceeds mqtt.max.packet.bytes"),
+        ),
+        InputError::Malformed(error) => connection.reject(error.reason_code(), error),
+    }
+}
+
+/// Checks that clients may publish to the valid topic name `name`.
+pub(super) fn check_topic(
+    name: &str,
+    settings: &MqttSettings,
+) -> Result<(), (ReasonCode, &'static str)> {
+    if name.len() > settings.topic_bytes_max {
+        return Err((
+            ReasonCode::TOPIC_NAME_INVALID,
+            "the topic name exceeds mqtt.max.topic.bytes",
+        ));
+    }
+    if mapping::is_reserved(name) {
+        return Err((
+            ReasonCode::NOT_AUTHORIZED,
+            "clients may not publish to $SYS and $share",
+        ));
+    }
+    Ok(())
+}
+
+impl Inbound {
+    fn handle<R: Runtime>(
+        &mut self,
+        connection: &Connection<R>,
+        packet: &[u8],
+    ) -> Result<Step, End> {
+        let packet = Packet::decode(packet, connection.options.version, Sender::Client);
+        let packet = packet.map_err(|error| connection.reject(error.reason_code(), error))?;
+        let response = match packet {
+            Packet::Publish(publish) => return self.publish(connection, &publish),
+            Packet::PubAck(ack) | Packet::PubRec(ack) | Packet::PubComp(ack) => {
+                acknowledge(connection, packet.packet_type(), &ack)?
+            }
+            Packet::PubRel(Ack { packet_id, .. }) => {
+                Some(match self.unreleased.remove(&packet_id) {
+                    true => Response::PubComp(packet_id, ReasonCode::SUCCESS),
+                    false => Response::PubComp(packet_id, ReasonCode::PACKET_IDENTIFIER_NOT_FOUND),
+                })
+            }
+            Packet::Subscribe(_) => return Ok(Step::Subscribe),
+            Packet::Unsubscribe(unsubscribe) => Some(subscribe::unsubscribe(
+                connection,
+                &unsubscribe,
+                &mut self.filter_levels,
+            )?),
+            Packet::PingReq => Some(Response::PingResp),
+            Packet::Disconnect(reason) => return Err(disconnect(connection, &reason)),
+            // A second CONNECT, or AUTH without an authentication method.
+            _ => {
+                let why = format_args!("unexpected {}", packet.packet_type());
+                return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why));
+            }
+        };
+        if let Some(response) = response {
+            connection.responses.borrow_mut().push(None, response);
+        }
+        Ok(Step::Done)
+    }
+
+    /// Stores a publish. Handling it again after [`Step::Blocked`] has no further effect.
+    fn publish<R: Runtime>(
+        &mut self,
+        connection: &Connection<R>,
+        publish: &Publish<'_>,
+    ) -> Result<Step, End> {
+        let Connection { hub, options, .. } = connection;
+        let (id, is_v5) = (publish.packet_id, options.version == Version::V5);
+        let topic = resolve_alias(&mut self.aliases, publish)
+            .map_err(|(reason, why)| connection.reject(reason, why))?;
+        let mut responses = connection.responses.borrow_mut();
+        let response = |reason| match publish.qos {
+            QoS::AtMostOnce => Response::None,
+            QoS::AtLeastOnce => Response::PubAck(id, reason),
+            QoS::ExactlyOnce => Response::PubRec(id, reason),
+        };
+        if publish.qos == QoS::ExactlyOnce && self.unreleased.contains(&id) {
+            hub.runtime().mark("mqtt.qos2-duplicate");
+            responses.push(None, response(ReasonCode::SUCCESS));
+            return Ok(Step::Done);
+        }
+        let has_ack = publish.qos != QoS::AtMostOnce;
+        let unacknowledged = responses.puback_count() + self.unreleased.len();
+        if is_v5 && has_ack && unacknowledged >= RECEIVE_MAXIMUM.into() {
+            let why = format_args!("more than {RECEIVE_MAXIMUM} publishes are unacknowledged");
+            return Err(connection.reject(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED, why));
+        }
+        match check_topic(topic, &hub.frontend.settings) {
+            Ok(()) => {}
+            Err((reason, _)) if is_v5 && has_ack => {
+                responses.push(None, response(reason));
+                return Ok(Step::Done);
+            }
+            // There is no other way to tell the client that the message is not stored.
+            Err((reason, why)) => return Err(connection.reject(reason, why)),
+        }
+        match hub.publish(
+            &connection.session.client_id,
+            &Publish { topic, ..*publish },
+        ) {
+            Ok(receipt) => responses.push(Some(receipt), response(ReasonCode::SUCCESS)),
+            Err(blocked) => return Ok(Step::Blocked(blocked)),
+        }
+        if publish.qos == QoS::ExactlyOnce {
+            self.unreleased.insert(id);
+        }
+        Ok(Step::Done)
+    }
+}
+
+/// Returns the topic name of `publish`, and records or looks up its topic alias.
+fn resolve_alias<'a>(
+    aliases: &'a mut BTreeMap<u16, Box<str>>,
+    publish: &Publish<'a>,
+) -> Result<&'a str, (ReasonCode, &'static str)> {
+    let alias = publish
+        .properties
+        .into_iter()
+        .find_map(|property| match property {
+            Property::TopicAlias(alias) => Some(alias),
+            _ => None,
+        });
+    match (alias, publish.topic) {
+        (None, topic) => Ok(topic),
+        (Some(alias), _) if alias > TOPIC_ALIAS_MAXIMUM => Err((
+            ReasonCode::TOPIC_ALIAS_INVALID,
+            "a topic alias exceeds the maximum",
+        )),
+        (Some(alias), "") => match aliases.get(&alias) {
+            Some(topic) => Ok(topic),
+            None => Err((ReasonCode::PROTOCOL_ERROR, "a topic alias was not set")),
+        },
+        (Some(alias), topic) => {
+            if aliases.get(&alias).is_none_or(|known| **known != *topic) {
+                aliases.insert(alias, topic.into());
+            }
+            Ok(topic)
+        }
+    }
+}
+
+fn acknowledge<R: Runtime>(
+    connection: &Connection<R>,
+    packet: PacketType,
+    ack: &Ack<'_>,
+) -> Result<Option<Response>, End> {
+    let id = ack.packet_id;
+    match connection
+        .in_flight
+        .borrow_mut()
+        .acknowledge(packet, id, ack.reason)
+    {
+        Ok(release) => Ok(release.map(|reason| Response::PubRel(id, reason))),
+        Err(_) => {
+            let why = format_args!("{packet} does not fit the state of packet id {id}");
+            Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why))
+        }
+    }
+}
+
+/// Source: MQTT 5, 3.14.2.2.2 and 3.14.4.
+fn disconnect<R: Runtime>(connection: &Connection<R>, disconnect: &Reason<'_>) -> End {
+    let sets_expiry = |property| matches!(property, Property::SessionExpiryInterval(1..));
+    if !connection.options.has_session_expiry && disconnect.properties.into_iter().any(sets_expiry)
+    {
+        let why = "DISCONNECT sets a session expiry, but CONNECT had none";
+        return connection.reject(ReasonCode::PROTOCOL_ERROR, why);
+    }
+    match disconnect.reason {
+        ReasonCode::SUCCESS => End::Disconnected,
+        _ => End::Lost,
+    }
+}

@@ -1,0 +1,130 @@
+//! Reads whole packets from a socket. Memory grows with the bytes received, never with a packet's
+//! declared length, and an idle connection has no buffer.
+
+use bytes::{Buf, BytesMut};
+use highwater_broker::{Broker, Next, PartialRequest};
+use highwater_protocol_mqtt::{DecodeError, FixedHeader};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Reader, Runtime};
+
+/// The buffer space for one read, unless a larger packet is arriving.
+const READ_BYTES: usize = 16 << 10;
+
+/// The receiving half of a connection, with the bytes that were not handled yet.
+pub(super) struct Input<I> {
+    reader: I,
+    bytes: BytesMut,
+    /// Counts a packet that took more than one read, until it is consumed.
+    partial: Option<Box<PartialRequest>>,
+}
+
+/// Why no packet can be read. The connection must be closed.
+#[derive(Debug)]
+pub(super) enum InputError {
+    /// The client closed the connection, or it broke.
+    Closed,
+    /// The rest of a packet did not arrive in time.
+    TooSlow,
+    /// A packet declares this many bytes, more than `mqtt.max.packet.bytes`.
+    TooLarge(usize),
+    Malformed(DecodeError),
+}
+
+impl<I: Reader> Input<I> {
+    pub(super) fn new(reader: I) -> Self {
+        Self {
+            reader,
+            bytes: BytesMut::new(),
+            partial: None,
+        }
+    }
+
+    /// The received bytes that were not consumed yet.
+    pub(super) fn buffered(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The length of the first packet, if all of it is buffered.
+    #[inline]
+    pub(super) fn next_packet_len(&self, len_max: usize) -> Result<Option<usize>, InputError> {
+        match FixedHeader::parse(&self.bytes).map_err(InputError::Malformed)? {
+            Some(header) if header.packet_len() > len_max => {
+                Err(InputError::TooLarge(header.packet_len()))
+            }
+            header => Ok(header
+                .map(|it| it.packet_len())
+                .filter(|len| *len <= self.bytes.len())),
+        }
+    }
+
+    /// Drops the first packet, of `len` bytes.
+    #[inline]
+    pub(super) fn consume(&mut self, len: usize) {
+        self.bytes.advance(len);
+        self.partial = None;
+        if self.bytes.is_empty() || len > 4 * READ_BYTES {
+            // Frees the buffer, which the start of the next packet must not keep alive either.
+            self.bytes = BytesMut::from(&self.bytes[..]);
+        }
+    }
+
+    /// Reads once. Call it only while no whole packet is buffered.
+    pub(super) async fn fill<R: Runtime>(&mut self, broker: &Broker<R>) -> Result<(), InputError> {
+        match self.bytes.is_empty() {
+            true => self.read(READ_BYTES).await,
+            false => Box::pin(self.read_rest(broker)).await,
+        }
+    }
+
+    /// Reads more of an incomplete packet, within the broker's limits on memory and time.
+    async fn read_rest<R: Runtime>(&mut self, broker: &Broker<R>) -> Result<(), InputError> {
+        let (runtime, arrived) = (broker.runtime(), self.bytes.len());
+        let header = FixedHeader::parse(&self.bytes).ok().flatten();
+        let len = header.map_or(arrived + 1, |header| header.packet_len());
+        loop {
+            let now = runtime.mono();
+            let partial = self
+                .partial
+                .get_or_insert_with(|| Box::new(PartialRequest::begin(now)));
+            match partial.next(broker.request_memory(), now, arrived, len) {
+                Next::Read(limit) => {
+                    let room = (len - arrived).min(arrived).max(READ_BYTES);
+                    if let Some(result) = timeout(runtime, limit, self.read(room)).await {
+                        return result;
+                    }
+                }
+                // The client is not silent meanwhile, so the keep alive must not expire.
+                Next::Pause(pause) => {
+                    runtime.sleep(pause).await;
+                    return Ok(());
+                }
+                Next::Close => return Err(InputError::TooSlow),
+            }
+        }
+    }
+
+    async fn read(&mut self, room: usize) -> Result<(), InputError> {
+        self.reader
+            .readable()
+            .await
+            .map_err(|_| InputError::Closed)?;
+        if self.bytes.capacity() - self.bytes.len() < READ_BYTES / 2 {
+            self.bytes.reserve(room);
+        }
+        match self.reader.read(&mut self.bytes).await {
+            Ok(1..) => Ok(()),
+            Ok(0) | Err(_) => Err(InputError::Closed),
+        }
+    }
+
+    /// Discards input until the client closes the connection.
+    pub(super) async fn discard_until_closed(&mut self) {
+        self.partial = None;
+        loop {
+            self.bytes = BytesMut::new();
+            if self.read(READ_BYTES).await.is_err() {
+                return;
+            }
+        }
+    }
+}

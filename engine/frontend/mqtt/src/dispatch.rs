@@ -1,0 +1,145 @@
+//! Matches records against subscriptions and queues the messages for their sessions.
+
+use std::rc::Rc;
+
+use highwater_partition::PartitionKey;
+use highwater_record::FrameView;
+use highwater_types::Offset;
+
+use crate::mapping::Message;
+use crate::memory::DeliveryMemory;
+use crate::message_set::MessageSetBuilder;
+use crate::session::{Deliveries, Delivery, DeliveryQueue, QueuedSet, Session, Subscription};
+use crate::trie::{Matches, SubscriptionTrie};
+
+/// One call matches at most about this many subscriptions, so that it does not monopolize the core.
+const MATCHES_MAX: usize = 256 << 10;
+
+/// Who reads the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// The tailer, for the sessions at the tail. A session with this many queued bytes starts to lag.
+    Tailer { queued_bytes_max: usize },
+    /// One lagging session, for itself.
+    CatchUp,
+}
+
+/// The result of [`dispatch`].
+pub(crate) struct Dispatched {
+    /// The offset of the first record that was not handled, if the call stopped early.
+    pub(crate) stopped_at: Option<Offset>,
+    pub(crate) dropped_headers: u64,
+}
+
+/// Queues `frames`, consecutive records of `partition`, for the sessions in `trie`, and wakes them.
+///
+/// A session gets one copy of a message however many of its filters match, at the highest granted
+/// QoS and with all subscription identifiers. Source: MQTT 5, 3.3.4.
+pub(crate) fn dispatch<'a>(
+    (partition, frames): (PartitionKey, impl Iterator<Item = FrameView<'a>>),
+    trie: &SubscriptionTrie<Rc<Subscription>>,
+    reader: Reader,
+    memory: &DeliveryMemory,
+) -> Dispatched {
+    let (mut set, mut receivers) = (MessageSetBuilder::default(), Vec::<&Session>::new());
+    let (mut matches, mut matched_topic) = (Matches::default(), "");
+    let (mut match_count, mut stopped_at) = (0, None);
+    for frame in frames {
+        if match_count >= MATCHES_MAX {
+            stopped_at = Some(frame.offset);
+            break;
+        }
+        let Some(message) = Message::from_record(&frame) else {
+            continue;
+        };
+        if message.topic != matched_topic {
+            trie.find(message.topic, &mut matches);
+            matched_topic = message.topic;
+        }
+        match_count += matches.values.len();
+        let mut is_wanted = false;
+        for of_session in matches.values.chunk_by(|a, b| a.0 == b.0) {
+            let session = &*of_session[0].1.session;
+            let subscriptions = of_session.iter().map(|(_, it)| &***it).filter(|it| {
+                let is_own = || message.fields.client_id == Some(session.client_id.as_bytes());
+                frame.offset >= it.starts.of(partition) && !(it.options.no_local && is_own())
+            });
+            if subscriptions.clone().next().is_none() {
+                continue;
+            }
+            let queue = &mut *session.queue.borrow_mut();
+            if queue.staged.list.is_empty() {
+                if !admit(queue, (partition, frame.offset), reader, memory) {
+                    continue;
+                }
+                receivers.push(session);
+            }
+            stage(&mut queue.staged, set.next_index(), &message, subscriptions);
+            is_wanted = true;
+        }
+        if is_wanted {
+            set.push(frame.offset, &message);
+        }
+    }
+    let dropped_headers = set.dropped_headers;
+    if !receivers.is_empty() {
+        let set = set.finish(memory);
+        for session in receivers {
+            let queue = &mut *session.queue.borrow_mut();
+            let queued = QueuedSet::new(&set, std::mem::take(&mut queue.staged), memory);
+            queue.push(partition, queued.expect("a receiver has a delivery"));
+            session.wake();
+        }
+    }
+    Dispatched {
+        stopped_at,
+        dropped_headers,
+    }
+}
+
+/// Whether `queue` takes the message at `offset` and the rest of this read. If not, the session lags.
+/// It has queued messages then, so its connection will notice without a wake-up.
+fn admit(
+    queue: &mut DeliveryQueue,
+    (partition, offset): (PartitionKey, Offset),
+    reader: Reader,
+    memory: &DeliveryMemory,
+) -> bool {
+    let Reader::Tailer { queued_bytes_max } = reader else {
+        return true;
+    };
+    if queue.cursors.contains_key(&partition) {
+        return false;
+    }
+    let len = queue.live_len();
+    let is_full = len > 0 && (len >= queued_bytes_max || memory.is_exhausted());
+    if is_full {
+        queue.cursors.insert(partition, offset);
+    }
+    !is_full
+}
+
+/// Adds the delivery of `message` for the matching `subscriptions` of one session.
+#[inline]
+fn stage<'s>(
+    staged: &mut Deliveries,
+    index: u32,
+    message: &Message<'_>,
+    subscriptions: impl Iterator<Item = &'s Subscription>,
+) {
+    let mut delivery = Delivery {
+        index,
+        id_count: 0,
+        qos: highwater_protocol_mqtt::QoS::AtMostOnce,
+        retain: false,
+    };
+    for Subscription { options, id, .. } in subscriptions {
+        delivery.qos = delivery.qos.max(options.qos.min(message.qos()));
+        delivery.retain |= options.retain_as_published && message.fields.retain;
+        if let Some(id) = id {
+            delivery.id_count += 1;
+            staged.subscription_ids.push_back(*id);
+        }
+    }
+    staged.list.push_back(delivery);
+}

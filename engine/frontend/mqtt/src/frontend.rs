@@ -1,0 +1,259 @@
+//! The state that all MQTT connections of a broker share, and its background tasks.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_broker::{Broker, Frontend, PeerResponse};
+use highwater_metadata::settings::MqttSettings;
+use highwater_partition::{PartitionKey, ReadySet};
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_protocol_peer::{Call, MqttCall};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{LogLimiter, Runtime, warn};
+use highwater_types::{Offset, TopicId};
+
+use crate::registry::ClientRegistry;
+use crate::retained::RetainedStore;
+use crate::takeover::{self, MissedClaims};
+use crate::{MESSAGES_TOPIC, MqttStats, topics};
+
+/// How often the background tasks run, once an MQTT topic exists.
+const TICK: Duration = Duration::from_millis(250);
+
+/// A broker whose lease has been expired for this long closes its connections, so that their clients
+/// move to other brokers. The lease alone would drop every client during a controller election.
+const ISOLATION_GRACE: Duration = Duration::from_secs(8);
+
+/// How long a clean shutdown waits for the wills.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Minimum interval between log lines about closed connections: anyone who can reach the port may
+/// reconnect continuously.
+const CLOSED_LOG_PAUSE: Duration = Duration::from_secs(10);
+
+/// Serves MQTT on top of a [`Broker`]. Shared by all cores, each of which has a [`crate::Hub`].
+pub struct MqttFrontend<R: Runtime> {
+    pub(crate) broker: Arc<Broker<R>>,
+    pub(crate) settings: MqttSettings,
+    pub(crate) registry: ClientRegistry,
+    pub(crate) missed_claims: MissedClaims,
+    pub(crate) retained: RetainedStore<R>,
+    pub(crate) stats: MqttStats,
+    /// Counts the changes of the catalog, so that hubs need not lock it for every publish.
+    metadata_version: AtomicU64,
+    /// Wakes the background task after a change of the catalog.
+    metadata_changed: Arc<ReadySet>,
+    has_background_tasks: AtomicBool,
+    lease_expired_since: Mutex<Option<Duration>>,
+    is_draining: AtomicBool,
+    closed_log: LogLimiter,
+    unsupported_log: LogLimiter,
+    pub(crate) deleted_log: LogLimiter,
+    pub(crate) unmappable_log: LogLimiter,
+}
+
+impl<R: Runtime> MqttFrontend<R> {
+    /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
+    pub fn new(broker: Arc<Broker<R>>) -> Arc<Self> {
+        Arc::new(Self {
+            settings: broker.settings().mqtt,
+            registry: ClientRegistry::new(broker.metadata().broker()),
+            broker,
+            missed_claims: MissedClaims::default(),
+            retained: RetainedStore::default(),
+            stats: MqttStats::default(),
+            metadata_version: AtomicU64::new(0),
+            metadata_changed: ReadySet::new(),
+            has_background_tasks: AtomicBool::new(false),
+            lease_expired_since: Mutex::new(None),
+            is_draining: AtomicBool::new(false),
+            closed_log: LogLimiter::default(),
+            unsupported_log: LogLimiter::default(),
+            deleted_log: LogLimiter::default(),
+            unmappable_log: LogLimiter::default(),
+        })
+    }
+
+    /// The counters of skipped messages.
+    pub fn stats(&self) -> &MqttStats {
+        &self.stats
+    }
+
+    /// Disconnects all clients and waits a few seconds at most for their wills. Call it before
+    /// [`Broker::stop`], while the hubs are running.
+    pub async fn drain(&self) {
+        self.is_draining.store(true, Ordering::SeqCst);
+        let runtime = self.broker.runtime();
+        let deadline = runtime.mono() + DRAIN_TIMEOUT;
+        while !self.registry.is_empty() && runtime.mono() < deadline {
+            self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+            runtime.sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    pub(crate) fn metadata_version(&self) -> u64 {
+        self.metadata_version.load(Ordering::Acquire)
+    }
+
+    /// Whether new connections are rejected.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.is_draining.load(Ordering::SeqCst) || self.is_isolated()
+    }
+
+    /// Whether this broker has been cut off from the cluster for longer than the grace period.
+    pub(crate) fn is_isolated(&self) -> bool {
+        let since = *self
+            .lease_expired_since
+            .lock()
+            .expect("the lock is not poisoned");
+        since.is_some_and(|since| self.broker.runtime().mono() >= since + ISOLATION_GRACE)
+    }
+
+    /// Logs that the broker closes the connection from `peer`. `client_id` is empty before CONNECT.
+    pub(crate) fn log_closed(&self, peer: SocketAddr, client_id: &str, why: impl fmt::Display) {
+        self.log(
+            &self.closed_log,
+            peer,
+            client_id,
+            format_args!("closed: {why}"),
+        );
+    }
+
+    /// Logs that a client is rejected because the broker lacks a feature.
+    pub(crate) fn log_unsupported(&self, peer: SocketAddr, client_id: &str, why: &str) {
+        self.log(
+            &self.unsupported_log,
+            peer,
+            client_id,
+            format_args!("rejected: {why}"),
+        );
+    }
+
+    fn log(
+        &self,
+        limiter: &LogLimiter,
+        peer: SocketAddr,
+        client_id: &str,
+        what: fmt::Arguments<'_>,
+    ) {
+        let runtime = self.broker.runtime();
+        if let Some(suppressed) = limiter.try_log(runtime.mono(), CLOSED_LOG_PAUSE) {
+            warn!(
+                runtime,
+                client_address = %peer,
+                client_id = &client_id[..client_id.floor_char_boundary(128)],
+                suppressed = suppressed,
+                "MQTT client {peer} {what}"
+            );
+        }
+    }
+
+    /// Starts the background tasks on the calling core, unless another core has.
+    pub(crate) fn start_background_tasks(self: &Arc<Self>, router: &Rc<Router<R>>) {
+        if !self.has_background_tasks.swap(true, Ordering::SeqCst) {
+            let task = Arc::clone(self).run_background(Rc::clone(router));
+            self.broker.runtime().spawn("mqtt background", task);
+        }
+    }
+
+    async fn run_background(self: Arc<Self>, router: Rc<Router<R>>) {
+        let (broker, runtime) = (&self.broker, self.broker.runtime());
+        while topics::message_partitions(broker).is_empty()
+            && topics::retained_partition(broker).is_none()
+        {
+            self.metadata_changed.notified().await;
+            drop(self.metadata_changed.take());
+            if broker.is_stopping() {
+                return;
+            }
+        }
+        // These two wait for other brokers, so each has a task of its own.
+        self.repeat("mqtt missed claims", &router, async |frontend, router| {
+            frontend
+                .missed_claims
+                .resend(router, &frontend.registry)
+                .await;
+        });
+        self.repeat("mqtt retention limit", &router, async |frontend, router| {
+            frontend.retained.refresh_retention_limits(router).await;
+        });
+        while !broker.is_stopping() {
+            drop(self.metadata_changed.take());
+            self.retained.apply_leadership(&self, &router);
+            if self.is_isolated() && !self.registry.is_empty() {
+                runtime.mark("mqtt.isolated");
+                self.registry.close_all(ReasonCode::SERVER_BUSY);
+            }
+            timeout(runtime, TICK, self.metadata_changed.notified()).await;
+        }
+    }
+
+    /// Runs `job` every [`TICK`] until the broker stops.
+    fn repeat(
+        self: &Arc<Self>,
+        name: &'static str,
+        router: &Rc<Router<R>>,
+        job: impl AsyncFn(&Self, &Router<R>) + 'static,
+    ) {
+        let (frontend, router) = (Arc::clone(self), Rc::clone(router));
+        self.broker.runtime().spawn(name, async move {
+            while !frontend.broker.is_stopping() {
+                job(&frontend, &router).await;
+                frontend.broker.runtime().sleep(TICK).await;
+            }
+        });
+    }
+}
+
+impl<R: Runtime> Frontend for MqttFrontend<R> {
+    fn leadership_changed(&self) {
+        self.metadata_version.fetch_add(1, Ordering::AcqRel);
+        self.metadata_changed.notify((TopicId::NONE, 0));
+    }
+
+    /// [`Frontend::leadership_changed`] follows.
+    fn topic_deleted(&self, _topic: TopicId) {}
+
+    fn lease_changed(&self, is_expired: bool) {
+        let mut since = self
+            .lease_expired_since
+            .lock()
+            .expect("the lock is not poisoned");
+        *since = is_expired.then(|| since.unwrap_or(self.broker.runtime().mono()));
+    }
+
+    /// An idle connection holds no buffer.
+    fn release_idle(&self) {}
+
+    fn close(&self) {
+        self.is_draining.store(true, Ordering::SeqCst);
+        self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+        self.metadata_changed.notify((TopicId::NONE, 0));
+    }
+
+    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
+        let Call::Mqtt(call) = call else {
+            return None;
+        };
+        let call = call.clone();
+        Some(Box::pin(async move {
+            match call {
+                MqttCall::Takeover(claims) => takeover::handle(&self.registry, &claims).await,
+                MqttCall::Retained(query) => self.retained.handle_query(&query).await,
+                MqttCall::CopiedOffsets(topic) => self.retained.handle_copied_offsets(topic),
+            }
+        }))
+    }
+
+    fn retention_limit(&self, name: &str, partition: PartitionKey) -> Offset {
+        match name == MESSAGES_TOPIC {
+            true => self.retained.retention_limit(partition),
+            false => Offset::MAX,
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! The MQTT state of one core, shared by its listeners and connections.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use highwater_broker::access::{Receipt, Router};
+use highwater_protocol_mqtt::{Publish, ReasonCode};
+use highwater_runtime::{Listener, Runtime};
+use highwater_types::Offset;
+
+use crate::memory::DeliveryMemory;
+use crate::publisher::{Blocked, Publisher};
+use crate::semaphore::Semaphore;
+use crate::session::{Session, StartOffsets, Subscription};
+use crate::tailer::Tailer;
+use crate::topics::{self, RETRY_BACKOFF};
+use crate::trie::SubscriptionTrie;
+use crate::{MqttFrontend, connection};
+
+/// How often a hub with sessions looks for new partitions and for stalled subscribers.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// While memory is exhausted, a client that holds [`PINNED_BYTES_MAX`] and has taken no message for
+/// this many checks is disconnected.
+const STALLED_CHECKS_MAX: u32 = 8;
+const PINNED_BYTES_MAX: usize = 32 << 10;
+
+/// How many sessions may read the log, and how many may read retained messages, at once.
+const CONCURRENT_READS_MAX: usize = 8;
+
+/// How long a SUBSCRIBE waits for the partitions' leaders.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The MQTT state of one core. It must stay on the core that created it.
+pub struct Hub<R: Runtime> {
+    pub(crate) frontend: Arc<MqttFrontend<R>>,
+    pub(crate) router: Rc<Router<R>>,
+    pub(crate) trie: RefCell<SubscriptionTrie<Rc<Subscription>>>,
+    pub(crate) tailer: Tailer,
+    pub(crate) memory: DeliveryMemory,
+    pub(crate) catch_up_reads: Semaphore,
+    pub(crate) retained_reads: Semaphore,
+    topic_creation: Semaphore,
+    publisher: RefCell<Publisher>,
+    sessions: RefCell<BTreeMap<u64, Rc<Session>>>,
+    next_session_id: Cell<u64>,
+    /// Whether the task of [`Hub::run_checks`] is running.
+    is_checking: Cell<bool>,
+}
+
+impl<R: Runtime> Hub<R> {
+    /// Creates the hub of the calling core. The first hub of a broker also runs the front end's
+    /// background tasks, so a broker needs one even if it has no MQTT listener.
+    pub fn new(frontend: &Arc<MqttFrontend<R>>) -> Rc<Self> {
+        let router = Router::new(Arc::clone(&frontend.broker));
+        frontend.start_background_tasks(&router);
+        Rc::new(Self {
+            frontend: Arc::clone(frontend),
+            router,
+            trie: RefCell::default(),
+            tailer: Tailer::default(),
+            memory: DeliveryMemory::default(),
+            catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
+            retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
+            topic_creation: Semaphore::new(1),
+            publisher: RefCell::default(),
+            sessions: RefCell::default(),
+            next_session_id: Cell::new(0),
+            is_checking: Cell::new(false),
+        })
+    }
+
+    /// Serves the connections of `listener` until the broker stops.
+    pub async fn serve<L: Listener>(self: Rc<Self>, listener: L) {
+        let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
+        let serve =
+            move |reader, writer, peer| connection::serve(Rc::clone(&self), reader, writer, peer);
+        broker.accept(runtime, listener, serve).await;
+    }
+
+    pub(crate) fn runtime(&self) -> &R {
+        self.frontend.broker.runtime()
+    }
+
+    /// Creates the log topics if they are missing. Returns whether they exist.
+    pub(crate) async fn ensure_topics(&self) -> bool {
+        topics::ensure(&self.frontend.broker, &self.topic_creation).await
+    }
+
+    /// See [`Publisher::publish`].
+    pub(crate) fn publish(
+        &self,
+        client_id: &str,
+        publish: &Publish<'_>,
+    ) -> Result<Receipt, Blocked> {
+        let mut publisher = self.publisher.borrow_mut();
+        publisher.publish((&self.frontend, &self.router), client_id, publish)
+    }
+
+    /// Waits until publishing is worth another try. Returns `false` if it is not.
+    pub(crate) async fn unblock(&self, blocked: Blocked) -> bool {
+        match blocked {
+            Blocked::Backpressure(oldest) => {
+                self.runtime().mark("mqtt.backpressure");
+                // The batch may belong to other clients, so its result does not matter here.
+                let _ = oldest.await;
+                true
+            }
+            Blocked::NoTopic => self.ensure_topics().await,
+        }
+    }
+
+    /// Adds a session whose connection runs in the task of `waker`.
+    pub(crate) fn add_session(self: &Rc<Self>, client_id: Arc<str>, waker: Waker) -> Rc<Session> {
+        let id = self.next_session_id.replace(self.next_session_id.get() + 1);
+        let session = Session::new(id, client_id, waker);
+        self.sessions.borrow_mut().insert(id, Rc::clone(&session));
+        if !self.is_checking.replace(true) {
+            self.runtime()
+                .spawn("mqtt hub", Rc::clone(self).run_checks());
+        }
+        session
+    }
+
+    /// Removes `session` with its subscriptions and queued messages. Idempotent.
+    pub(crate) fn remove_session(&self, session: &Session) {
+        self.sessions.borrow_mut().remove(&session.id);
+        for filter in session.subscriptions.take().keys() {
+            self.trie.borrow_mut().remove(filter, session.id);
+        }
+        session.retained_scans.take();
+        session.queue.take();
+    }
+
+    /// Asks every connection that has a subscription to close.
+    pub(crate) fn close_subscribers(&self, reason: ReasonCode) {
+        let sessions = self.sessions.borrow();
+        let subscribers = sessions
+            .values()
+            .filter(|it| !it.subscriptions.borrow().is_empty());
+        subscribers.for_each(|session| session.close(reason));
+    }
+
+    /// Asks the leaders where a new subscription starts. Returns `None` if one does not respond.
+    pub(crate) async fn fetch_start_offsets(&self) -> Option<StartOffsets> {
+        let (broker, runtime) = (&self.frontend.broker, self.runtime());
+        let deadline = runtime.mono() + SUBSCRIBE_TIMEOUT;
+        while runtime.mono() < deadline && self.ensure_topics().await {
+            let (partitions, mut offsets) = (topics::message_partitions(broker), Vec::new());
+            for partition in &partitions {
+                match self.router.committed_end(*partition).await {
+                    Some(end) => offsets.push(end),
+                    None => break,
+                }
+            }
+            match partitions.first() {
+                Some(&(topic, _)) if offsets.len() == partitions.len() => {
+                    return Some(StartOffsets { topic, offsets });
+                }
+                _ => runtime.sleep(RETRY_BACKOFF).await,
+            }
+        }
+        None
+    }
+
+    /// Makes the tailer deliver every record from the returned offsets on. The caller adds its
+    /// subscriptions before it awaits anything.
+    ///
+    /// The tailer may have passed `starts` while the leaders responded. The subscription then starts
+    /// at the tailer's position, which is committed too, and the SUBACK has not been sent yet.
+    pub(crate) fn start_tailing(self: &Rc<Self>, mut starts: StartOffsets) -> Rc<StartOffsets> {
+        let is_first = self.trie.borrow().is_empty();
+        if is_first {
+            self.tailer.retain(&[]);
+        }
+        for (index, start) in (0..).zip(&mut starts.offsets) {
+            let partition = (starts.topic, index);
+            // Earlier subscriptions read a partition that is new to this core from its start.
+            self.tailer.follow(
+                self,
+                partition,
+                if is_first { *start } else { Offset::ZERO },
+            );
+            *start = (*start).max(self.tailer.position(partition).unwrap_or(*start));
+        }
+        let added = (starts.offsets.len() as u32..)
+            .map_while(|at| self.tailer.position((starts.topic, at)));
+        let added: Vec<Offset> = added.collect();
+        starts.offsets.extend(added);
+        Rc::new(starts)
+    }
+
+    /// Runs the periodic checks for as long as there are sessions.
+    async fn run_checks(self: Rc<Self>) {
+        loop {
+            self.runtime().sleep(CHECK_INTERVAL).await;
+            let partitions = match self.trie.borrow().is_empty() {
+                true => Vec::new(),
+                false => topics::message_partitions(&self.frontend.broker),
+            };
+            self.tailer.retain(&partitions);
+            for partition in partitions {
+                self.tailer.follow(&self, partition, Offset::ZERO);
+            }
+            if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
+                self.release_stalled();
+            }
+            if self.sessions.borrow().is_empty() {
+                return self.is_checking.set(false);
+            }
+        }
+    }
+
+    /// Frees the memory of the clients that do not read. Their queues can be read again from the log;
+    /// a half-written packet and a page of retained messages cannot, so their holders are closed.
+    fn release_stalled(&self) {
+        for session in self.sessions.borrow().values() {
+            let mut queue = session.queue.borrow_mut();
+            let retained_len = queue.retained.as_ref().map_or(0, |it| it.set.memory_len());
+            let pinned_len = retained_len + session.write_pinned_len.get();
+            if pinned_len + queue.live_len() == 0 {
+                continue;
+            }
+            let checks = session.stalled_checks.get();
+            session.stalled_checks.set(checks + 1);
+            if checks > 0 && queue.live_len() > 0 {
+                self.runtime().mark("mqtt.queue-released");
+                queue.release();
+                session.wake();
+            }
+            if checks >= STALLED_CHECKS_MAX
+                && pinned_len >= PINNED_BYTES_MAX
+                && self.memory.is_exhausted()
+            {
+                session.close(ReasonCode::QUOTA_EXCEEDED);
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The MQTT front end: MQTT clients publish to, and subscribe to, the same log as Kafka clients.
+//!
+//! ```text
+//!  connection --> Publisher --> PartitionWriter --> mqtt.messages --> tailer --> SubscriptionTrie
+//!      ^                                                 |                            |
+//!      |                                          RetainedCopier                      v
+//!      +-- Session <-- catch-up, retained pages <-- __mqtt_retained                Session
+//! ```
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `frontend` | the state that all cores share, and the broker's background tasks |
+//! | `hub` | the state of one core: its sessions, subscriptions, writers and tailers |
+//! | `connection` | one task per client: CONNECT, inbound packets, outbound packets |
+//! | `session` | a client's subscriptions and the messages that wait for it |
+//! | `publisher`, `mapping` | PUBLISH to record, and record to PUBLISH |
+//! | `tailer`, `dispatch`, `trie` | follow the log and match records against subscriptions |
+//! | `retained` | the copy of retained messages, its index and its queries |
+//! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
+//!
+//! The user's view is in `docs/mqtt.md`, the design in ADR 21.
+
+mod connection;
+mod dispatch;
+mod frontend;
+mod hub;
+mod mapping;
+mod memory;
+mod message_set;
+mod publisher;
+mod registry;
+mod retained;
+mod semaphore;
+mod session;
+mod stats;
+mod tailer;
+mod takeover;
+mod topics;
+mod trie;
+
+pub use frontend::MqttFrontend;
+pub use hub::Hub;
+pub use stats::MqttStats;
+pub use topics::MESSAGES_TOPIC;

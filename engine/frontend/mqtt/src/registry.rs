@@ -1,0 +1,263 @@
+//! The connections of a broker by client id, over all its cores.
+//!
+//! Claims to a client id are ordered by a hybrid logical clock: a new claim is later than every
+//! claim that its broker has seen, and otherwise follows the wall clock.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_protocol_peer::{ClaimOutcome, ClientIdClaim};
+use highwater_runtime::task::oneshot;
+use highwater_types::BrokerId;
+
+/// The connection that holds each client id on this broker. Clones share the state.
+#[derive(Clone)]
+pub(crate) struct ClientRegistry {
+    node: BrokerId,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    clock: u64,
+    clients: BTreeMap<Arc<str>, Entry>,
+}
+
+struct Entry {
+    timestamp: u64,
+    /// Whether the CONNACK was sent.
+    is_connected: bool,
+    /// Closes the connection. `None` or cancelled once it is closing.
+    stop: Option<oneshot::Sender<ReasonCode>>,
+    end_waiters: Weak<EndWaiters>,
+}
+
+/// Dropped with the [`Registration`], which completes the receivers.
+type EndWaiters = Mutex<Vec<oneshot::Sender<()>>>;
+
+/// Completes when a connection's publishes and will are committed or have failed.
+pub(crate) type Ended = oneshot::Receiver<()>;
+
+/// A connection's hold on its client id. Drop it only after the will is committed.
+pub(crate) struct Registration {
+    registry: ClientRegistry,
+    pub(crate) client_id: Arc<str>,
+    /// Receives the reason if the connection must close.
+    pub(crate) stop: oneshot::Receiver<ReasonCode>,
+    end_waiters: Arc<EndWaiters>,
+}
+
+impl Entry {
+    fn is_closing(&self) -> bool {
+        self.stop.as_ref().is_none_or(oneshot::Sender::is_canceled)
+    }
+
+    fn close(&mut self, reason: ReasonCode) {
+        if let Some(stop) = self.stop.take() {
+            // The connection may be closing already.
+            let _ = stop.send(reason);
+        }
+    }
+
+    fn take_over(&mut self) -> Ended {
+        self.close(ReasonCode::SESSION_TAKEN_OVER);
+        let (sender, ended) = oneshot::channel();
+        if let Some(waiters) = self.end_waiters.upgrade() {
+            waiters
+                .lock()
+                .expect("the lock is not poisoned")
+                .push(sender);
+        }
+        ended
+    }
+}
+
+impl State {
+    fn tick(&mut self, at_least: u64) -> u64 {
+        self.clock = self.clock.saturating_add(1).max(at_least);
+        self.clock
+    }
+}
+
+impl ClientRegistry {
+    pub(crate) fn new(node: BrokerId) -> Self {
+        Self {
+            node,
+            state: Arc::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("the lock is not poisoned")
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().clients.is_empty()
+    }
+
+    /// Gives `client_id` to a new connection at the wall-clock time `now_ms`, and closes the local
+    /// connection that had it.
+    pub(crate) fn register(
+        &self,
+        client_id: Arc<str>,
+        now_ms: i64,
+    ) -> (Registration, Option<Ended>) {
+        let ((sender, stop), end_waiters) = (oneshot::channel(), Arc::default());
+        let mut state = self.lock();
+        let entry = Entry {
+            timestamp: state.tick(u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000)),
+            is_connected: false,
+            stop: Some(sender),
+            end_waiters: Arc::downgrade(&end_waiters),
+        };
+        let previous = state.clients.insert(Arc::clone(&client_id), entry);
+        let registration = Registration {
+            registry: self.clone(),
+            client_id,
+            stop,
+            end_waiters,
+        };
+        (registration, previous.map(|mut entry| entry.take_over()))
+    }
+
+    /// Decides another broker's `claim`. Send the outcome after the returned connection has ended.
+    pub(crate) fn handle_claim(&self, claim: &ClientIdClaim) -> (ClaimOutcome, Option<Ended>) {
+        let mut state = self.lock();
+        state.clock = state.clock.max(claim.timestamp);
+        let Some(entry) = state.clients.get_mut(claim.client_id.as_str()) else {
+            return (ClaimOutcome::Granted, None);
+        };
+        if entry.is_closing() || (entry.timestamp, self.node) < (claim.timestamp, claim.node) {
+            return (ClaimOutcome::Granted, Some(entry.take_over()));
+        }
+        match entry.is_connected {
+            true => (ClaimOutcome::Connected(entry.timestamp), None),
+            false => (ClaimOutcome::Connecting, None),
+        }
+    }
+
+    /// The claims of the open connections from `timestamp` on.
+    pub(crate) fn claims_since(&self, timestamp: u64) -> Vec<ClientIdClaim> {
+        let state = self.lock();
+        let clients = state.clients.iter();
+        let open = clients.filter(|(_, it)| it.timestamp >= timestamp && !it.is_closing());
+        open.map(|(client_id, entry)| self.claim(client_id, entry))
+            .collect()
+    }
+
+    /// Closes the connection of `claim`, one of this broker's, which lost to a later one.
+    pub(crate) fn close_superseded(&self, claim: &ClientIdClaim) {
+        if let Some(entry) = self.lock().clients.get_mut(claim.client_id.as_str())
+            && entry.timestamp == claim.timestamp
+        {
+            entry.close(ReasonCode::SESSION_TAKEN_OVER);
+        }
+    }
+
+    pub(crate) fn close_all(&self, reason: ReasonCode) {
+        self.lock()
+            .clients
+            .values_mut()
+            .for_each(|entry| entry.close(reason));
+    }
+
+    fn claim(&self, client_id: &str, entry: &Entry) -> ClientIdClaim {
+        ClientIdClaim {
+            client_id: client_id.to_owned(),
+            timestamp: entry.timestamp,
+            node: self.node,
+        }
+    }
+}
+
+impl Registration {
+    fn owns(&self, entry: &Entry) -> bool {
+        entry.end_waiters.as_ptr() == Arc::as_ptr(&self.end_waiters)
+    }
+
+    /// The claim to send to the other brokers, renewed first if it must beat the timestamp `later`.
+    /// Returns `None` if the connection has lost its client id.
+    pub(crate) fn claim(&self, later: Option<u64>) -> Option<ClientIdClaim> {
+        let mut state = self.registry.lock();
+        let renewed = later.map(|later| state.tick(later.saturating_add(1)));
+        let entry = state.clients.get_mut(&self.client_id);
+        let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing())?;
+        entry.timestamp = renewed.unwrap_or(entry.timestamp);
+        Some(self.registry.claim(&self.client_id, entry))
+    }
+
+    /// Records that the CONNACK will be sent. Returns `false` if the connection has lost its client id.
+    pub(crate) fn set_connected(&self) -> bool {
+        let mut state = self.registry.lock();
+        let entry = state.clients.get_mut(&self.client_id);
+        let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing());
+        entry.map(|entry| entry.is_connected = true).is_some()
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut state = self.registry.lock();
+        if state
+            .clients
+            .get(&self.client_id)
+            .is_some_and(|it| self.owns(it))
+        {
+            state.clients.remove(&self.client_id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn registries() -> [ClientRegistry; 2] {
+        [1, 2].map(|node| ClientRegistry::new(BrokerId(node)))
+    }
+
+    #[test]
+    fn a_new_connection_closes_the_old_one_and_waits_for_its_end() {
+        let [registry, _] = registries();
+        let (mut old, _) = registry.register("c".into(), 5);
+        let (new, ended) = registry.register("c".into(), 1);
+        let mut ended = ended.expect("there was a connection");
+        assert_eq!(
+            old.stop.try_recv(),
+            Ok(Some(ReasonCode::SESSION_TAKEN_OVER))
+        );
+        assert_eq!(ended.try_recv(), Ok(None));
+        drop(old);
+        assert!(ended.try_recv().is_err());
+        assert!(new.set_connected());
+    }
+
+    #[test]
+    fn exactly_one_of_two_concurrent_claims_wins_whatever_the_clocks_say() {
+        for times in [[1, 2], [2, 1], [7, 7]] {
+            let registries = registries();
+            let both = [0, 1].map(|at| registries[at].register("c".into(), times[at]).0);
+            let claims = both.each_ref().map(|it| it.claim(None).expect("it is new"));
+            let outcomes = [0, 1].map(|at| registries[1 - at].handle_claim(&claims[at]).0);
+            let won = outcomes.map(|outcome| outcome == ClaimOutcome::Granted);
+            assert_ne!(won[0], won[1], "{times:?}");
+            assert_eq!(both.each_ref().map(Registration::set_connected), won);
+        }
+    }
+
+    #[test]
+    fn a_renewed_claim_beats_an_established_connection_of_a_faster_clock() {
+        let [fast, slow] = registries();
+        let (old, new) = (
+            fast.register("c".into(), 9).0,
+            slow.register("c".into(), 1).0,
+        );
+        assert!(old.set_connected());
+        let first = new.claim(None).expect("it is new");
+        assert_eq!(fast.handle_claim(&first).0, ClaimOutcome::Connected(9_000));
+        let renewed = new.claim(Some(9_000)).expect("it is new");
+        assert_eq!(fast.handle_claim(&renewed).0, ClaimOutcome::Granted);
+        assert!(!old.set_connected());
+    }
+}

@@ -1,0 +1,327 @@
+//! Copies retained records to `__mqtt_retained` and serves them, during one leader epoch.
+//!
+//! The copier appends only to its own replica, so the leader epoch fences it. A new leader replays
+//! the log and resumes at the checkpoints; it may copy some records again, in their order.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use highwater_broker::Broker;
+use highwater_broker::access::{ReadFailure, Records, Router, read_local};
+use highwater_partition::{Ack, Partition, PartitionKey};
+use highwater_protocol_peer::{Reply, RetainedQuery};
+use highwater_record::StagedBatch;
+use highwater_runtime::task::{oneshot, timeout, yield_now};
+use highwater_runtime::{Runtime, warn};
+use highwater_types::{LeaderEpoch, Offset, TopicId};
+
+use super::format::{RetainedBatches, RetainedRecord, Source};
+use super::index::RetainedIndex;
+use super::lock;
+use crate::mapping::Message;
+use crate::topics::{self, RETRY_BACKOFF};
+use crate::{MESSAGES_TOPIC, MqttFrontend, stats};
+
+/// The size of one read from either log.
+const READ_BYTES: u32 = 512 << 10;
+
+/// How long one read waits for records.
+const READ_WAIT: Duration = Duration::from_secs(1);
+
+/// A checkpoint is written after this many bytes without a retained record. It bounds what the next
+/// leader reads again.
+const CHECKPOINT_BYTES: usize = 64 << 20;
+
+/// A page ends after this many bytes.
+const PAGE_BYTES: usize = 24 << 10;
+
+/// How long a query waits for the copy to reach its start offsets.
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The leader of `__mqtt_retained` in one epoch.
+pub(super) struct RetainedCopier<R: Runtime> {
+    broker: Arc<Broker<R>>,
+    replica: Arc<Partition<R>>,
+    epoch: LeaderEpoch,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    index: RetainedIndex,
+    /// The offset up to which `index` reflects the log.
+    replayed: Offset,
+    /// Whether `index` reflects everything that earlier leaders appended.
+    is_loaded: bool,
+    /// For each source partition that has a task, the offset below which all retained records are
+    /// committed to the log and are in `index`.
+    copied: BTreeMap<PartitionKey, Offset>,
+    /// Queries that wait for `copied` to advance. Dropping a sender wakes its query.
+    waiters: Vec<oneshot::Sender<()>>,
+}
+
+impl<R: Runtime> RetainedCopier<R> {
+    /// Returns `None` unless this broker leads `__mqtt_retained`.
+    pub(super) fn new(broker: &Arc<Broker<R>>) -> Option<Arc<Self>> {
+        let replica = Arc::clone(
+            broker
+                .catalog()
+                .with_key(topics::retained_partition(broker)?)?,
+        );
+        let copier = Self {
+            broker: Arc::clone(broker),
+            epoch: replica.epoch(),
+            replica,
+            state: Mutex::default(),
+        };
+        copier.is_current().then(|| Arc::new(copier))
+    }
+
+    /// Whether this broker still leads in the copier's epoch.
+    pub(super) fn is_current(&self) -> bool {
+        let catalog = self.broker.catalog();
+        let replica = catalog.with_key(self.replica.key());
+        replica.is_some_and(|replica| Arc::ptr_eq(replica, &self.replica))
+            && self.replica.is_leader()
+            && self.replica.epoch() == self.epoch
+            && !self.broker.is_stopping()
+    }
+
+    /// Starts a task for each source partition that has none.
+    pub(super) fn follow_sources(
+        self: &Arc<Self>,
+        frontend: &Arc<MqttFrontend<R>>,
+        router: &Rc<Router<R>>,
+    ) {
+        for source in topics::message_partitions(&self.broker) {
+            lock(&self.state).copied.entry(source).or_insert_with(|| {
+                let task = Arc::clone(self).copy(Arc::clone(frontend), Rc::clone(router), source);
+                self.broker.runtime().spawn("mqtt retained copier", task);
+                Offset::ZERO
+            });
+        }
+    }
+
+    /// How far each partition of `topic` is copied.
+    pub(super) fn copied_offsets(&self, topic: TopicId) -> Vec<Offset> {
+        let state = lock(&self.state);
+        (0..)
+            .map_while(|at| state.copied.get(&(topic, at)).copied())
+            .collect()
+    }
+
+    /// Copies the retained records of `source` until the leader epoch ends or `source` is deleted.
+    async fn copy(
+        self: Arc<Self>,
+        frontend: Arc<MqttFrontend<R>>,
+        router: Rc<Router<R>>,
+        source: PartitionKey,
+    ) {
+        let runtime = self.broker.runtime();
+        while self.load().await.is_none() {
+            if !self.is_current() {
+                return;
+            }
+            runtime.sleep(RETRY_BACKOFF).await;
+        }
+        let mut from = lock(&self.state).index.checkpoint(source);
+        let mut unchecked_bytes = 0;
+        while self.is_current() && self.broker.catalog().with_id(source.0).is_some() {
+            self.set_copied(source, from);
+            let (mut round, mut is_truncated) = (None, false);
+            let end = match router.read(source, from, READ_BYTES, READ_WAIT).await {
+                Ok(records) => {
+                    unchecked_bytes += records.stored_len();
+                    round = select(&frontend, source, &records);
+                    records.end()
+                }
+                // Retention deletes only records that are copied.
+                Err(ReadFailure::OutOfRange { start, .. }) if from < start => start,
+                Err(ReadFailure::OutOfRange { end, .. }) => {
+                    is_truncated = true;
+                    end
+                }
+                Err(ReadFailure::Unavailable) => {
+                    runtime.sleep(RETRY_BACKOFF).await;
+                    continue;
+                }
+            };
+            if round.is_some() || is_truncated || unchecked_bytes >= CHECKPOINT_BYTES {
+                let copied = Source {
+                    partition: source,
+                    offset: end,
+                };
+                let batches =
+                    round
+                        .unwrap_or_default()
+                        .finish(copied, is_truncated, runtime.wall_ms());
+                if self.commit(batches).await.is_none() {
+                    runtime.sleep(10 * RETRY_BACKOFF).await;
+                    continue;
+                }
+                runtime.mark("mqtt.retained-copied");
+                unchecked_bytes = 0;
+            }
+            from = end;
+            yield_now().await;
+        }
+    }
+
+    fn set_copied(&self, source: PartitionKey, offset: Offset) {
+        let mut state = lock(&self.state);
+        state.copied.insert(source, offset);
+        state.waiters.clear();
+    }
+
+    /// Replays the log of the earlier leaders. Returns `None` if that is not possible yet.
+    async fn load(&self) -> Option<()> {
+        if !lock(&self.state).is_loaded {
+            let (offsets, _) = self.replica.watermarks(Some(self.epoch)).ok()?;
+            self.replay(offsets.start, offsets.end).await?;
+            lock(&self.state).is_loaded = true;
+        }
+        Some(())
+    }
+
+    /// Appends `batches`, waits until they are committed, and adds them to the index. After `None`
+    /// they may still be committed later.
+    async fn commit(&self, mut batches: Vec<StagedBatch>) -> Option<()> {
+        if !self.is_current() || self.broker.disk_space().is_critical() {
+            return None;
+        }
+        let count: u32 = batches.iter().map(|it| it.facts().record_count).sum();
+        let now_ms = self.broker.runtime().wall_ms();
+        let (base, ack) = self.replica.append_all(&mut batches, now_ms).ok()?;
+        drop(batches);
+        if let Ack::Wait(ack) = ack {
+            ack.await.ok()?.ok()?;
+        }
+        self.replay(Offset::ZERO, base.plus(count.into())).await
+    }
+
+    /// Applies the log from `start` up to `end` to the index. Several tasks may do so at once.
+    /// Returns `None` if these records are not committed or cannot be read.
+    async fn replay(&self, start: Offset, end: Offset) -> Option<()> {
+        loop {
+            let from = lock(&self.state).replayed.max(start);
+            if from >= end {
+                return Some(());
+            }
+            let records =
+                read_local(&self.broker, &self.replica, from, READ_BYTES, READ_WAIT).await;
+            let records = records.filter(|records| records.end() > from)?;
+            self.apply(&records);
+            drop(records);
+            yield_now().await;
+        }
+    }
+
+    fn apply(&self, records: &Records) {
+        let state = &mut *lock(&self.state);
+        for frame in records.frames().filter(|it| it.offset >= state.replayed) {
+            if let Some(record) = RetainedRecord::decode(&frame) {
+                state.index.apply(frame.offset, record);
+            }
+        }
+        state.replayed = state.replayed.max(records.end());
+    }
+
+    /// Returns one page of retained messages, or `None` if the caller must retry.
+    ///
+    /// A deposed leader may respond too: it has reached the start offsets only if it committed every
+    /// retained record below them, or if there was none.
+    pub(super) async fn query(&self, query: &RetainedQuery) -> Option<Reply> {
+        self.load().await?;
+        timeout(
+            self.broker.runtime(),
+            COPY_TIMEOUT,
+            self.await_copied(query),
+        )
+        .await?;
+        let found = lock(&self.state).index.find(query);
+        let (mut frames, mut next) = (BytesMut::new(), found.next);
+        let mut batch: Option<Records> = None;
+        for offset in found.offsets {
+            if batch.as_ref().and_then(|it| it.frame_at(offset)).is_none() {
+                batch = read_local(&self.broker, &self.replica, offset, 1, Duration::ZERO).await;
+            }
+            let (frame, bytes) = batch.as_ref()?.frame_at(offset)?;
+            frames.extend_from_slice(bytes);
+            if frames.len() >= PAGE_BYTES {
+                next = Some(str::from_utf8(frame.key?).ok()?.to_owned());
+                break;
+            }
+        }
+        Some(Reply::Retained {
+            frames: frames.freeze(),
+            next,
+        })
+    }
+
+    async fn await_copied(&self, query: &RetainedQuery) {
+        loop {
+            let advanced = {
+                let mut state = lock(&self.state);
+                let copied = |at| state.copied.get(&(query.topic, at)).copied();
+                let mut starts = (0..).zip(&query.starts);
+                if starts.all(|(at, start)| copied(at).unwrap_or(Offset::ZERO) >= *start) {
+                    return;
+                }
+                state.waiters.retain(|waiter| !waiter.is_canceled());
+                let (sender, advanced) = oneshot::channel();
+                state.waiters.push(sender);
+                advanced
+            };
+            self.broker.runtime().mark("mqtt.retained-awaited");
+            let _ = advanced.await;
+        }
+    }
+}
+
+/// Selects the newest retained record of each topic name in `records`; `None` if there is none.
+/// Also counts the unmappable records, because no other task sees every record exactly once.
+fn select<R: Runtime>(
+    frontend: &MqttFrontend<R>,
+    partition: PartitionKey,
+    records: &Records,
+) -> Option<RetainedBatches> {
+    let mut newest = BTreeMap::new();
+    for frame in records.frames() {
+        if frame.mqtt().is_some_and(|fields| !fields.retain) {
+            continue;
+        }
+        match Message::from_record(&frame) {
+            Some(message) if message.fields.retain => {
+                newest.insert(message.topic, (message, frame.timestamp, frame.offset));
+            }
+            Some(_) => {}
+            None => report_unmappable(frontend, partition.1, frame.offset),
+        }
+    }
+    let mut round = (!newest.is_empty()).then(RetainedBatches::default)?;
+    for (message, timestamp, offset) in newest.into_values() {
+        round.push_message(&message, timestamp, Source { partition, offset });
+    }
+    Some(round)
+}
+
+fn report_unmappable<R: Runtime>(frontend: &MqttFrontend<R>, partition: u32, offset: Offset) {
+    let (runtime, count) = (
+        frontend.broker.runtime(),
+        &frontend.stats.unmappable_records,
+    );
+    stats::add(count, 1);
+    if frontend.unmappable_log.allows(runtime.mono()) {
+        warn!(
+            runtime,
+            topic = MESSAGES_TOPIC,
+            partition = partition,
+            total = count.load(std::sync::atomic::Ordering::Relaxed),
+            "MQTT subscribers do not get offset {offset} of {MESSAGES_TOPIC}-{partition}: its value is \
+             null, or its key is not an MQTT topic name (UTF-8, not empty, no wildcard, not $SYS)"
+        );
+    }
+}

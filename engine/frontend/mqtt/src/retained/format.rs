@@ -1,0 +1,183 @@
+//! The records of `__mqtt_retained`. Specified in `docs/format/retained.md`.
+//!
+//! ```text
+//! message     key = topic name, value = payload or null if cleared, MQTT fields, user properties
+//! checkpoint  key = 0x00 | partition u32, value = empty, or 0x01 after a truncation of the source
+//! both        last header "mqtt.source" = topic id [16] | partition u32 | offset u64
+//! ```
+//!
+//! A message has the offset of its source record. A checkpoint has the offset up to which its source
+//! partition is copied. No topic name starts with 0x00, so compaction keeps the two kinds apart.
+
+use highwater_partition::PartitionKey;
+use highwater_record::{
+    BatchBuilder, Flags, FrameView, Headers, HeadersBuilder, MqttFields, NewRecord, StagedBatch,
+};
+use highwater_types::{Offset, TopicId};
+
+use crate::mapping::Message;
+
+const SOURCE_HEADER: &[u8] = b"mqtt.source";
+
+/// A query reads a whole batch for one message, so batches are small.
+const BATCH_BYTES: usize = 8 << 10;
+
+/// A position in `mqtt.messages`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Source {
+    pub(super) partition: PartitionKey,
+    pub(super) offset: Offset,
+}
+
+/// A decoded record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RetainedRecord<'a> {
+    Set(&'a str, Source),
+    Cleared(&'a str),
+    Checkpoint(Source),
+    /// A checkpoint after the source partition lost its records from this offset on.
+    Truncated(Source),
+}
+
+impl<'a> RetainedRecord<'a> {
+    /// Returns `None` for a record that [`RetainedBatches`] did not write.
+    pub(super) fn decode(frame: &FrameView<'a>) -> Option<Self> {
+        let (SOURCE_HEADER, Some(source)) = Headers::new(frame.headers).last()? else {
+            return None;
+        };
+        let (topic, rest) = source.split_first_chunk()?;
+        let (partition, offset) = rest.split_first_chunk()?;
+        let source = Source {
+            partition: (TopicId(*topic), u32::from_be_bytes(*partition)),
+            offset: Offset(u64::from_be_bytes(*offset.as_array()?)),
+        };
+        Some(match (frame.key?, frame.value) {
+            ([0, ..], Some([])) => Self::Checkpoint(source),
+            ([0, ..], _) => Self::Truncated(source),
+            (name, Some(_)) => Self::Set(str::from_utf8(name).ok()?, source),
+            (name, None) => Self::Cleared(str::from_utf8(name).ok()?),
+        })
+    }
+}
+
+/// Builds the batches of one round of copying.
+#[derive(Default)]
+pub(super) struct RetainedBatches {
+    batches: Vec<StagedBatch>,
+    open: Option<BatchBuilder>,
+    headers: HeadersBuilder,
+}
+
+impl RetainedBatches {
+    /// Adds `message`. An empty payload clears the retained message (MQTT 5, 3.3.1.3).
+    pub(super) fn push_message(&mut self, message: &Message<'_>, timestamp: i64, source: Source) {
+        self.headers.start(&[]);
+        for (name, value) in message.user_headers() {
+            // Subscribers would not get a header with a null value.
+            value
+                .into_iter()
+                .for_each(|value| self.headers.push(&[name], value));
+        }
+        let value = Some(message.payload).filter(|payload| !payload.is_empty());
+        self.push(
+            (message.topic.as_bytes(), value),
+            timestamp,
+            &message.fields,
+            source,
+        );
+    }
+
+    /// Ends the round with a checkpoint. It comes last, because a crash can cut off any suffix.
+    pub(super) fn finish(
+        mut self,
+        copied: Source,
+        is_truncated: bool,
+        now_ms: i64,
+    ) -> Vec<StagedBatch> {
+        let key = [&[0][..], &copied.partition.1.to_be_bytes()].concat();
+        let value: &[u8] = if is_truncated { &[1] } else { &[] };
+        self.headers.start(&[]);
+        self.push((&key, Some(value)), now_ms, &MqttFields::default(), copied);
+        self.batches.extend(self.open.map(BatchBuilder::finish));
+        self.batches
+    }
+
+    fn push(
+        &mut self,
+        (key, value): (&[u8], Option<&[u8]>),
+        timestamp: i64,
+        fields: &MqttFields<'_>,
+        source: Source,
+    ) {
+        let mut position = [0; 28];
+        position[..16].copy_from_slice(&source.partition.0.0);
+        position[16..20].copy_from_slice(&source.partition.1.to_be_bytes());
+        position[20..].copy_from_slice(&source.offset.0.to_be_bytes());
+        self.headers.push(&[SOURCE_HEADER], &position);
+        let record = NewRecord {
+            timestamp,
+            key: Some(key),
+            value,
+            headers: self.headers.finish(),
+        };
+        let len = value.map_or(0, <[u8]>::len);
+        let full = self.open.take_if(|batch| batch.len() + len > BATCH_BYTES);
+        self.batches.extend(full.map(BatchBuilder::finish));
+        let new = || BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, None, 0);
+        self.open.get_or_insert_with(new).push_mqtt(&record, fields);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::Position;
+
+    use super::*;
+
+    #[test]
+    fn every_kind_of_record_round_trips_and_a_forged_source_header_is_not_copied() {
+        let source = Source {
+            partition: (TopicId([7; 16]), 3),
+            offset: Offset(9),
+        };
+        let mut forged = HeadersBuilder::default();
+        forged.start(&[]);
+        forged.push(&[SOURCE_HEADER], &[0; 28]);
+        for is_truncated in [false, true] {
+            let mut round = RetainedBatches::default();
+            for payload in [&[1; BATCH_BYTES][..], b""] {
+                let (fields, headers) = (MqttFields::default(), forged.finish());
+                round.push_message(
+                    &Message {
+                        topic: "a",
+                        payload,
+                        fields,
+                        headers,
+                    },
+                    0,
+                    source,
+                );
+            }
+            let batches = round.finish(source, is_truncated, 0);
+            assert_eq!(batches.len(), 2);
+            let bytes = [batches[0].bytes(), batches[1].bytes()].concat();
+            let last = match is_truncated {
+                true => RetainedRecord::Truncated(source),
+                false => RetainedRecord::Checkpoint(source),
+            };
+            let mut rest = &bytes[..];
+            for expected in [
+                RetainedRecord::Set("a", source),
+                RetainedRecord::Cleared("a"),
+                last,
+            ] {
+                let frame = FrameView::decode(rest, Position(0))
+                    .expect("valid")
+                    .expect("whole");
+                assert_eq!(Headers::new(frame.headers).count(), 1);
+                assert_eq!(RetainedRecord::decode(&frame), Some(expected));
+                rest = &rest[frame.frame_len..];
+            }
+        }
+    }
+}

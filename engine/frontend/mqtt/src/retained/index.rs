@@ -1,0 +1,177 @@
+//! The ordered index of retained topic names. It is the result of replaying `__mqtt_retained`, and
+//! holds no payloads.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use highwater_partition::PartitionKey;
+use highwater_protocol_mqtt::topic;
+use highwater_protocol_peer::RetainedQuery;
+use highwater_types::Offset;
+
+use super::format::{RetainedRecord, Source};
+
+/// One lookup visits at most this many names, because it runs under a lock.
+const VISITED_MAX: usize = 4_096;
+
+/// One lookup returns at most this many names.
+const FOUND_MAX: usize = 512;
+
+/// The retained messages by topic name.
+#[derive(Debug, Default)]
+pub(super) struct RetainedIndex {
+    /// The message's offset in `__mqtt_retained`, and its source.
+    messages: BTreeMap<Box<str>, (Offset, Source)>,
+    checkpoints: BTreeMap<PartitionKey, Offset>,
+}
+
+/// The result of [`RetainedIndex::find`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Found {
+    /// The offsets of the messages in `__mqtt_retained`, ordered by topic name.
+    pub(super) offsets: Vec<Offset>,
+    /// The name after which the lookup continues; `None` if it is complete.
+    pub(super) next: Option<String>,
+}
+
+impl RetainedIndex {
+    /// Applies the record at `offset` of `__mqtt_retained`.
+    pub(super) fn apply(&mut self, offset: Offset, record: RetainedRecord<'_>) {
+        match record {
+            RetainedRecord::Set(name, source) => match self.messages.get_mut(name) {
+                Some(entry) => *entry = (offset, source),
+                None => drop(self.messages.insert(name.into(), (offset, source))),
+            },
+            RetainedRecord::Cleared(name) => drop(self.messages.remove(name)),
+            RetainedRecord::Checkpoint(copied) => {
+                self.checkpoints.insert(copied.partition, copied.offset);
+            }
+            RetainedRecord::Truncated(end) => {
+                self.checkpoints.insert(end.partition, end.offset);
+                // No subscription will get these messages as live ones.
+                let sources = self.messages.values_mut().map(|(_, source)| source);
+                let lost =
+                    sources.filter(|it| it.partition == end.partition && it.offset >= end.offset);
+                lost.for_each(|source| source.partition.0 = highwater_types::TopicId([0xff; 16]));
+            }
+        }
+    }
+
+    /// The offset at which the copy of `partition` resumes.
+    pub(super) fn checkpoint(&self, partition: PartitionKey) -> Offset {
+        self.checkpoints
+            .get(&partition)
+            .copied()
+            .unwrap_or(Offset::ZERO)
+    }
+
+    /// Finds the next messages that match `query`, except those that the subscription gets as live
+    /// messages.
+    pub(super) fn find(&self, query: &RetainedQuery) -> Found {
+        let filter = query.filter.as_str();
+        // `a/#` also matches `a`, so the prefix ends before the separator.
+        let wildcard = filter.find(['+', '#']);
+        let prefix = &filter[..wildcard.map_or(filter.len(), |at| at.saturating_sub(1))];
+        let from = match query.after.as_str() {
+            "" => Bound::Included(prefix),
+            after => Bound::Excluded(after),
+        };
+        let is_live = |source: &Source| {
+            let (topic, partition) = source.partition;
+            let start = query.starts.get(partition as usize);
+            topic == query.topic && start.is_none_or(|start| source.offset >= *start)
+        };
+        let candidates = self.messages.range::<str, _>((from, Bound::Unbounded));
+        let candidates = candidates.take_while(|(name, _)| match wildcard {
+            Some(_) => name.starts_with(prefix),
+            None => ***name == *filter,
+        });
+        let mut found = Found::default();
+        for ((name, (offset, source)), visited) in candidates.zip(1..) {
+            if topic::matches(filter, name) && !is_live(source) {
+                found.offsets.push(*offset);
+            }
+            if visited == VISITED_MAX || found.offsets.len() == FOUND_MAX {
+                found.next = Some(name.to_string());
+                break;
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::TopicId;
+
+    use super::*;
+
+    const TOPIC: TopicId = TopicId([1; 16]);
+
+    fn source(offset: u64) -> Source {
+        Source {
+            partition: (TOPIC, 0),
+            offset: Offset(offset),
+        }
+    }
+
+    /// An index in which each name has its position as both offsets.
+    fn index_of(names: &[impl AsRef<str>]) -> RetainedIndex {
+        let mut index = RetainedIndex::default();
+        for (name, at) in names.iter().zip(0..) {
+            index.apply(Offset(at), RetainedRecord::Set(name.as_ref(), source(at)));
+        }
+        index
+    }
+
+    /// The offsets of all pages.
+    fn find(index: &RetainedIndex, filter: &str, start: u64) -> Vec<u64> {
+        let (mut all, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let (filter, starts) = (filter.to_owned(), vec![Offset(start)]);
+            let found = index.find(&RetainedQuery {
+                filter,
+                after,
+                topic: TOPIC,
+                starts,
+            });
+            all.extend(found.offsets.iter().map(|offset| offset.0));
+            next = found.next;
+        }
+        all
+    }
+
+    #[test]
+    fn a_filter_finds_exactly_its_names() {
+        let index = index_of(&["$a", "/", "a", "a!", "a/", "a/b", "a/b/c", "ab", "b/b"]);
+        for (filter, expected) in [
+            ("a", &[2][..]),
+            ("a/#", &[2, 4, 5, 6]),
+            ("+/b", &[5, 8]),
+            ("/+", &[1]),
+            ("#", &[1, 2, 3, 4, 5, 6, 7, 8]),
+            ("$a/#", &[0]),
+        ] {
+            assert_eq!(find(&index, filter, 99), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn pages_cover_every_match_once() {
+        let names: Vec<String> = (0..10_000)
+            .map(|at| format!("{at:05}/{}", at % 5_000))
+            .collect();
+        let index = index_of(&names);
+        assert!(find(&index, "#", 10_000).into_iter().eq(0..10_000));
+        assert_eq!(find(&index, "+/4999", 10_000), [4_999, 9_999]);
+    }
+
+    #[test]
+    fn messages_from_the_start_offset_on_are_omitted_unless_their_source_was_truncated() {
+        let mut index = index_of(&["a", "b", "c"]);
+        assert_eq!(find(&index, "#", 1), [0]);
+        index.apply(Offset(3), RetainedRecord::Truncated(source(2)));
+        index.apply(Offset(4), RetainedRecord::Cleared("a"));
+        assert_eq!(find(&index, "#", 1), [2]);
+    }
+}

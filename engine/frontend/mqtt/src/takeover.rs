@@ -1,0 +1,136 @@
+//! Takes over a client id from the connections on other brokers. Source: MQTT 5, 3.1.4.
+//!
+//! A connection registers locally, then sends its claim to every other broker, and gets its CONNACK
+//! when they have responded. A broker that does not respond gets the claim when it is back.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_protocol_peer::{Call, ClaimOutcome, ClientIdClaim, MqttCall, Reply};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::timeout;
+use highwater_types::BrokerId;
+
+use crate::registry::{ClientRegistry, Registration};
+
+/// How long an unfenced broker may take to commit the old connection's publishes and will.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a connection that waits for a broker checks whether that broker was fenced.
+const FENCED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of missed claims in one call.
+const CLAIMS_PER_CALL: usize = 1_000;
+
+/// For each broker that missed claims of this one, the timestamp of the oldest.
+#[derive(Default)]
+pub(crate) struct MissedClaims(Mutex<BTreeMap<BrokerId, u64>>);
+
+impl MissedClaims {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, u64>> {
+        self.0.lock().expect("the lock is not poisoned")
+    }
+
+    fn record(&self, broker: BrokerId, timestamp: u64) {
+        let mut missed = self.lock();
+        let oldest = missed.entry(broker).or_insert(timestamp);
+        *oldest = timestamp.min(*oldest);
+    }
+
+    /// Sends the missed claims of the open connections to the brokers that are unfenced again.
+    pub(crate) async fn resend<R: Runtime>(&self, router: &Router<R>, registry: &ClientRegistry) {
+        let brokers: Vec<BrokerId> = self.lock().keys().copied().collect();
+        for broker in brokers.into_iter().filter(|it| is_live(router, *it)) {
+            let oldest = self
+                .lock()
+                .remove(&broker)
+                .expect("only this task removes entries");
+            for claims in registry.claims_since(oldest).chunks(CLAIMS_PER_CALL) {
+                let Some(outcomes) = send(router, broker, claims).await else {
+                    self.record(broker, oldest);
+                    break;
+                };
+                router.broker().runtime().mark("mqtt.claims-resent");
+                for (claim, outcome) in claims.iter().zip(outcomes) {
+                    // A connection that is still connecting there sends its own claim.
+                    if matches!(outcome, ClaimOutcome::Connected(_)) {
+                        registry.close_superseded(claim);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Closes the connections with the client id of `registration` on all other brokers, and waits for
+/// their wills. Returns `false` if a concurrent CONNECT has won the client id.
+pub(crate) async fn claim<R: Runtime>(
+    router: &Router<R>,
+    missed: &MissedClaims,
+    registration: &Registration,
+) -> bool {
+    let metadata = router.broker().metadata();
+    let mut later = None;
+    while let Some(claim) = registration.claim(later.take()) {
+        let (state, claims) = (metadata.state(), [claim]);
+        let others = state
+            .brokers()
+            .map(|it| it.id)
+            .filter(|id| *id != metadata.broker());
+        let calls: Vec<_> = others.map(|id| (id, send(router, id, &claims))).collect();
+        for (broker, outcomes) in calls {
+            match outcomes.await.as_deref() {
+                Some([ClaimOutcome::Granted]) => {}
+                Some([ClaimOutcome::Connecting]) => return false,
+                // That connection is older than this one, and only has a later timestamp.
+                Some([ClaimOutcome::Connected(timestamp)]) => later = later.max(Some(*timestamp)),
+                _ => missed.record(broker, claims[0].timestamp),
+            }
+        }
+        if later.is_none() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Handles `MqttCall::Takeover`.
+pub(crate) async fn handle(registry: &ClientRegistry, claims: &[ClientIdClaim]) -> Reply {
+    let decided = claims.iter().map(|claim| registry.handle_claim(claim));
+    let (outcomes, ends): (Vec<_>, Vec<_>) = decided.unzip();
+    for ended in ends.into_iter().flatten() {
+        // The sender is never used: dropping it is the signal.
+        let _ = ended.await;
+    }
+    Reply::Claimed(outcomes)
+}
+
+fn is_live<R: Runtime>(router: &Router<R>, broker: BrokerId) -> bool {
+    let state = router.broker().metadata().state();
+    state.broker(broker).is_some_and(|it| !it.fenced)
+}
+
+/// Sends `claims` to `broker` at once. The future returns `None` if the broker is fenced or does not
+/// respond.
+fn send<'a, R: Runtime>(
+    router: &'a Router<R>,
+    broker: BrokerId,
+    claims: &[ClientIdClaim],
+) -> impl Future<Output = Option<Vec<ClaimOutcome>>> + use<'a, R> {
+    let call = Call::Mqtt(MqttCall::Takeover(claims.to_vec()));
+    let response = is_live(router, broker).then(|| router.call(broker, call, RESPONSE_TIMEOUT));
+    async move {
+        let (mut response, runtime) = (pin!(response?), router.broker().runtime());
+        while is_live(router, broker) {
+            match timeout(runtime, FENCED_CHECK_INTERVAL, &mut response).await {
+                Some(Ok(Reply::Claimed(outcomes))) => return Some(outcomes),
+                Some(_) => break,
+                None => {}
+            }
+        }
+        None
+    }
+}

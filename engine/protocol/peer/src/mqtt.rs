@@ -1,0 +1,51 @@
+//! The calls between the MQTT front ends of a cluster.
+
+use highwater_types::{BrokerId, Offset, TopicId};
+
+/// A request that the receiver's MQTT front end handles.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MqttCall {
+    /// Closes the receiver's older connections with these client ids. The response is sent when
+    /// their publishes and wills are committed.
+    Takeover(Vec<ClientIdClaim>),
+    /// Requests one page of retained messages from the leader of `__mqtt_retained`.
+    Retained(RetainedQuery),
+    /// Asks the leader of `__mqtt_retained` how far it has copied each partition of this topic.
+    CopiedOffsets(TopicId),
+}
+
+/// A connection's claim to a client id. The larger `(timestamp, node)` wins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientIdClaim {
+    /// The client id.
+    pub client_id: String,
+    /// The node's hybrid logical clock when the client connected.
+    pub timestamp: u64,
+    /// The connection's node.
+    pub node: BrokerId,
+}
+
+/// The response to one [`ClientIdClaim`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimOutcome {
+    /// The receiver has no connection with this client id any more.
+    Granted,
+    /// The receiver has a connection with a later claim that still waits for its CONNACK.
+    Connecting,
+    /// The receiver has an established connection, whose later claim has this timestamp.
+    Connected(u64),
+}
+
+/// A request for the retained messages that a new subscription gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetainedQuery {
+    /// The topic filter.
+    pub filter: String,
+    /// The page starts after this topic name; empty for the first page.
+    pub after: String,
+    /// The log topic that the subscription reads.
+    pub topic: TopicId,
+    /// The subscription's start offset in each partition. The response reflects every record below
+    /// these offsets, and omits messages from these offsets on.
+    pub starts: Vec<Offset>,
+}
