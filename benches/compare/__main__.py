@@ -1,4 +1,4 @@
-"""Benchmarks Highwater against Apache Kafka on this machine and writes the table in docs/benchmarks.md.
+"""Benchmarks Highwater against Apache Kafka and mosquitto and writes the tables in docs/benchmarks.md.
 
 Both brokers run in the same session under the same load generator. Each row runs in A B B A order, so background
 load affects both equally. Kafka is warmed up until its CPU cost is stable.
@@ -8,18 +8,23 @@ load affects both equally. Kafka is warmed up until its CPU cost is stable.
 
 KAFKA_PEER names a script with `start DIR PORT [KEY=VALUE...]` and `stop DIR`, which leaves the
 broker's process id in DIR/pid. Without it only Highwater is measured.
+
+    python3 benches/compare --rows mqtt --quick                           # beside mosquitto
+    python3 benches/compare --rows produce,fetch --quick --baseline OLD   # beside another build
 """
 
 import argparse
 import json
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
 
 import brokers
 import facts
+import mqtt
 import rows
 import table
 
@@ -32,10 +37,14 @@ def arguments():
     parser.add_argument("--highwater", default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
     parser.add_argument("--kafka-peer", default=os.environ.get("KAFKA_PEER"))
+    parser.add_argument("--baseline", help="another Highwater binary to compare with, instead of Kafka")
+    parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
+                        help="the broker that the MQTT rows compare with (default: the installed one, if any)")
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
-    parser.add_argument("--rows", help="comma-separated names; see --list")
+    parser.add_argument("--rows", help="comma-separated names; see --list; mqtt stands for all MQTT rows")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
-    parser.add_argument("--seconds", type=float, default=3.0, help="duration of one burst")
+    parser.add_argument("--quick", action="store_true", help="shorter bursts and a short warm-up of Highwater")
+    parser.add_argument("--seconds", type=float, help="duration of one burst (default: 3, or 1.5 with --quick)")
     parser.add_argument("--burst-mb", type=int, default=800, help="maximum MB per burst")
     parser.add_argument("--rounds", type=int, default=1, help="number of A B B A rounds")
     parser.add_argument("--restart-mb", type=int, default=1024, help="MB written before the crash restart")
@@ -47,7 +56,9 @@ def arguments():
     parser.add_argument("--json", help="write every measurement here")
     parser.add_argument("--markdown", help="write the table here")
     parser.add_argument("--from-json", help="render the table from an earlier run without running anything")
-    return parser.parse_args()
+    options = parser.parse_args()
+    options.seconds = options.seconds or (1.5 if options.quick else 3.0)
+    return options
 
 
 def prefer(nice):
@@ -95,6 +106,9 @@ def main():
         result = json.loads(pathlib.Path(options.from_json).read_text())
     else:
         names = options.rows.split(",") if options.rows else list(rows.ROWS)
+        if "mqtt" in names:
+            names.remove("mqtt")
+            names += [row.__name__ for row in mqtt.ROWS]
         unknown = [name for name in names if name not in rows.ROWS]
         if unknown:
             sys.exit(f"unknown rows: {', '.join(unknown)}; --list shows all")

@@ -148,6 +148,7 @@ class Highwater(Broker):
     side = "highwater"
     no_sync = ("--config", "durability=replicated")
     sync = ("--config", "durability=fsync")
+    more_arguments = ()
 
     def __init__(self, binary, directory, load):
         super().__init__(directory, load)
@@ -155,7 +156,7 @@ class Highwater(Broker):
 
     def start(self, *probe, topic="first"):
         command = (self.binary, "start", "--data-dir", self.directory / "data")
-        command += ("--kafka", self.bootstrap)
+        command += ("--kafka", self.bootstrap, *self.more_arguments)
         figures = self.run("start", topic, *probe, "--", *command, limit=900)
         self.pid = figures["pid"]
         return figures
@@ -168,6 +169,12 @@ class Highwater(Broker):
         self.stop()
         self.drop_page_cache()
         self.start()
+
+
+class Baseline(Highwater):
+    """Another build of Highwater, which takes Kafka's place in the comparison."""
+
+    side = "baseline"
 
 
 class Kafka(Broker):

@@ -3,7 +3,8 @@
 import sys
 import time
 
-from brokers import Highwater, Kafka, Load
+import mqtt
+from brokers import Baseline, Highwater, Kafka, Load
 from clusters import FLAT, catch_up, cluster, scale
 
 # Parameters of the produce rows, as documented in docs/benchmarks.md.
@@ -24,7 +25,9 @@ class Bench:
         self.directory = directory
         self.load = Load(options.load)
         self.sides = [Highwater(options.highwater, directory / "highwater", self.load)]
-        if options.kafka_peer:
+        if options.baseline:
+            self.sides.append(Baseline(options.baseline, directory / "baseline", self.load))
+        elif options.kafka_peer:
             self.sides.append(Kafka(options.kafka_peer, directory / "kafka", self.load))
         self.measurements = []
         self.failures = []
@@ -35,11 +38,12 @@ class Bench:
         shown = {key: value for key, value in figures.items() if key in SHOWN}
         print(f"   {row} {side.side}: {shown}", file=sys.stderr, flush=True)
 
-    def turns(self):
-        """The brokers in A B B A order, once per round."""
+    def turns(self, cases=None):
+        """The brokers, or other `cases`, in A B B A order, once per round."""
+        cases = cases or self.sides
         for _ in range(self.options.rounds):
-            yield from self.sides
-            yield from reversed(self.sides)
+            yield from cases
+            yield from reversed(cases)
 
     def stop(self):
         for side in self.sides:
@@ -70,6 +74,8 @@ class Bench:
                           "--record-bytes", 100, "--connections", 50, "--in-flight", 1)
             costs.append(figures["broker_cpu_s_gb"])
             last = costs[-3:]
+            if self.options.quick and side.side != "kafka":
+                break
             if len(last) == 3 and max(last) < (1 + FLAT) * min(last):
                 break
         print(f"   warm {side.side}: CPU s/GB {costs}", file=sys.stderr, flush=True)
@@ -233,9 +239,10 @@ def restart(bench):
 
 ROWS = {row.__name__: row for row in (
     start, produce, produce_sync_many, produce_compressed, requests, tail, fetch, e2e, e2e_sync,
-    restart, cluster, catch_up, scale)}
+    restart, cluster, catch_up, scale, *mqtt.ROWS)}
 
 # The figures that a run prints after each measurement.
 SHOWN = {"mb_s", "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
          "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
-         "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s"}
+         "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
+         "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib"}

@@ -1,6 +1,11 @@
-"""The measurements as a table: medians of each side, their ratio, and where Highwater loses."""
+"""The measurements as tables: medians of each side, their ratio, and where Highwater loses or misses a goal."""
 
 import statistics
+
+import mqtt
+
+# A row loses against another build of Highwater if it is worse by more than this share.
+BASELINE_TOLERANCE = 0.05
 
 # row, metric, description, unit, whether higher is better
 LINES = [
@@ -81,8 +86,59 @@ LINES = [
     ("disk", "disk_bytes", "bytes in the data directory after --restart-mb of 1 KiB records", "bytes", False),
 ]
 
+# A goal is a subject ("value", or "ratio" to mosquitto), a comparison and a bound.
+# row, metric, description, unit, goal
+MQTT_LINES = [
+    ("mqtt_fan_out", "messages_s", "QoS 0 fan-out, 1 to 500: rate", "deliveries/s", ("ratio", ">=", 1)),
+    ("mqtt_fan_out", "lost", "the same: lost", "deliveries", ("value", "<=", 0)),
+    ("mqtt_fan_out", "broker_cpu_s_mrec", "the same: broker CPU", "s/M deliveries", None),
+    ("mqtt_fan_out", "generator_cpu_s_mrec", "the same: (generator's CPU)", "s/M deliveries", None),
+    *[
+        (f"mqtt_publish_{window}", *line)
+        for window in mqtt.WINDOWS
+        for line in (
+            ("messages_s", f"QoS 1, 50 publishers, {window} in flight each: rate", "messages/s", ("ratio", ">=", 0.5)),
+            ("p99_ms", "the same: PUBACK p99", "ms", None),
+            ("broker_cpu_s_mrec", "the same: broker CPU", "s/M messages", None),
+            ("generator_cpu_s_mrec", "the same: (generator's CPU)", "s/M messages", None),
+        )
+    ],
+    ("mqtt_idle", "connected_kib", "idle connection: memory (RssAnon)", "KiB", ("value", "<=", 4)),
+    ("mqtt_idle", "subscribed_kib", "the same, with one subscription", "KiB", ("value", "<=", 4)),
+    ("mqtt_idle", "broker_cpu_us", "the same: broker CPU to connect and subscribe", "us", None),
+    *[
+        (f"{direction}_{durability}", *line)
+        for direction, name, goals in (
+            ("mqtt_to_kafka", "MQTT publish to Kafka consumer",
+             {"fsync": ("value", "<=", 1), "replicated": ("value", "<=", 0.3)}),
+            ("kafka_to_mqtt", "Kafka produce to MQTT subscriber", {}),
+        )
+        for durability, rate in mqtt.RATES.items()
+        for line in (
+            ("p50_ms", f"{name}, {rate:,}/s, {durability}: p50", "ms", goals.get(durability)),
+            ("p99_ms", "the same: p99", "ms", None),
+            ("late_p99_ms", "the same: (generator's own lateness p99)", "ms", None),
+            ("broker_cpu_s_mrec", "the same: broker CPU", "s/M messages", None),
+        )
+    ],
+    *[
+        (f"mqtt_stalled_{stalled}", *line)
+        for stalled, name in enumerate(("20 fast subscribers, 1,000/s", "20 fast subscribers beside a stalled one"))
+        for line in (
+            ("p50_ms", f"{name}: p50", "ms", None),
+            ("p99_ms", "the same: p99", "ms", None),
+            ("late_p99_ms", "the same: (generator's own lateness p99)", "ms", None),
+            ("broker_cpu_s_mrec", "the same: broker CPU", "s/M messages", None),
+        )
+    ],
+    ("mqtt_stalled", "p99_ratio", "p99 beside a stalled subscriber / p99 without", "", ("value", "<=", 1.2)),
+]
+
 
 def values(result, row, side, figure):
+    if (row, figure) == ("mqtt_stalled", "p99_ratio"):
+        without, beside = (values(result, f"{row}_{stalled}", side, "p99_ms") for stalled in (0, 1))
+        return [stalled / alone for alone, stalled in zip(without, beside)]
     return [
         measured[figure]
         for measured in result["measurements"]
@@ -103,30 +159,72 @@ def cell(found):
     return f"{middle} ({number(min(found))}-{number(max(found))})"
 
 
+def quotient(ours, theirs):
+    """Returns the ratio of the medians, or None if there is none."""
+    if ours and theirs and statistics.median(theirs):
+        return statistics.median(ours) / statistics.median(theirs)
+    return None
+
+
+def cells(ours, theirs):
+    ratio = quotient(ours, theirs)
+    return [cell(ours), cell(theirs), "-" if ratio is None else f"{ratio:.2f}x"]
+
+
+def render(head, rows):
+    """Returns the lines of a Markdown table after an empty line, or none if there are no rows."""
+    if not rows:
+        return []
+    return ["", f"| {' | '.join(head)} |", "|---" * len(head) + "|", *(f"| {' | '.join(row)} |" for row in rows)]
+
+
+def kafka_table(result):
+    has_baseline = any(measured["side"] == "baseline" for measured in result["measurements"])
+    peer, tolerance = ("baseline", BASELINE_TOLERANCE) if has_baseline else ("Kafka", 0)
+    rows = []
+    for row, figure, words, unit, more in LINES:
+        ours, theirs = (values(result, row, side, figure) for side in ("highwater", peer.lower()))
+        if not ours and not theirs:
+            continue
+        ratio = quotient(ours, theirs)
+        lost = ratio is not None and (ratio < 1 - tolerance if more else ratio > 1 + tolerance)
+        rows.append([words, unit, *cells(ours, theirs), "loses" if lost and not words.startswith("(") else ""])
+    return render(["row", "unit", "Highwater", peer, "ratio", ""], rows)
+
+
+def judge(goal, ours, theirs):
+    """Returns the cells for the goal and for whether Highwater's median meets it."""
+    if goal is None:
+        return ["", ""]
+    subject, comparison, bound = goal
+    text = f"{comparison} {bound}{'x' if subject == 'ratio' else ''}"
+    found = quotient(ours, theirs) if subject == "ratio" else statistics.median(ours) if ours else None
+    if found is None:
+        return [text, "not measured"]
+    met = found >= bound if comparison == ">=" else found <= bound
+    return [text, "met" if met else "missed"]
+
+
+def mqtt_table(result):
+    rows = []
+    for row, figure, words, unit, goal in MQTT_LINES:
+        ours, theirs = (values(result, row, side, figure) for side in ("highwater", "mosquitto"))
+        if ours or theirs:
+            rows.append([words, unit, *cells(ours, theirs), *judge(goal, ours, theirs)])
+    return render(["row", "unit", "Highwater", "mosquitto", "ratio", "goal", ""], rows)
+
+
 def markdown(result):
-    """Renders the table and the run details as Markdown."""
+    """Renders the tables and the run details as Markdown."""
     facts = result["facts"]
+    failures = [[failure["row"], " ".join(failure["error"].split())[:200]] for failure in result["failures"]]
     lines = [
         f"{facts['date']}, commit {facts['commit']}; {facts['cores']} cores of {facts['cpu']}, "
         f"{facts['memory_gib']} GiB, kernel {facts['kernel']}; load average at the end "
         f"{facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s or {facts['burst_mb']} MB, "
         f"A B B A x {facts['rounds']}; median (least-most).",
-        "",
-        "| row | unit | Highwater | Kafka | ratio | |",
-        "|---|---|---|---|---|---|",
+        *kafka_table(result),
+        *mqtt_table(result),
+        *render(["not measured", "error"], failures),
     ]
-    for row, figure, words, unit, more in LINES:
-        ours = values(result, row, "highwater", figure)
-        theirs = values(result, row, "kafka", figure)
-        if not ours and not theirs:
-            continue
-        ratio, verdict = "-", ""
-        if ours and theirs and statistics.median(theirs):
-            quotient = statistics.median(ours) / statistics.median(theirs)
-            ratio = f"{quotient:.2f}x"
-            lost = quotient < 1 if more else quotient > 1
-            verdict = "loses" if lost and not words.startswith("(") else ""
-        lines.append(f"| {words} | {unit} | {cell(ours)} | {cell(theirs)} | {ratio} | {verdict} |")
-    for failure in result["failures"]:
-        lines.append(f"| {failure['row']} | | not measured: {failure['error'][:200]} | | | |")
     return "\n".join(lines) + "\n"

@@ -10,7 +10,9 @@ use highwater_benches::window::Span;
 use highwater_benches::wire::FetchLimits;
 use highwater_benches::{LoadError, fetch, produce};
 
-/// Generates load on any Kafka-compatible broker and reports the results.
+use crate::mqtt_commands::MqttArguments;
+
+/// Generates load on any Kafka-compatible or MQTT broker and reports the results.
 ///
 /// 1 MB is 10^6 bytes, counting record values when producing and batches when fetching. With
 /// --broker-pid, the broker's CPU time and memory are read from /proc.
@@ -39,6 +41,8 @@ pub enum Load {
     Tail(TailArguments),
     /// Measure open-loop latency from a message's scheduled send time to its arrival
     E2e(E2eArguments),
+    /// Run an MQTT workload
+    Mqtt(MqttArguments),
     /// Create topics and wait for their leaders
     CreateTopics(CreateArguments),
     /// Start a broker (or wait for one) and measure the time to its first acknowledged record

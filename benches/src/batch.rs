@@ -29,9 +29,21 @@ const COUNT_AT: usize = 57;
 /// # Errors
 /// [`LoadError::Io`] when the compressor fails.
 pub fn encode(values: &[&[u8]], codec: Codec) -> Result<Vec<u8>, LoadError> {
+    encode_with_key(None, values, codec)
+}
+
+/// As [`encode`], with the same `key` in every record.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_with_key(
+    key: Option<&[u8]>,
+    values: &[&[u8]],
+    codec: Codec,
+) -> Result<Vec<u8>, LoadError> {
     let mut records = Vec::new();
     for (delta, value) in values.iter().enumerate() {
-        push_record(&mut records, delta as i64, value);
+        push_record(&mut records, delta as i64, key, value);
     }
     let body = match codec {
         Codec::None => records,
@@ -72,7 +84,7 @@ fn too_many() -> LoadError {
 #[must_use]
 pub fn values_for(record_bytes: usize, batch_bytes: usize) -> Vec<Vec<u8>> {
     let mut one = Vec::new();
-    push_record(&mut one, 1_000, &vec![b'x'; record_bytes]);
+    push_record(&mut one, 1_000, None, &vec![b'x'; record_bytes]);
     let count = (batch_bytes.saturating_sub(HEADER_BYTES) / one.len()).max(1);
     (0..count)
         .map(|at| json_like(record_bytes, at as u64))
@@ -94,11 +106,12 @@ fn json_like(len: usize, seed: u64) -> Vec<u8> {
     value
 }
 
-fn push_record(out: &mut Vec<u8>, delta: i64, value: &[u8]) {
+fn push_record(out: &mut Vec<u8>, delta: i64, key: Option<&[u8]>, value: &[u8]) {
     let mut record = vec![0];
     push_varint(&mut record, 0);
     push_varint(&mut record, delta);
-    push_varint(&mut record, -1);
+    push_varint(&mut record, key.map_or(-1, |key| key.len() as i64));
+    record.extend(key.unwrap_or_default());
     push_varint(&mut record, value.len() as i64);
     record.extend(value);
     push_varint(&mut record, 0);

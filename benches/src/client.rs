@@ -37,20 +37,26 @@ pub fn resolve(address: &str) -> Result<SocketAddr, LoadError> {
         .ok_or_else(|| LoadError::Usage(format!("{address} names no address")))
 }
 
+/// Opens a TCP connection with `TCP_NODELAY` whose reads and writes fail after [`SILENCE_LIMIT`].
+pub(crate) fn open(address: SocketAddr) -> Result<TcpStream, LoadError> {
+    let open = || {
+        let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10))?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(SILENCE_LIMIT))?;
+        stream.set_write_timeout(Some(SILENCE_LIMIT))?;
+        Ok(stream)
+    };
+    open().map_err(LoadError::io("connect"))
+}
+
 impl Client {
     /// Connects to `address`.
     ///
     /// # Errors
     /// [`LoadError::Io`] if the connection fails.
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10))
-            .map_err(LoadError::io("connect"))?;
-        stream.set_nodelay(true).map_err(LoadError::io("connect"))?;
-        stream
-            .set_read_timeout(Some(SILENCE_LIMIT))
-            .map_err(LoadError::io("connect"))?;
         Ok(Self {
-            stream,
+            stream: open(address)?,
             next_correlation: 0,
         })
     }

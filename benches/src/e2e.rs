@@ -7,18 +7,15 @@
 //!
 //! Three threads and blocking sockets: on two cores an event loop would add its own hops.
 
-use std::collections::BTreeMap;
+pub mod kafka;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::LoadError;
-use crate::batch;
-use crate::client::Client;
-use crate::cluster::{LATEST, Led, offsets};
-use crate::codec::Codec;
 use crate::histogram::Histogram;
 use crate::usage::Usage;
-use crate::wire::{self, FetchLimits, Place};
+use crate::window::Span;
 
 /// A message that is this late is considered lost.
 const LATE_LIMIT: Duration = Duration::from_secs(30);
@@ -29,22 +26,36 @@ const DUE_BYTES: usize = 8;
 /// Parameters of the latency workload.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The topic.
-    pub topic: String,
-    /// The topic's partitions, all on one broker; messages are distributed round-robin.
-    pub led: Vec<Led>,
     /// Messages a second.
     pub rate: f64,
-    /// Warm-up time.
-    pub warmup: Duration,
-    /// Length of the measurement window.
-    pub measured: Duration,
     /// Bytes of a value, at least 8.
     pub record_bytes: usize,
-    /// 1 or -1 (all).
-    pub acks: i16,
-    /// The brokers' processes, if they run on this machine.
-    pub brokers: Vec<u32>,
+    /// The duration and the brokers to measure.
+    pub span: Span,
+}
+
+/// The sending client: a Kafka producer or an MQTT publisher. Any error ends the run.
+pub trait Sender: Send {
+    /// Encodes message `number` (from 0), before it is due.
+    fn encode(&mut self, number: u64, value: &[u8]) -> Result<(), LoadError>;
+
+    /// Sends the message that was encoded last.
+    fn send(&mut self) -> Result<(), LoadError>;
+
+    /// Returns the reading half of the connection, for another thread.
+    fn acks(&self) -> Result<AwaitAck, LoadError>;
+}
+
+/// Waits for the acknowledgement of the message with the given number; called in send order.
+pub type AwaitAck = Box<dyn FnMut(u64) -> Result<(), LoadError> + Send>;
+
+/// The receiving clients: a Kafka consumer or MQTT subscribers. Any error ends the run.
+pub trait Receiver: Send {
+    /// Returns how many times each message arrives.
+    fn copies(&self) -> u64;
+
+    /// Waits a bounded time for messages and calls `see` with the arrival time and value of each.
+    fn receive(&mut self, see: &mut dyn FnMut(Instant, &[u8])) -> Result<(), LoadError>;
 }
 
 /// Results of the measurement window.
@@ -64,29 +75,28 @@ pub struct Outcome {
 ///
 /// # Errors
 /// The first failure of a connection; [`LoadError::TooLate`] when a message does not arrive.
-pub fn run(plan: &Plan) -> Result<Outcome, LoadError> {
-    let leader = plan.led.first().map(|led| led.leader);
-    let leader = leader.ok_or_else(|| LoadError::Usage("the topic has no partition".to_owned()))?;
-    if plan.led.iter().any(|led| led.leader != leader) || plan.record_bytes < DUE_BYTES {
-        let what = "end to end needs partitions on one broker and values of 8 bytes or more";
+pub fn run(
+    plan: &Plan,
+    sender: &mut dyn Sender,
+    receiver: &mut dyn Receiver,
+) -> Result<Outcome, LoadError> {
+    if plan.record_bytes < DUE_BYTES {
+        let what = "end to end needs values of 8 bytes or more";
         return Err(LoadError::Usage(what.to_owned()));
     }
-    let from = offsets(&plan.led, &plan.topic, LATEST)?;
-    let total = (plan.rate * (plan.warmup + plan.measured).as_secs_f64()).round() as u64;
-    let sender = Client::connect(leader)?;
-    let acks = sender.share()?;
-    let consumer = Client::connect(leader)?;
+    let total = (plan.rate * (plan.span.warmup + plan.span.measured).as_secs_f64()).round() as u64;
+    let acks = sender.acks()?;
     let load = Load {
         plan,
         total,
         start: Instant::now() + Duration::from_millis(100),
     };
     let failed = AtomicBool::new(false);
-    let before = Usage::of_all(&plan.brokers)?;
+    let before = Usage::of_all(&plan.span.brokers)?;
     let (lateness, acks, arrivals) = std::thread::scope(|threads| {
         let sending = threads.spawn(|| load.send(sender, &failed));
         let acking = threads.spawn(|| load.await_acks(acks, &failed));
-        let consuming = threads.spawn(|| load.consume(consumer, &from, &failed));
+        let consuming = threads.spawn(|| load.consume(receiver, &failed));
         let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
             thread.join().expect("a load's thread does not panic")
         };
@@ -98,7 +108,7 @@ pub fn run(plan: &Plan) -> Result<Outcome, LoadError> {
         lateness: lateness?,
         cpu_seconds_per_message: None,
     };
-    let after = Usage::of_all(&plan.brokers)?;
+    let after = Usage::of_all(&plan.span.brokers)?;
     let used = before
         .zip(after)
         .map(|(before, after)| after.cpu_seconds - before.cpu_seconds);
@@ -125,21 +135,17 @@ impl Load<'_> {
     }
 
     fn counts(&self, due: Duration) -> bool {
-        due >= self.plan.warmup
+        due >= self.plan.span.warmup
     }
 
-    fn send(&self, mut client: Client, failed: &AtomicBool) -> Result<Histogram, LoadError> {
+    fn send(&self, sender: &mut dyn Sender, failed: &AtomicBool) -> Result<Histogram, LoadError> {
         no_timer_slack();
         let mut lateness = Histogram::default();
         let mut value = vec![b'.'; self.plan.record_bytes];
         for number in 0..self.total {
             let due = self.due(number);
             value[..DUE_BYTES].copy_from_slice(&(due.as_nanos() as u64).to_be_bytes());
-            let partition = self.plan.led[number as usize % self.plan.led.len()].partition;
-            let batch = batch::encode(&[&value], Codec::None)?;
-            let mut frame =
-                wire::produce_frame(&self.plan.topic, partition, self.plan.acks, &batch);
-            wire::set_correlation(&mut frame, number as i32);
+            sender.encode(number, &value)?;
             let at = self.start + due;
             std::thread::sleep(at.saturating_duration_since(Instant::now()));
             if failed.load(Ordering::Relaxed) {
@@ -148,17 +154,19 @@ impl Load<'_> {
             if self.counts(due) {
                 lateness.record(self.since(due));
             }
-            note(client.send(&frame), failed)?;
+            note(sender.send(), failed)?;
         }
         Ok(lateness)
     }
 
-    fn await_acks(&self, mut client: Client, failed: &AtomicBool) -> Result<Histogram, LoadError> {
+    fn await_acks(
+        &self,
+        mut await_ack: AwaitAck,
+        failed: &AtomicBool,
+    ) -> Result<Histogram, LoadError> {
         let mut acks = Histogram::default();
-        let mut answer = Vec::new();
         for number in 0..self.total {
-            note(client.receive(&mut answer), failed)?;
-            note(wire::read_produced(&answer).map(drop), failed)?;
+            note(await_ack(number), failed)?;
             let due = self.due(number);
             if self.counts(due) {
                 acks.record(self.since(due));
@@ -169,24 +177,12 @@ impl Load<'_> {
 
     fn consume(
         &self,
-        mut client: Client,
-        from: &BTreeMap<i32, i64>,
+        receiver: &mut dyn Receiver,
         failed: &AtomicBool,
     ) -> Result<Histogram, LoadError> {
-        let limits = FetchLimits {
-            max_wait_ms: 500,
-            min_bytes: 1,
-            max_bytes: 50 << 20,
-            partition_max_bytes: 1 << 20,
-        };
-        let place = |(partition, offset): (&i32, &i64)| Place {
-            partition: *partition,
-            offset: *offset,
-        };
-        let mut places: Vec<_> = from.iter().map(place).collect();
-        let (mut arrivals, mut answer, mut seen) = (Histogram::default(), Vec::new(), 0);
+        let (mut arrivals, mut seen) = (Histogram::default(), 0);
         let deadline = self.start + self.due(self.total) + LATE_LIMIT;
-        while seen < self.total {
+        while seen < self.total * receiver.copies() {
             if Instant::now() > deadline {
                 failed.store(true, Ordering::Relaxed);
                 let seconds = LATE_LIMIT.as_secs();
@@ -195,25 +191,14 @@ impl Load<'_> {
                     seconds,
                 });
             }
-            let frame = wire::fetch_frame(&self.plan.topic, &places, limits);
-            note(client.send(&frame), failed)?;
-            note(client.receive(&mut answer), failed)?;
-            let now = self.start.elapsed();
-            let taken = wire::read_fetched(&answer, |partition, records| {
-                let place = places.iter_mut().find(|place| place.partition == partition);
-                let Some(place) = place else { return };
-                for batch in batch::batches(records) {
-                    place.offset = batch.next_offset();
-                    batch.each_value(|value| {
-                        seen += 1;
-                        let Some(due) = value.first_chunk::<DUE_BYTES>() else {
-                            return;
-                        };
-                        let due = Duration::from_nanos(u64::from_be_bytes(*due));
-                        if self.counts(due) {
-                            arrivals.record(now.saturating_sub(due));
-                        }
-                    });
+            let taken = receiver.receive(&mut |arrival, value| {
+                seen += 1;
+                let Some(due) = value.first_chunk::<DUE_BYTES>() else {
+                    return;
+                };
+                let due = Duration::from_nanos(u64::from_be_bytes(*due));
+                if self.counts(due) {
+                    arrivals.record((arrival - self.start).saturating_sub(due));
                 }
             });
             note(taken, failed)?;

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use highwater_protocol_mqtt::{DecodeError, PacketType, ReasonCode};
+
 /// An error that aborts a workload; nothing is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
@@ -29,6 +31,35 @@ pub enum LoadError {
         during: &'static str,
         /// Byte position in the response.
         at: usize,
+    },
+    /// The broker rejected an MQTT request.
+    #[error("the broker rejected {request} with reason code {reason}")]
+    Rejected {
+        /// The request.
+        request: PacketType,
+        /// The code in the response.
+        reason: ReasonCode,
+    },
+    /// An MQTT packet violates the protocol.
+    #[error("the broker sent a malformed MQTT packet: {0}")]
+    MalformedPacket(#[from] DecodeError),
+    /// The broker sent an MQTT packet of another type than the workload waits for.
+    #[error("expected {expected}, but the broker sent {received}")]
+    UnexpectedPacket {
+        /// The awaited type.
+        expected: PacketType,
+        /// The type that arrived.
+        received: PacketType,
+    },
+    /// The broker duplicated or reordered messages or acknowledgements.
+    #[error("duplicated or reordered packets: expected {what} {expected}, received {received}")]
+    OutOfOrder {
+        /// What the numbers identify or count.
+        what: &'static str,
+        /// The awaited number.
+        expected: u64,
+        /// The number that arrived.
+        received: u64,
     },
     /// The arguments conflict with each other or with the broker's state.
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! A raw, pipelined load generator for any Kafka-compatible broker.
+//! A raw, pipelined load generator for any Kafka-compatible or MQTT broker.
 //!
 //! The generator sends pre-encoded batches and parses as little of each response as possible, so
 //! the broker is the bottleneck even on a small machine. It also reads the broker's CPU time from
@@ -12,10 +12,12 @@ pub mod e2e;
 pub mod error;
 pub mod fetch;
 pub mod histogram;
+pub mod mqtt;
 pub mod produce;
 pub mod report;
 pub mod start;
 pub mod tail;
+pub mod throughput;
 pub mod usage;
 pub mod window;
 pub mod wire;

@@ -6,12 +6,14 @@
 )]
 
 mod arguments;
+mod mqtt_commands;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use highwater_benches::cluster::{self, EARLIEST, LATEST};
+use highwater_benches::e2e::kafka::{Consumer, Producer};
 use highwater_benches::histogram::Histogram;
 use highwater_benches::report::Report;
 use highwater_benches::usage::Usage;
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
         Load::Fetch(load) => run_fetch(load),
         Load::Tail(load) => run_tail(load),
         Load::E2e(load) => run_e2e(load),
+        Load::Mqtt(load) => load.run(),
         Load::CreateTopics(load) => run_create(load),
         Load::Start(load) => run_start(load),
         Load::Usage(load) => Usage::of(load.pid).map(|usage| {
@@ -109,19 +112,21 @@ fn run_tail(load: &TailArguments) -> Result<Report, LoadError> {
 }
 
 fn run_e2e(load: &E2eArguments) -> Result<Report, LoadError> {
-    let led = cluster::leaders(&load.target.bootstrap, &load.target.topic)?;
+    let topic = &load.target.topic;
+    let led = cluster::leaders(&load.target.bootstrap, topic)?;
     let plan = e2e::Plan {
-        topic: load.target.topic.clone(),
-        led,
         rate: load.rate,
-        warmup: load.span.warmup(),
-        measured: load.span.measured(),
         record_bytes: load.record_bytes,
-        acks: load.acks.code(),
-        brokers: load.span.broker_pids.clone(),
+        span: load.span.span(),
     };
-    let outcome = e2e::run(&plan)?;
-    let mut report = Report::new("e2e");
+    let mut producer = Producer::connect(topic, &led, None, load.acks.code())?;
+    let mut consumer = Consumer::connect(topic, &led)?;
+    let outcome = e2e::run(&plan, &mut producer, &mut consumer)?;
+    Ok(e2e_report("e2e", &outcome))
+}
+
+fn e2e_report(title: &'static str, outcome: &e2e::Outcome) -> Report {
+    let mut report = Report::new(title);
     report.count("messages", outcome.arrivals.count());
     latencies(&mut report, PLAIN, &outcome.arrivals);
     latencies(
@@ -137,7 +142,7 @@ fn run_e2e(load: &E2eArguments) -> Result<Report, LoadError> {
     if let Some(cpu) = outcome.cpu_seconds_per_message {
         report.number("broker_cpu_s_mrec", cpu * 1e6, "CPU s/M messages");
     }
-    Ok(report)
+    report
 }
 
 fn run_create(load: &CreateArguments) -> Result<Report, LoadError> {

@@ -1,0 +1,135 @@
+"""The MQTT rows: Highwater with its defaults beside mosquitto with its defaults.
+
+Every measurement gets a newly started broker, and the other broker does not run meanwhile.
+"""
+
+import contextlib
+import resource
+import socket
+import subprocess
+import time
+
+from brokers import Broker, Failed, Highwater, free_port
+
+# Parameters of the rows, as documented in docs/benchmarks.md.
+SUBSCRIBERS = 500
+PUBLISHERS = 50
+WINDOWS = (1, 20)
+IDLE_CLIENTS = 5_000
+FAST_SUBSCRIBERS = 20
+# Messages a second by durability, as in the end-to-end rows of Kafka.
+RATES = {"fsync": 200, "replicated": 1_000}
+DIRECTIONS = (("mqtt", "kafka"), ("kafka", "mqtt"))
+
+WARMUP_SECONDS = 0.3
+
+
+class MqttHighwater(Highwater):
+    """One Highwater broker with an MQTT listener."""
+
+    def __init__(self, binary, directory, load):
+        super().__init__(binary, directory, load)
+        self.mqtt = f"127.0.0.1:{free_port()}"
+        self.more_arguments = ("--mqtt", self.mqtt)
+
+
+class Mosquitto(Broker):
+    """One mosquitto broker. By default it keeps messages in memory only."""
+
+    side = "mosquitto"
+
+    def __init__(self, binary, directory, load):
+        super().__init__(directory, load)
+        self.binary = binary
+        self.mqtt = f"127.0.0.1:{self.port}"
+
+    def start(self):
+        config = self.directory / "mosquitto.conf"
+        config.write_text(f"listener {self.port} 127.0.0.1\nallow_anonymous true\n")
+        with open(self.directory / "log", "ab") as log:
+            process = subprocess.Popen([self.binary, "-c", config], stdout=log, stderr=log)
+        self.pid = process.pid
+        deadline = time.monotonic() + 30
+        while process.poll() is None and time.monotonic() < deadline:
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
+                return
+            time.sleep(0.01)
+        raise Failed(f"mosquitto did not start: {(self.directory / 'log').read_text()[-400:]}")
+
+
+def brokers(bench):
+    """Stops the brokers of the Kafka rows and returns Highwater and, if it is installed, mosquitto."""
+    bench.stop()
+    # Inherited by the brokers and the generator; the usual soft limit is 1,024.
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    sides = [MqttHighwater(bench.options.highwater, bench.directory / "highwater-mqtt", bench.load)]
+    if bench.options.mosquitto:
+        sides.append(Mosquitto(bench.options.mosquitto, bench.directory / "mosquitto", bench.load))
+    return sides
+
+
+@contextlib.contextmanager
+def started(side):
+    try:
+        side.start()
+        yield
+    finally:
+        side.stop()
+        side.wipe()
+
+
+def measure(bench, row, side, load, *arguments):
+    figures = bench.load("mqtt", load, "--mqtt", side.mqtt, "--broker-pid", side.pid, *arguments)
+    bench.record(row, side, figures)
+
+
+def span(bench):
+    return ("--warmup", WARMUP_SECONDS, "--seconds", bench.options.seconds)
+
+
+def mqtt_fan_out(bench):
+    """QoS 0 from one publisher to 500 subscribers: deliveries a second."""
+    for side in bench.turns(brokers(bench)):
+        with started(side):
+            measure(bench, "mqtt_fan_out", side, "fan-out", *span(bench), "--subscribers", SUBSCRIBERS)
+
+
+def mqtt_publish(bench):
+    """QoS 1 from 50 publishers with 1 and with 20 messages in flight each: PUBACKs a second."""
+    sides = brokers(bench)
+    for window in WINDOWS:
+        for side in bench.turns(sides):
+            with started(side):
+                measure(bench, f"mqtt_publish_{window}", side, "publish", *span(bench),
+                        "--publishers", PUBLISHERS, "--in-flight", window)
+
+
+def mqtt_idle(bench):
+    """Broker memory for each of 5,000 idle connections, without and with a subscription."""
+    for side in bench.turns(brokers(bench)):
+        with started(side):
+            measure(bench, "mqtt_idle", side, "idle", "--clients", IDLE_CLIENTS)
+
+
+def mqtt_kafka(bench):
+    """Latency from an MQTT publisher to a Kafka consumer, and the reverse. Highwater only."""
+    side = brokers(bench)[0]
+    for durability, rate in RATES.items():
+        for sender, receiver in bench.turns(DIRECTIONS):
+            with started(side):
+                side.run("create-topics", "mqtt.messages", "--config", f"durability={durability}")
+                measure(bench, f"{sender}_to_{receiver}_{durability}", side, "e2e", *span(bench),
+                        "--bootstrap", side.bootstrap, "--from", sender, "--to", receiver, "--rate", rate)
+
+
+def mqtt_stalled(bench):
+    """Latency of 20 fast subscribers, without and beside a subscriber that does not read."""
+    cases = [(side, stalled) for side in brokers(bench) for stalled in (0, 1)]
+    for side, stalled in bench.turns(cases):
+        with started(side):
+            measure(bench, f"mqtt_stalled_{stalled}", side, "e2e", *span(bench), "--rate", 1_000,
+                    "--subscribers", FAST_SUBSCRIBERS, "--stalled", stalled)
+
+
+ROWS = (mqtt_fan_out, mqtt_publish, mqtt_idle, mqtt_kafka, mqtt_stalled)

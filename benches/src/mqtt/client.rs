@@ -1,0 +1,271 @@
+//! A blocking MQTT 3.1.1 connection.
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsRawFd, RawFd};
+
+use bytes::BytesMut;
+use highwater_protocol_mqtt::{
+    Connect, FixedHeader, Packet, PacketType, Properties, Publish, QoS, ReasonCode, Sender,
+    Subscribe, SubscribeFilters, SubscriptionOptions, Version,
+};
+
+use crate::LoadError;
+use crate::client::open;
+
+/// In MQTT 3.1.1 a QoS 0 PUBLISH reaches a subscriber byte for byte as it was sent.
+const VERSION: Version = Version::V311;
+
+/// Longer than any run, so that no client has to send PINGREQ. Not 0, because a broker keeps no
+/// timer for a client without a keep alive.
+const KEEP_ALIVE_S: u16 = 3_600;
+
+/// Initial size of the receive buffer; it grows to hold the largest packet.
+const INPUT_BYTES: usize = 4_096;
+
+/// Appends a PUBLISH to `out`. At QoS 1, its packet identifier is [`packet_id`] of `number`.
+pub fn encode_publish(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &mut BytesMut) {
+    let publish = Publish {
+        dup: false,
+        qos,
+        retain: false,
+        topic,
+        packet_id: match qos {
+            QoS::AtMostOnce => 0,
+            _ => packet_id(number),
+        },
+        properties: Properties::EMPTY,
+        payload,
+    };
+    Packet::Publish(publish).encode(VERSION, out);
+}
+
+/// Returns the packet identifier of a connection's message `number`: 1 to 65,535, then 1 again.
+fn packet_id(number: u64) -> u16 {
+    (number % u64::from(u16::MAX)) as u16 + 1
+}
+
+/// Checks that `packet` acknowledges the connection's message `number`.
+///
+/// # Errors
+/// [`LoadError::UnexpectedPacket`]; [`LoadError::OutOfOrder`] (MQTT 3.1.1, 4.6).
+pub fn check_puback(packet: Packet<'_>, number: u64) -> Result<(), LoadError> {
+    match packet {
+        Packet::PubAck(ack) if ack.packet_id == packet_id(number) => Ok(()),
+        Packet::PubAck(ack) => Err(LoadError::OutOfOrder {
+            what: "PUBACK",
+            expected: packet_id(number).into(),
+            received: ack.packet_id.into(),
+        }),
+        other => Err(unexpected(PacketType::PubAck, other)),
+    }
+}
+
+/// Returns the payload of a PUBLISH.
+///
+/// # Errors
+/// [`LoadError::UnexpectedPacket`] for any other packet.
+pub fn payload(packet: Packet<'_>) -> Result<&[u8], LoadError> {
+    match packet {
+        Packet::Publish(publish) => Ok(publish.payload),
+        other => Err(unexpected(PacketType::Publish, other)),
+    }
+}
+
+fn unexpected(expected: PacketType, packet: Packet<'_>) -> LoadError {
+    let received = packet.packet_type();
+    LoadError::UnexpectedPacket { expected, received }
+}
+
+/// One connection. Every method fails with [`LoadError::Io`] if the connection fails, is closed or
+/// is silent for [`crate::client::SILENCE_LIMIT`], and with [`LoadError::MalformedPacket`].
+#[derive(Debug)]
+pub struct Client {
+    stream: TcpStream,
+    /// `input[start..end]` has been received but not decoded.
+    input: Vec<u8>,
+    start: usize,
+    end: usize,
+}
+
+impl Client {
+    /// Connects and waits for the CONNACK. The client identifier is `name` and the process id.
+    ///
+    /// # Errors
+    /// [`LoadError::Rejected`] if the broker does not accept the connection.
+    pub fn connect(address: SocketAddr, name: &str) -> Result<Self, LoadError> {
+        let mut client = Self::new(open(address)?);
+        let client_id = format!("{name}-{}", std::process::id());
+        let connect = Connect {
+            version: VERSION,
+            is_bridge: false,
+            clean_start: true,
+            keep_alive_s: KEEP_ALIVE_S,
+            properties: Properties::EMPTY,
+            client_id: &client_id,
+            will: None,
+            username: None,
+            password: None,
+        };
+        match client.call(Packet::Connect(connect))? {
+            Packet::ConnAck(ack) => accepted(PacketType::Connect, ack.reason)?,
+            other => return Err(unexpected(PacketType::ConnAck, other)),
+        }
+        Ok(client)
+    }
+
+    fn new(stream: TcpStream) -> Self {
+        Self {
+            stream,
+            input: vec![0; INPUT_BYTES],
+            start: 0,
+            end: 0,
+        }
+    }
+
+    /// Returns a second handle to the connection, for reading and writing on separate threads.
+    pub fn share(&self) -> Result<Self, LoadError> {
+        let stream = self.stream.try_clone();
+        stream
+            .map(Self::new)
+            .map_err(LoadError::io("share a connection"))
+    }
+
+    /// Subscribes to `filter` at QoS 0 and waits for the SUBACK.
+    ///
+    /// # Errors
+    /// [`LoadError::Rejected`] if the broker does not grant the subscription.
+    pub fn subscribe(&mut self, filter: &str) -> Result<(), LoadError> {
+        let mut filters = BytesMut::new();
+        let options = SubscriptionOptions::new(QoS::AtMostOnce);
+        SubscribeFilters::put(filter, options, &mut filters);
+        let subscribe = Subscribe {
+            packet_id: 1,
+            properties: Properties::EMPTY,
+            filters: SubscribeFilters::from_encoded(&filters),
+        };
+        match self.call(Packet::Subscribe(subscribe))? {
+            Packet::SubAck(ack) => ack
+                .reasons
+                .iter()
+                .try_for_each(|code| accepted(PacketType::Subscribe, ReasonCode(*code))),
+            other => Err(unexpected(PacketType::SubAck, other)),
+        }
+    }
+
+    /// Sends PINGREQ and waits for the PINGRESP.
+    pub fn ping(&mut self) -> Result<(), LoadError> {
+        match self.call(Packet::PingReq)? {
+            Packet::PingResp => Ok(()),
+            other => Err(unexpected(PacketType::PingResp, other)),
+        }
+    }
+
+    fn call(&mut self, packet: Packet<'_>) -> Result<Packet<'_>, LoadError> {
+        let mut out = BytesMut::new();
+        packet.encode(VERSION, &mut out);
+        self.send(&out)?;
+        self.receive()
+    }
+
+    /// Sends encoded packets.
+    pub fn send(&mut self, packets: &[u8]) -> Result<(), LoadError> {
+        self.stream
+            .write_all(packets)
+            .map_err(LoadError::io("send an MQTT packet"))
+    }
+
+    /// Waits for the next packet.
+    pub fn receive(&mut self) -> Result<Packet<'_>, LoadError> {
+        loop {
+            if let Some(len) = self.buffered_packet_len()? {
+                return self.decode(len);
+            }
+            self.fill()?;
+        }
+    }
+
+    /// Reads from the socket once, waiting if it is empty, and calls `see` with every whole packet.
+    pub fn receive_each(
+        &mut self,
+        mut see: impl FnMut(Packet<'_>) -> Result<(), LoadError>,
+    ) -> Result<(), LoadError> {
+        self.fill()?;
+        while let Some(len) = self.buffered_packet_len()? {
+            see(self.decode(len)?)?;
+        }
+        Ok(())
+    }
+
+    /// Drops the bytes that wait in the socket, without copying them, and returns their number.
+    /// Does not wait. Packets cannot be decoded afterwards.
+    ///
+    /// Source: tcp(7), `MSG_TRUNC`.
+    pub fn discard(&mut self) -> Result<u64, LoadError> {
+        let flags = libc::MSG_TRUNC | libc::MSG_DONTWAIT;
+        // SAFETY: with MSG_TRUNC, a TCP socket does not write to the buffer.
+        let len = unsafe { libc::recv(self.as_raw_fd(), std::ptr::null_mut(), 1 << 30, flags) };
+        match u64::try_from(len).map_err(|_| io::Error::last_os_error()) {
+            Ok(0) => Err(closed()),
+            Ok(len) => Ok(len),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+            Err(error) => Err(LoadError::io(RECEIVE)(error)),
+        }
+    }
+
+    fn buffered_packet_len(&self) -> Result<Option<usize>, LoadError> {
+        let buffered = &self.input[self.start..self.end];
+        let len = FixedHeader::parse(buffered)?.map(|header| header.packet_len());
+        Ok(len.filter(|len| *len <= buffered.len()))
+    }
+
+    fn decode(&mut self, len: usize) -> Result<Packet<'_>, LoadError> {
+        let packet = &self.input[self.start..][..len];
+        self.start += len;
+        Ok(Packet::decode(packet, VERSION, Sender::Server)?)
+    }
+
+    fn fill(&mut self) -> Result<(), LoadError> {
+        self.input.copy_within(self.start..self.end, 0);
+        (self.start, self.end) = (0, self.end - self.start);
+        if self.end == self.input.len() {
+            self.input.resize(2 * self.end, 0);
+        }
+        let read = self.stream.read(&mut self.input[self.end..]);
+        match read.map_err(LoadError::io(RECEIVE))? {
+            0 => return Err(closed()),
+            len => self.end += len,
+        }
+        Ok(())
+    }
+}
+
+impl AsRawFd for Client {
+    fn as_raw_fd(&self) -> RawFd {
+        self.stream.as_raw_fd()
+    }
+}
+
+const RECEIVE: &str = "receive an MQTT packet";
+
+fn closed() -> LoadError {
+    let kind = io::ErrorKind::UnexpectedEof;
+    LoadError::io(RECEIVE)(io::Error::new(kind, "the broker closed the connection"))
+}
+
+fn accepted(request: PacketType, reason: ReasonCode) -> Result<(), LoadError> {
+    match reason.is_error() {
+        true => Err(LoadError::Rejected { request, reason }),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packet_identifiers_wrap_around_without_zero() {
+        assert_eq!([0, 65_534, 65_535].map(packet_id), [1, 65_535, 1]);
+    }
+}

@@ -1,0 +1,125 @@
+//! QoS 1 publishers in a closed loop: each PUBACK allows one more PUBLISH. Nobody subscribes.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use highwater_protocol_mqtt::QoS;
+
+use super::client::{Client, check_puback, encode_publish};
+use super::poll::Poll;
+use crate::LoadError;
+use crate::client::SILENCE_LIMIT;
+use crate::histogram::Histogram;
+use crate::throughput::{Meter, Throughput};
+use crate::window::Span;
+
+/// Parameters of the publish workload.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The broker's MQTT listener.
+    pub address: SocketAddr,
+    /// Number of publishers, at least 1; each has its own connection and topic.
+    pub publishers: usize,
+    /// Unacknowledged messages of each publisher, at least 1.
+    pub in_flight: usize,
+    /// Bytes of a payload.
+    pub payload_bytes: usize,
+}
+
+/// Results of the measurement window.
+#[derive(Debug)]
+pub struct Outcome {
+    /// Messages acknowledged.
+    pub acknowledged: Throughput,
+    /// Time from a PUBLISH to its PUBACK.
+    pub latencies: Histogram,
+}
+
+/// Runs the load to its end.
+///
+/// # Errors
+/// The first failure of a connection; [`LoadError::OutOfOrder`] for a PUBACK out of order.
+pub fn run(plan: &Plan, span: &Span) -> Result<Outcome, LoadError> {
+    if plan.publishers == 0 || plan.in_flight == 0 {
+        let what = "publishing needs a publisher and a message in flight";
+        return Err(LoadError::Usage(what.to_owned()));
+    }
+    let publishers = (0..plan.publishers).map(|number| Publisher::connect(plan, number));
+    let mut publishers = publishers.collect::<Result<Vec<_>, _>>()?;
+    publishers.iter_mut().try_for_each(Publisher::fill_window)?;
+    publish_for(&mut publishers, span.warmup)?;
+    let meter = Meter::start(&span.brokers)?;
+    let latencies = publish_for(&mut publishers, span.measured)?;
+    Ok(Outcome {
+        acknowledged: meter.stop(latencies.count())?,
+        latencies,
+    })
+}
+
+fn publish_for(publishers: &mut [Publisher], duration: Duration) -> Result<Histogram, LoadError> {
+    let mut poll = Poll::new(publishers.iter().map(|publisher| &publisher.client));
+    let mut latencies = Histogram::default();
+    let start = Instant::now();
+    while start.elapsed() < duration {
+        for at in poll.wait(SILENCE_LIMIT)? {
+            publishers[at].receive_acks(&mut latencies)?;
+            publishers[at].fill_window()?;
+        }
+    }
+    Ok(latencies)
+}
+
+struct Publisher {
+    client: Client,
+    topic: String,
+    payload: Vec<u8>,
+    in_flight: usize,
+    out: BytesMut,
+    acknowledged: u64,
+    /// Send times of the unacknowledged messages, oldest first.
+    sent: VecDeque<Instant>,
+}
+
+impl Publisher {
+    fn connect(plan: &Plan, number: usize) -> Result<Self, LoadError> {
+        Ok(Self {
+            client: Client::connect(plan.address, &format!("publisher-{number}"))?,
+            topic: format!("load/publish/{number}"),
+            payload: vec![b'.'; plan.payload_bytes],
+            in_flight: plan.in_flight,
+            out: BytesMut::new(),
+            acknowledged: 0,
+            sent: VecDeque::new(),
+        })
+    }
+
+    /// Sends as many messages as the window allows, in one write.
+    fn fill_window(&mut self) -> Result<(), LoadError> {
+        let now = Instant::now();
+        self.out.clear();
+        while self.sent.len() < self.in_flight {
+            let number = self.acknowledged + self.sent.len() as u64;
+            let qos = QoS::AtLeastOnce;
+            encode_publish(&self.topic, qos, number, &self.payload, &mut self.out);
+            self.sent.push_back(now);
+        }
+        self.client.send(&self.out)
+    }
+
+    fn receive_acks(&mut self, latencies: &mut Histogram) -> Result<(), LoadError> {
+        let now = Instant::now();
+        self.client.receive_each(|packet| {
+            check_puback(packet, self.acknowledged)?;
+            let sent = self.sent.pop_front().ok_or(LoadError::OutOfOrder {
+                what: "PUBACK count",
+                expected: self.acknowledged,
+                received: self.acknowledged + 1,
+            })?;
+            latencies.record(now - sent);
+            self.acknowledged += 1;
+            Ok(())
+        })
+    }
+}
