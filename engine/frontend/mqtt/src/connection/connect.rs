@@ -22,9 +22,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
-/// The first byte of a CONNECT, and that of a TLS handshake.
-const CONNECT_BYTE: u8 = 0x10;
-const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+/// The packet type of CONNECT, in the upper half of the first byte.
+const CONNECT_TYPE: u8 = 1;
+
+/// The start of a TLS handshake record. Its first byte alone could be an MQTT 3.1 CONNECT.
+const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 
 /// A connection that holds its client id.
 pub(super) struct Accepted {
@@ -84,20 +86,18 @@ async fn read_connect<R: Runtime>(
     let frontend = &hub.frontend;
     loop {
         input.fill(&frontend.broker).await.ok()?;
-        let why = match (
-            input.buffered()[0],
-            input.next_packet_len(frontend.settings.packet_bytes_max),
-        ) {
-            (CONNECT_BYTE, Ok(Some(len))) => return Some(len),
-            (CONNECT_BYTE, Ok(None)) => continue,
-            (CONNECT_BYTE, Err(InputError::TooLarge(_))) => {
+        if input.buffered().starts_with(TLS_HANDSHAKE) {
+            let why =
+                "it started a TLS handshake on a plaintext listener; disable TLS in the client";
+            frontend.log_unsupported(peer, "", why);
+            return None;
+        }
+        let is_connect = input.buffered()[0] >> 4 == CONNECT_TYPE;
+        let why = match input.next_packet_len(frontend.settings.packet_bytes_max) {
+            Ok(Some(len)) if is_connect => return Some(len),
+            Ok(None) if is_connect => continue,
+            Err(InputError::TooLarge(_)) if is_connect => {
                 "its CONNECT exceeds mqtt.max.packet.bytes"
-            }
-            (TLS_HANDSHAKE_BYTE, _) => {
-                let why =
-                    "it started a TLS handshake on a plaintext listener; disable TLS in the client";
-                frontend.log_unsupported(peer, "", why);
-                return None;
             }
             _ => "its first packet is not a valid CONNECT; this port serves MQTT over TCP only",
         };
