@@ -64,3 +64,47 @@ pub(super) async fn bind(
     }
     Ok((listeners, bound))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{RealDisk, runtime};
+
+    fn settings(pairs: &[(&str, &str)]) -> StaticSettings {
+        StaticSettings::parse(pairs.iter().copied(), Default::default()).expect("they are valid")
+    }
+
+    #[test]
+    fn the_default_mqtt_port_applies_only_if_no_listener_is_named() {
+        let address = default_mqtt(&settings(&[]), 2).map(|it| it.addr());
+        assert_eq!(address.as_deref(), Some("127.0.0.1:1885"));
+        for key in ["listeners", "mqtt.listeners"] {
+            assert_eq!(default_mqtt(&settings(&[(key, "127.0.0.1:1")]), 0), None);
+        }
+    }
+
+    #[test]
+    fn a_port_in_use_is_skipped_if_it_is_the_default_and_an_error_if_it_was_named() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = taken.local_addr().expect("it is bound").port();
+        let address = Address {
+            host: "127.0.0.1".to_owned(),
+            port,
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(dir.path()).expect("it is not in use");
+        let world = RealRuntime::new(disk).expect("random bytes");
+        let kafka = ("listeners", "127.0.0.1:0");
+        let test = async {
+            let bound = bind(&world, &settings(&[kafka]), Some(&address)).await;
+            let (_, bound) = bound.expect("the broker starts without MQTT");
+            assert_eq!((bound.kafka.len(), bound.mqtt.len()), (1, 0));
+            assert!(bound.mqtt_skipped.is_some_and(|why| why.contains("in use")));
+
+            let named = settings(&[kafka, ("mqtt.listeners", &address.addr())]);
+            let error = bind(&world, &named, None).await.err().expect("an error");
+            assert!(error.to_string().contains("--mqtt HOST:PORT"), "{error}");
+        };
+        runtime::on_core(test).expect("an event loop");
+    }
+}

@@ -1,6 +1,9 @@
 //! Tests of serving stored batches: splitting, gaps, LogAppendTime, original batches, corruption.
 
-use highwater_record::{StagedBatch, TransactionMarker, TransactionOutcome};
+use highwater_record::{
+    BatchBuilder, Flags, MqttFields, NewRecord, Producer, StagedBatch, TransactionMarker,
+    TransactionOutcome,
+};
 use highwater_types::{ProducerEpoch, ProducerId};
 
 use super::*;
@@ -232,4 +235,70 @@ fn values_in(bytes: &[u8]) -> impl Iterator<Item = std::ops::Range<usize>> {
         end += frame.frame_len;
         end - frame.value.map_or(0, <[u8]>::len)..end
     })
+}
+
+#[test]
+fn mqtt_fields_are_served_as_headers_after_forwarding_append_time_and_compaction() {
+    let producer = |base_sequence| Producer {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(1),
+        base_sequence,
+    };
+    let mut builder = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, Some(producer(0)), 0);
+    for qos in 0..3 {
+        let record = NewRecord {
+            timestamp: 1_000 << qos,
+            key: Some(b"a/b"),
+            value: Some(b""),
+            headers: b"\x02\x02k\x02v",
+        };
+        let fields = MqttFields {
+            qos,
+            client_id: Some(b"id"),
+            is_client_id_hidden: qos == 1,
+            expiry_ms: (qos == 2).then_some(5_000),
+            ..MqttFields::default()
+        };
+        builder.push_mqtt(&record, &fields);
+    }
+    let mut sent = builder.finish();
+    sent.set_producer(producer(40));
+    sent.assign(crc_seed(), Offset(0), LeaderEpoch(0));
+    let mut batch = StagedBatch::from_bytes(sent.bytes(), crc_seed()).expect("it is intact");
+    let headers = |bytes: &[u8]| -> Vec<String> {
+        let text = |header: &WireHeader| {
+            let value = header.value.as_ref().expect("not null");
+            format!("{}={}", header.key.escape_ascii(), value.escape_ascii())
+        };
+        let served = served(bytes).remove(0);
+        assert_eq!(served.header.base_sequence, 40);
+        let records = served.records.iter();
+        records
+            .map(|it| it.headers.iter().map(text).collect::<Vec<_>>().join(" "))
+            .collect()
+    };
+    let expected = [
+        "k=v mqtt.qos=0 mqtt.client-id=id",
+        "k=v mqtt.qos=1",
+        "k=v mqtt.qos=2 mqtt.client-id=id mqtt.expiry=5000",
+    ];
+    assert_eq!(headers(batch.bytes()), expected);
+    batch.stamp_append_time(9);
+    batch.assign(crc_seed(), Offset(70), LeaderEpoch(3));
+    assert_eq!(headers(batch.bytes()), expected);
+    let compacted = parsed(batch.bytes()).retain(None, |frame| frame.offset > Offset(70));
+    assert_eq!(headers(&compacted.expect("not corrupt")), expected[1..]);
+
+    for at in 0..sent.len() {
+        let mut flipped = sent.bytes().to_vec();
+        flipped[at] ^= 1;
+        assert!(
+            StagedBatch::from_bytes(&flipped, crc_seed()).is_err(),
+            "byte {at}"
+        );
+        assert!(
+            StagedBatch::from_bytes(&sent.bytes()[..at], crc_seed()).is_err(),
+            "cut at {at}"
+        );
+    }
 }
