@@ -18,7 +18,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from ledger import commits, verify, with_clients
+from ledger import commits, detect_planted, verify, with_clients
 
 # Sessions have the broker's defaults. The lag time is short, so that no replica holds up a round.
 SETTINGS = ("replica.lag.time.max.ms=2000", "group.initial.rebalance.delay.ms=0")
@@ -50,7 +50,7 @@ def read_under_each(nodes, places):
         for topic, partition in places:
             nodes.command("cluster", "transfer-leader", topic, str(partition), "--to", str(number), "-b",
                           nodes.bootstrap)
-        readings[number] = read_all(nodes.bootstrap)
+        readings[number] = read_all(nodes.bootstrap, places)
     return readings
 
 
@@ -72,6 +72,7 @@ def run(arguments):
     from ledgers.book import Book, Broken
     from ledgers.faults import Faults
     from ledgers.load import PARTITIONS, RECONNECT, Load
+    from ledgers.mqtt_load import MqttLoad
     from ledgers.nodes import Nodes
     from ledgers.replicas import check_readings, check_silence
 
@@ -84,6 +85,8 @@ def run(arguments):
         nodes.start(*nodes.brokers)
         load = Load(nodes.bootstrap, book, arguments.rate, replicas=3)
         load.start()
+        mqtt = MqttLoad(load, nodes.brokers)
+        mqtt.start()
         admin = cka.AdminClient({"bootstrap.servers": nodes.bootstrap, **RECONNECT})
         faults = Faults(nodes, admin, load.pauses, PARTITIONS, random.Random(arguments.seed),
                         arguments.only)
@@ -91,18 +94,17 @@ def run(arguments):
         count = rounds(nodes, load, faults, arguments)
         load.stop()
         nodes.await_whole()
-        log, fetched = verify(nodes.bootstrap, book)
+        log, fetched, retained = verify(nodes.bootstrap, book, mqtt)
         if not book.acked or not commits(book):
             raise Broken("nothing was acknowledged: the run proves nothing")
-        check_readings({"any": log, **read_under_each(nodes, PARTITIONS)})
+        messages = mqtt.summary()
+        check_readings({"any": log, **read_under_each(nodes, list(log))})
         nodes.stop(*nodes.brokers)
         compare_files(nodes, log)
         report(faults.silent)
         check_silence(faults.silent, arguments.resume_limit)
         if arguments.self_test:
-            from ledgers.planted import detect_all
-
-            detect_all(book, log, fetched)
+            detect_planted(book, mqtt, log, fetched, retained)
         kept = False
     except Broken as broken:
         raise Broken(f"{broken} (seed {arguments.seed}, data and logs kept in {directory})") from None
@@ -111,8 +113,8 @@ def run(arguments):
         if not kept and not arguments.keep:
             shutil.rmtree(directory, ignore_errors=True)
     return (f"cluster: {count} rounds, {len(book.acked)} records and {commits(book)} commits acknowledged, "
-            f"{load.counts['sent']} sent, {load.counts['failed']} failed, seed {arguments.seed}: nothing lost, "
-            f"nothing doubled, no fork, offsets exact, replicas equal")
+            f"{load.counts['sent']} sent, {load.counts['failed']} failed, {messages}, seed {arguments.seed}: "
+            f"nothing lost, nothing doubled, no fork, offsets exact, replicas equal")
 
 
 def report(silent):
@@ -141,7 +143,7 @@ def main():
     if arguments.binary is None and not arguments.self_test:
         parser.error("BINARY is missing")
     with_clients()
-    from ledgers import planted, replicas
+    from ledgers import mqtt_planted, planted, replicas
     from ledgers.book import Broken
     from ledgers.faults import WEIGHTS
 
@@ -150,6 +152,7 @@ def main():
     try:
         if arguments.binary is None:
             print(planted.self_test())
+            print(mqtt_planted.self_test())
             print(f"cluster self-test: {replicas.self_test()} more kinds of corruption, all detected")
         else:
             print(run(arguments))

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Repeatedly kills a broker with SIGKILL under load and verifies a ledger of all acknowledged writes.
 
+The load has Kafka producers, consumers and offset commits, and MQTT publishers and subscribers.
+
     ledger.py BINARY [--rounds 50] [--seconds-per-round 1.2] [--seed N]
     ledger.py --self-test                 verify that the checks detect every injected corruption
     ledger.py - --start-command '...'     another broker, from a command template
@@ -33,20 +35,38 @@ def with_clients():
         os.execv(python, [python, *sys.argv])
 
 
-def verify(bootstrap, book):
-    """Reads everything back and compares; returns (records in the log, groups' offsets)."""
+def verify(bootstrap, book, mqtt):
+    """Reads everything back and compares; returns (records in the log, groups' offsets, retained messages).
+
+    `mqtt` is the MQTT load, or None for a broker without MQTT."""
     from ledgers.book import check_commits, check_log
-    from ledgers.load import fetch_commits, read_all
+    from ledgers.load import PARTITIONS, fetch_commits, read_all
+    from ledgers.mqtt_book import check_messages, check_retained
 
     before = book.copy()
     fetched = fetch_commits(bootstrap)
     check_commits(before, book.copy(), fetched)
-    log = read_all(bootstrap)
+    mqtt_before = mqtt and mqtt.book.copy()
+    retained = mqtt and mqtt.read_retained()
+    log = read_all(bootstrap, PARTITIONS + (mqtt.places if mqtt else []))
     check_log(before, log)
-    return log, fetched
+    if mqtt:
+        mqtt_after = mqtt.book.copy()
+        check_messages(mqtt_before, mqtt_after, log)
+        check_retained(mqtt_before, mqtt_after, retained)
+    return log, fetched, retained
 
 
-def rounds(broker, load, book, arguments, chance):
+def detect_planted(book, mqtt, log, fetched, retained):
+    """Corrupts the results of a real run in several ways and requires each to be detected."""
+    from ledgers import mqtt_planted, planted
+
+    planted.detect_all(book, log, fetched)
+    if mqtt:
+        mqtt_planted.detect_all(mqtt.book, log, retained)
+
+
+def rounds(broker, mqtt, book, arguments, chance):
     """Runs the rounds. Each kills the broker at a random moment and restarts it."""
     quiet = 0
     for number in range(1, arguments.rounds + 1):
@@ -60,7 +80,7 @@ def rounds(broker, load, book, arguments, chance):
 
             raise Broken(f"nothing was acknowledged in {quiet} rounds: {broker.tail()}")
         if number % arguments.check_every == 0:
-            log, _ = verify(broker.bootstrap, book)
+            log, _, _ = verify(broker.bootstrap, book, mqtt)
             print(f"round {number}: {len(book.acked)} acknowledged, {sum(map(len, log.values()))} in the "
                   f"log, {commits(book)} commits acknowledged", flush=True)
 
@@ -74,6 +94,7 @@ def run(arguments):
     from ledgers.book import Book, Broken
     from ledgers.broker import HIGHWATER, Broker
     from ledgers.load import Load
+    from ledgers.mqtt_load import MqttLoad
 
     chance = random.Random(arguments.seed)
     directory = Path(tempfile.mkdtemp(prefix="highwater-ledger-"))
@@ -85,18 +106,20 @@ def run(arguments):
         broker.start()
         load = Load(broker.bootstrap, book, arguments.rate)
         load.start()
-        rounds(broker, load, book, arguments, chance)
+        mqtt = MqttLoad(load, {1: broker}) if broker.mqtt_port else None
+        if mqtt:
+            mqtt.start()
+        rounds(broker, mqtt, book, arguments, chance)
         time.sleep(arguments.seconds_per_round)
         load.stop()
         broker.kill()
         broker.start()
-        log, fetched = verify(broker.bootstrap, book)
+        log, fetched, retained = verify(broker.bootstrap, book, mqtt)
         if not book.acked or not commits(book):
             raise Broken("nothing was acknowledged: the run proves nothing")
+        messages = mqtt.summary() if mqtt else "no MQTT"
         if arguments.self_test:
-            from ledgers.planted import detect_all
-
-            detect_all(book, log, fetched)
+            detect_planted(book, mqtt, log, fetched, retained)
         kept = False
     except Broken as broken:
         raise Broken(f"{broken} (seed {arguments.seed}, data kept in {directory})") from None
@@ -106,8 +129,9 @@ def run(arguments):
             shutil.rmtree(directory, ignore_errors=True)
     slowest = max(broker.starts_s[1:])
     return (f"ledger: {arguments.rounds} rounds, {len(book.acked)} records and {commits(book)} commits "
-            f"acknowledged, {load.counts['sent']} sent, {load.counts['failed']} failed, slowest restart "
-            f"{slowest:.2f} s, seed {arguments.seed}: nothing lost, nothing doubled, offsets exact")
+            f"acknowledged, {load.counts['sent']} sent, {load.counts['failed']} failed, {messages}, "
+            f"slowest restart {slowest:.2f} s, seed {arguments.seed}: nothing lost, nothing doubled, "
+            f"offsets exact")
 
 
 def main():
@@ -118,7 +142,7 @@ def main():
     parser.add_argument("--check-every", type=int, default=10, help="rounds between two full checks")
     parser.add_argument("--rate", type=float, default=800, help="records per second per producer")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
-    parser.add_argument("--start-command", help="template with {binary} {data} {kafka} {port} {ready}")
+    parser.add_argument("--start-command", help="template with {binary} {data} {kafka} {port} {mqtt} {ready}")
     parser.add_argument("--pid-file", help="the start command returns, and this file has the broker's pid")
     parser.add_argument("--self-test", action="store_true",
                         help="corrupt the ledger in several ways and verify that each is detected")
@@ -131,9 +155,10 @@ def main():
 
     try:
         if arguments.binary is None:
-            from ledgers.planted import self_test
+            from ledgers import mqtt_planted, planted
 
-            print(self_test())
+            print(planted.self_test())
+            print(mqtt_planted.self_test())
         else:
             print(run(arguments))
         return 0

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from .book import Broken
 
-HIGHWATER = "{binary} start --data-dir {data} --kafka {kafka} --ready-file {ready}"
+HIGHWATER = "{binary} start --data-dir {data} --kafka {kafka} --mqtt {mqtt} --ready-file {ready}"
 
 
 class Broker:
-    """`command` may use {binary} {data} {kafka} {port} {ready}. With `pid_file` (same template words)
-    the command returns once the broker is ready, and the file holds its process id."""
+    """`command` may use {binary} {data} {kafka} {port} {mqtt} {ready}. With `pid_file` (same template
+    words) the command returns once the broker is ready, and the file holds its process id."""
 
     def __init__(self, command, binary, directory, pid_file=None):
         self.directory = Path(directory)
@@ -24,14 +24,15 @@ class Broker:
         self.log = self.directory / "broker.log"
         self.ready = self.directory / "ready.json"
         self.port = free_port() if "{port}" in command else 0
+        self.mqtt_port = 0  # from the ready file; stays 0 if the broker does not serve MQTT
         self.process, self.pid, self.starts_s = None, None, []
 
     def words(self):
         return {"binary": self.binary, "data": self.directory / "data", "ready": self.ready,
-                "kafka": f"127.0.0.1:{self.port}", "port": self.port}
+                "kafka": f"127.0.0.1:{self.port}", "port": self.port, "mqtt": f"127.0.0.1:{self.mqtt_port}"}
 
     def start(self):
-        """Starts and waits until clients can connect. The port stays the same after the first start."""
+        """Starts and waits until clients can connect. The ports stay the same after the first start."""
         self.spawn()
         self.await_start()
 
@@ -66,6 +67,8 @@ class Broker:
                 raise Broken(f"the broker was not ready within 60 s: {self.tail()}")
             time.sleep(0.005)
         self.port = int(told["kafka"].rsplit(":", 1)[1])
+        if "{mqtt}" in self.command:
+            self.mqtt_port = int(told["mqtt"].rsplit(":", 1)[1])
         self.pid = told["pid"]
         if self.pid != self.process.pid:
             raise Broken(f"the ready file names process {self.pid}, the broker is {self.process.pid}")

@@ -28,24 +28,24 @@ class Load:
         self.threads = []
         self.counts = {"sent": 0, "failed": 0, "commits rejected": 0}
 
-    def create_topics(self):
+    def create_topic(self, topic, partitions):
         admin = cka.AdminClient(self.settings())
         common = {"min.insync.replicas": "2"} if self.replicas > 2 else {}
-        for topic, partitions in TOPICS.items():
-            try:
-                create(admin, topic, partitions, CONFIGS[topic] | common, self.replicas)
-            except ck.KafkaException as error:
-                if error.args[0].code() != ck.KafkaError.INVALID_CONFIG:
-                    raise
-                print(f"this broker has no {CONFIGS[topic]}; the topic is created without it")
-                create(admin, topic, partitions, common, self.replicas)
+        try:
+            create(admin, topic, partitions, CONFIGS.get(topic, {}) | common, self.replicas)
+        except ck.KafkaException as error:
+            if error.args[0].code() != ck.KafkaError.INVALID_CONFIG:
+                raise
+            print(f"this broker has no {CONFIGS[topic]}; the topic is created without it")
+            create(admin, topic, partitions, common, self.replicas)
 
     def settings(self, **extra):
         return {"bootstrap.servers": self.bootstrap, **RECONNECT,
                 **{key.replace("_", "."): value for key, value in extra.items()}}
 
     def start(self):
-        self.create_topics()
+        for topic, partitions in TOPICS.items():
+            self.create_topic(topic, partitions)
         runs = [(self.produce, ("i0", {"enable.idempotence": True}, "none")),
                 (self.produce, ("i1", {"enable.idempotence": True}, "zstd")),
                 (self.produce, ("i2", {"enable.idempotence": True, "linger.ms": 0}, "lz4")),
@@ -55,9 +55,13 @@ class Load:
                 (self.consume, ("members", 0)), (self.consume, ("members", 1)),
                 (self.commit_alone, ("alone",)), (self.read_again, ())]
         for function, arguments in runs:
-            thread = threading.Thread(target=self.guarded, args=(function, arguments), daemon=True)
-            thread.start()
-            self.threads.append(thread)
+            self.spawn(function, *arguments)
+
+    def spawn(self, function, *arguments):
+        """Runs a client in a thread. It must return once `end` is set."""
+        thread = threading.Thread(target=self.guarded, args=(function, arguments), daemon=True)
+        thread.start()
+        self.threads.append(thread)
 
     def guarded(self, function, arguments):
         try:
@@ -244,18 +248,18 @@ def create(admin, topic, partitions, config, replicas):
     admin.create_topics([new])[topic].result(timeout=30)
 
 
-def read_all(bootstrap, timeout_s=120):
-    """The log of every partition up to its present end: (topic, partition) -> [(offset, value)]."""
+def read_all(bootstrap, places, timeout_s=120):
+    """The log of each of `places` up to its present end: (topic, partition) -> [(offset, value)]."""
     consumer = ck.Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", **RECONNECT,
                             "enable.auto.commit": False, "check.crcs": True, "auto.offset.reset": "error"})
     try:
         begun = time.monotonic()
-        ends, log = {}, {where: [] for where in PARTITIONS}
-        for topic, partition in PARTITIONS:
+        ends, log = {}, {where: [] for where in places}
+        for topic, partition in places:
             where = ck.TopicPartition(topic, partition)
             low_high = when_ready(lambda where=where: consumer.get_watermark_offsets(where, timeout=10))
             ends[topic, partition] = low_high[1]
-        consumer.assign([ck.TopicPartition(topic, p, 0) for topic, p in PARTITIONS])
+        consumer.assign([ck.TopicPartition(topic, p, 0) for topic, p in places])
         left = {where for where, end in ends.items() if end > 0}
         while left:
             if time.monotonic() - begun > timeout_s:

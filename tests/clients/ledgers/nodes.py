@@ -13,8 +13,8 @@ from .book import Broken
 from .broker import Broker
 
 NUMBERS = (1, 2, 3)
-COMMAND = ("{{binary}} start --data-dir {{data}} --kafka {{kafka}} --ready-file {{ready}} --node-id {number} "
-           "--cluster {cluster} --internal 127.0.0.1:{port} --secret-file {secret} {settings}")
+COMMAND = ("{{binary}} start --data-dir {{data}} --kafka {{kafka}} --mqtt {{mqtt}} --ready-file {{ready}} "
+           "--node-id {number} --cluster {cluster} --internal 127.0.0.1:{port} --secret-file {secret} {settings}")
 
 
 class Nodes:

@@ -110,15 +110,24 @@ def detect_all(book, log, fetched):
     for damage, word in DAMAGE:
         bad = book.copy(), {w: list(r) for w, r in log.items()}, dict(fetched)
         damage(*bad)
-        try:
-            check_commits(bad[0], bad[0], bad[2])
-            check_log(bad[0], bad[1])
-        except Broken as found:
-            if word not in str(found):
-                raise Broken(f"planted {damage.__name__} was reported as: {found}") from None
-            print(f"planted {damage.__name__}: {found}")
-            continue
-        raise Broken(f"planted {damage.__name__} was not detected")
+        require_detected(damage.__name__, word, check, *bad)
+
+
+def check(book, log, fetched):
+    check_commits(book, book, fetched)
+    check_log(book, log)
+
+
+def require_detected(name, word, checker, *arguments):
+    """Requires `checker` to reject the corrupted `arguments` with a message that contains `word`."""
+    try:
+        checker(*arguments)
+    except Broken as found:
+        if word not in str(found):
+            raise Broken(f"planted {name} was reported as: {found}") from None
+        print(f"planted {name}: {found}")
+        return
+    raise Broken(f"planted {name} was not detected")
 
 
 def self_test():

@@ -1,6 +1,7 @@
 """Checks that all replicas agree under every leader; the self-test injects a violation for each check."""
 
 from .book import Broken, place
+from .planted import require_detected
 
 
 def check_readings(readings):
@@ -59,12 +60,5 @@ def self_test():
                ("a replica that is not there", "is short", check_files, ([], {("t", 0): 1})),
                ("a slow failover", "to go on", check_silence, ({"kill -9": [0.5, 3.1]}, 3))]
     for damage, word, check, arguments in planted:
-        try:
-            check(*arguments)
-        except Broken as found:
-            if word not in str(found):
-                raise Broken(f"planted {damage} was reported as: {found}") from None
-            print(f"planted {damage}: {found}")
-            continue
-        raise Broken(f"planted {damage} was not detected")
+        require_detected(damage, word, check, *arguments)
     return len(planted)

@@ -1,0 +1,154 @@
+"""The MQTT workload: on every broker, a publisher for each of QoS 1 and 2 and a subscriber."""
+
+import collections
+import time
+
+from . import mqtt
+from .book import Broken
+from .mqtt_book import FILTER, MARKER, MARKER_TOPIC, TOPIC, Message, MqttBook
+
+BURST = 5  # messages per write
+IN_FLIGHT_MAX = 200  # below the broker's receive maximum
+RECONNECT_S = 0.02
+RECOVERY_S = 60
+
+
+class MqttLoad:
+    """Adds its clients to the Kafka `load`, which stops them. `brokers` is node id -> Broker."""
+
+    def __init__(self, load, brokers):
+        self.load, self.brokers = load, brokers
+        self.book = MqttBook()
+        # One partition per broker, so that every fault hits a leader and some publishers forward to it.
+        self.places = [(TOPIC, partition) for partition in range(len(brokers))]
+
+    def start(self):
+        self.load.create_topic(TOPIC, len(self.places))
+        for node, broker in self.brokers.items():
+            self.load.spawn(self.subscribe, node)
+            for qos in (1, 2):
+                name = f"m{node}q{qos}"
+                publisher = Publisher(name, qos, self.load.rate / 4, self.book, self.load.end)
+                self.load.spawn(publisher.run, broker.mqtt_port)
+
+    def subscribe(self, node):
+        """Records what is delivered: a subscriber must not see a message that a failover loses."""
+        while not self.load.end.is_set():
+            try:
+                with mqtt.Client(self.brokers[node].mqtt_port, f"subscriber{node}") as client:
+                    client.subscribe(FILTER, retained=False)
+                    while not self.load.end.is_set():
+                        if packet := client.receive(0.1):
+                            self.book.record_delivered(mqtt.parse_publish(packet[2])[1])
+            except ConnectionError:
+                time.sleep(RECONNECT_S)
+
+    def read_retained(self):
+        """Subscribes on every broker; returns node -> MQTT topic -> payload."""
+        return {node: read_retained(broker.mqtt_port) for node, broker in self.brokers.items()}
+
+    def summary(self):
+        """Describes the finished run, and requires that it tested something."""
+        if not self.book.acked or not self.book.delivered:
+            raise Broken("no MQTT message was acknowledged and delivered: the run proves nothing")
+        return (f"{len(self.book.acked)} MQTT messages acknowledged, "
+                f"{len(self.book.sent) - len(self.book.acked)} sent again")
+
+
+class Publisher:
+    """Publishes in bursts without waiting for acknowledgements. After a lost connection it reconnects with the
+    same client id and sends the unacknowledged messages again, in order."""
+
+    def __init__(self, name, qos, rate, book, end):
+        self.name, self.qos, self.rate, self.book, self.end = name, qos, rate, book, end
+        self.connection = 0
+        self.acked_count = 0
+        self.sent_count = 0  # of distinct messages
+
+    def run(self, port):
+        """Returns after `end` is set and every message is acknowledged."""
+        while not self.is_done():
+            try:
+                with mqtt.Client(port, self.name) as client:
+                    self.connection += 1
+                    self.publish_all(client)
+            except ConnectionError:
+                time.sleep(RECONNECT_S)
+
+    def is_done(self):
+        return self.end.is_set() and 0 < self.acked_count == self.sent_count
+
+    def publish_all(self, client):
+        unacked = collections.deque(self.send(client, n) for n in range(self.acked_count, self.sent_count))
+        released = set()  # packet identifiers that wait for PUBCOMP
+        next_burst = time.monotonic()
+        while released or not self.is_done():
+            has_room = len(unacked) + len(released) + BURST <= IN_FLIGHT_MAX
+            if not has_room or self.end.is_set() and self.sent_count:
+                packet = client.response()
+            elif time.monotonic() < next_burst:
+                packet = client.receive(next_burst - time.monotonic())
+            else:
+                unacked.extend(self.send(client, self.sent_count + n) for n in range(BURST))
+                self.sent_count += BURST
+                next_burst = time.monotonic() + BURST / self.rate
+                continue
+            if packet:
+                self.on_ack(client, packet, unacked, released)
+
+    def send(self, client, number):
+        message = Message(self.name, self.connection, number)
+        self.book.record_sent(message)
+        client.publish(packet_id(message), message.topic, message.payload, self.qos, message.retain)
+        return message
+
+    def on_ack(self, client, packet, unacked, released):
+        kind, _, body = packet
+        identifier, reason = mqtt.parse_ack(body)
+        expected = mqtt.PUBACK if self.qos == 1 else mqtt.PUBREC
+        if kind == mqtt.PUBCOMP and reason == 0 and identifier in released:
+            released.remove(identifier)
+        elif kind == expected and reason == 0 and unacked and identifier == packet_id(unacked[0]):
+            self.book.record_acked(unacked.popleft())
+            self.acked_count += 1
+            if self.qos == 2:
+                client.release(identifier)
+                released.add(identifier)
+        else:
+            raise Broken(f"{self.name} got packet type {kind} with reason {reason:#x} for packet {identifier}; "
+                         f"its oldest unacknowledged message is {unacked[0] if unacked else None}")
+
+
+def packet_id(message):
+    return message.number % 65_535 + 1
+
+
+def read_retained(port):
+    """Returns what a new subscriber gets as retained messages: MQTT topic -> payload."""
+    end = time.monotonic() + RECOVERY_S
+    while True:
+        try:
+            with mqtt.Client(port, "") as client:
+                return receive_retained(client)
+        except OSError as error:
+            if time.monotonic() > end:
+                raise Broken(f"cannot read the retained messages within {RECOVERY_S} s: {error!r}") from error
+            time.sleep(0.1)
+
+
+def receive_retained(client):
+    """Retained messages precede live ones, so all have arrived when a marker published later does."""
+    client.subscribe(FILTER, retained=True)
+    client.publish(1, MARKER_TOPIC, MARKER, 1)
+    retained = {}
+    while True:
+        kind, flags, body = client.response()
+        if kind != mqtt.PUBLISH:
+            continue
+        topic, payload = mqtt.parse_publish(body)
+        if topic == MARKER_TOPIC:
+            return retained
+        if flags & 1:
+            if topic in retained:
+                raise Broken(f"a subscriber got two retained messages for {topic}")
+            retained[topic] = payload
