@@ -3,6 +3,7 @@
 mod client;
 mod command;
 mod inspect;
+mod mqtt;
 mod sealed;
 mod settings_file;
 
@@ -13,7 +14,7 @@ use std::{env, panic, process, thread};
 use clap::Parser;
 use highwater_real_runtime::log;
 
-use crate::command::{BOOTSTRAP, Cli};
+use crate::command::{BOOTSTRAP, Cli, MQTT};
 
 fn main() -> ExitCode {
     panic::set_hook(Box::new(report_bug));
@@ -34,11 +35,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// Treats an empty `HIGHWATER_BOOTSTRAP` as unset, as most shell scripts do.
+/// Treats an empty `HIGHWATER_BOOTSTRAP` or `HIGHWATER_MQTT` as unset, as most shell scripts do.
 fn unset_empty_variables() {
-    if env::var_os(BOOTSTRAP).is_some_and(|value| value.is_empty()) {
-        // SAFETY: no other thread runs yet.
-        unsafe { env::remove_var(BOOTSTRAP) };
+    for name in [BOOTSTRAP, MQTT] {
+        if env::var_os(name).is_some_and(|value| value.is_empty()) {
+            // SAFETY: no other thread runs yet.
+            unsafe { env::remove_var(name) };
+        }
     }
 }
 

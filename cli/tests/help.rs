@@ -4,7 +4,7 @@ mod harness;
 
 use harness::stdout_of;
 
-const COMMANDS: [&[&str]; 35] = [
+const COMMANDS: [&[&str]; 37] = [
     &[],
     &["start"],
     &["topic"],
@@ -16,6 +16,8 @@ const COMMANDS: [&[&str]; 35] = [
     &["topic", "delete-records"],
     &["produce"],
     &["consume"],
+    &["pub"],
+    &["sub"],
     &["group"],
     &["group", "list"],
     &["group", "describe"],

@@ -272,14 +272,15 @@ impl Connection {
 }
 
 /// Whether a read timed out.
-fn is_timeout(error: &io::Error) -> bool {
+pub fn is_timeout(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
     )
 }
 
-fn dial(addr: &str) -> io::Result<TcpStream> {
+/// Connects to the first reachable IP address of `addr`.
+pub fn dial(addr: &str) -> io::Result<TcpStream> {
     let mut rejected = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
     for addr in addr.to_socket_addrs()? {
         match TcpStream::connect_timeout(&addr, CONNECT_LIMIT) {
@@ -296,7 +297,7 @@ fn dial(addr: &str) -> io::Result<TcpStream> {
 }
 
 /// The OS error message, without its error number and with a lowercase first letter.
-fn reason(error: &io::Error) -> String {
+pub fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
     let mut letters = text.chars();

@@ -23,7 +23,7 @@ pub use admin::{Config, ConfigResource, NewTopic};
 pub use brokers::QuorumMember;
 pub use brokers::{Brokers, Quorum};
 pub use cluster::{Cluster, Partition, Topic};
-pub use connection::Connection;
+pub use connection::{Connection, dial, is_timeout, reason};
 pub use error::ClientError;
 pub use fetch::{Fetched, OffsetSpec};
 pub use groups::{Group, GroupDetail, GroupMember};

@@ -1,7 +1,8 @@
-//! Parsing of the `--bootstrap` address list.
+//! Parsing of the `--bootstrap` address list and the `--mqtt` address.
 
-/// The default port, for an address without one.
-const PORT: u16 = 9092;
+/// The default ports, for an address without one.
+const KAFKA_PORT: u16 = 9092;
+const MQTT_PORT: u16 = 1883;
 
 /// One or more addresses, each as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,19 +24,31 @@ pub(super) fn parse(text: &str) -> Result<Addresses, String> {
         .split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty());
-    let addresses: Vec<String> = parts.map(parse_one).collect::<Result<_, _>>()?;
+    let addresses = parts.map(|part| parse_one(part, "PLAINTEXT", KAFKA_PORT));
+    let addresses: Vec<String> = addresses.collect::<Result<_, _>>()?;
     if addresses.is_empty() {
         return Err("expected HOST:PORT".to_owned());
     }
     Ok(Addresses(addresses))
 }
 
-fn parse_one(part: &str) -> Result<String, String> {
+/// Parses one address, which may have an `mqtt://` prefix and may omit the port.
+///
+/// # Errors
+/// A message that describes why the address is invalid.
+pub(super) fn parse_mqtt(text: &str) -> Result<String, String> {
+    if text.contains(',') {
+        return Err("expected one HOST:PORT; any node of a cluster serves all topics".to_owned());
+    }
+    parse_one(text.trim(), "mqtt", MQTT_PORT)
+}
+
+fn parse_one(part: &str, scheme: &str, default_port: u16) -> Result<String, String> {
     let addr = match part.split_once("://") {
-        Some((protocol, addr)) if protocol.eq_ignore_ascii_case("PLAINTEXT") => addr,
+        Some((protocol, addr)) if protocol.eq_ignore_ascii_case(scheme) => addr,
         Some((protocol, _)) => {
             return Err(format!(
-                "protocol {protocol:?} is not supported; use PLAINTEXT or omit the protocol"
+                "protocol {protocol:?} is not supported; use {scheme} or omit the protocol"
             ));
         }
         None => part,
@@ -46,7 +59,7 @@ fn parse_one(part: &str) -> Result<String, String> {
         None if addr.ends_with(']') => (addr.to_owned(), None),
         None if colons > 1 => {
             return Err(format!(
-                "write an IPv6 address in brackets: [{addr}]:{PORT}"
+                "write an IPv6 address in brackets: [{addr}]:{default_port}"
             ));
         }
         None => match addr.split_once(':') {
@@ -58,7 +71,7 @@ fn parse_one(part: &str) -> Result<String, String> {
         return Err(format!("{part:?} has no host; expected HOST:PORT"));
     }
     let port = match port {
-        None => PORT,
+        None => default_port,
         Some(port) => port
             .parse()
             .ok()
@@ -83,6 +96,13 @@ mod tests {
             let addresses = parse(text).expect(text);
             assert_eq!(addresses.list(), read, "{text}");
         }
+    }
+
+    #[test]
+    fn an_mqtt_address_has_its_own_scheme_and_default_port() {
+        assert_eq!(parse_mqtt("mqtt://h").as_deref(), Ok("h:1883"));
+        assert!(parse_mqtt("mqtts://h").is_err());
+        assert!(parse_mqtt("h1,h2").is_err());
     }
 
     #[test]

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::io;
 
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_real_runtime::process::{ProcessError, ProcessErrorKind};
 use kafka_protocol::error::ResponseError;
 
 use crate::client::ClientError;
+use crate::mqtt::MqttError;
 
 /// Exit codes, the same for every command.
 pub mod exit {
@@ -105,6 +107,36 @@ fn exit_code_for(code: i16) -> u8 {
             | ResponseError::TransactionalIdAuthorizationFailed
             | ResponseError::SaslAuthenticationFailed,
         ) => exit::NOT_AUTHORISED,
+        _ => exit::FAILED,
+    }
+}
+
+impl From<MqttError> for Failure {
+    fn from(error: MqttError) -> Self {
+        let code = match &error {
+            MqttError::Connect { .. } | MqttError::Closed { .. } => exit::NO_CONNECTION,
+            MqttError::TimedOut { .. } => exit::TIMED_OUT,
+            MqttError::ConnectRejected { cause, .. } => match cause.code {
+                ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY => exit::NO_CONNECTION,
+                code => exit_code_for_reason(code),
+            },
+            MqttError::Rejected { cause, .. } | MqttError::Disconnected { cause, .. } => {
+                exit_code_for_reason(cause.code)
+            }
+            MqttError::Broken { .. } | MqttError::Malformed { .. } | MqttError::TooLarge { .. } => {
+                exit::FAILED
+            }
+        };
+        Self {
+            code,
+            message: error.to_string(),
+        }
+    }
+}
+
+fn exit_code_for_reason(code: ReasonCode) -> u8 {
+    match code {
+        ReasonCode::NOT_AUTHORIZED | ReasonCode::BAD_USER_NAME_OR_PASSWORD => exit::NOT_AUTHORISED,
         _ => exit::FAILED,
     }
 }

@@ -40,12 +40,12 @@ pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Value {
     fields.insert("partition".to_owned(), json!(partition));
     fields.insert("offset".to_owned(), json!(record.offset));
     fields.insert("timestamp".to_owned(), json!(record.timestamp));
-    put(&mut fields, "key", record.key.as_ref());
-    put(&mut fields, "value", record.value.as_ref());
+    put(&mut fields, "key", record.key.as_deref());
+    put(&mut fields, "value", record.value.as_deref());
     let header = |header: &WireHeader| {
         let mut fields = Map::new();
         put(&mut fields, "key", Some(&header.key));
-        put(&mut fields, "value", header.value.as_ref());
+        put(&mut fields, "value", header.value.as_deref());
         Value::Object(fields)
     };
     fields.insert(
@@ -118,7 +118,8 @@ fn reject_unknown_fields(
     Err(format!("unknown field {name:?}{of}{hint}"))
 }
 
-fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&Bytes>) {
+/// Inserts `bytes` under `name` if they are valid UTF-8, otherwise under `{name}_base64`.
+pub fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
         None => fields.insert(name.to_owned(), Value::Null),
         Some(Ok(text)) => fields.insert(name.to_owned(), json!(text)),

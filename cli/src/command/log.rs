@@ -2,6 +2,7 @@
 //! only `repair` modifies files.
 
 mod diff;
+mod mqtt;
 mod repair;
 mod scrub;
 
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use bytes::BytesMut;
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_protocol_kafka::batch::{self, Codec, WireRecord};
-use highwater_record::{BatchKind, SegmentHeader, StoredBatch};
+use highwater_record::{BatchKind, FrameView, Headers, SegmentHeader, StoredBatch};
 use highwater_runtime::DiskErrorKind;
 use highwater_types::Offset;
 use serde_json::{Value, json};
@@ -73,7 +74,7 @@ pub enum LogCommand {
 pub struct DumpArgs {
     /// A data directory or a partition directory.
     directory: PathBuf,
-    /// Also print the records of each batch.
+    /// Also print the records of each batch, with their MQTT fields.
     #[arg(long)]
     records: bool,
     /// Output format.
@@ -207,29 +208,32 @@ fn to_text(part: &Part<'_>, with_records: bool) -> String {
             if let Err(corrupt) = batch.verify() {
                 let _ = writeln!(text, "  {:>10}  CORRUPT  {}", corrupt.at.0, corrupt.reason);
             } else if with_records {
-                for record in records(batch) {
-                    let show = |bytes: &Option<bytes::Bytes>| match bytes {
-                        None => "null".to_owned(),
-                        Some(bytes) => format!("{:?}", String::from_utf8_lossy(bytes)),
-                    };
-                    let (key, value) = (show(&record.key), show(&record.value));
-                    let time = time::rfc3339(record.timestamp);
-                    let headers = record.headers.len() as u64;
-                    let _ = write!(
-                        text,
-                        "{:>12}  {}  {time}  {key}  {value}",
-                        "", record.offset
-                    );
-                    text.push_str(&if headers > 0 {
-                        format!("  {}\n", output::count(headers, "header"))
-                    } else {
-                        "\n".to_owned()
-                    });
+                for (record, frame) in records(batch) {
+                    text.push_str(&record_to_text(&record, &frame));
                 }
             }
             text
         }
     }
+}
+
+fn record_to_text(record: &WireRecord, frame: &FrameView<'_>) -> String {
+    let show = |bytes: &Option<bytes::Bytes>| match bytes {
+        None => "null".to_owned(),
+        Some(bytes) => format!("{:?}", String::from_utf8_lossy(bytes)),
+    };
+    let (key, value) = (show(&record.key), show(&record.value));
+    let time = time::rfc3339(record.timestamp);
+    let mut text = format!("{:>12}  {}  {time}  {key}  {value}", "", record.offset);
+    // The stored headers, without those that the MQTT fields add for consumers.
+    let headers = Headers::new(frame.headers).count() as u64;
+    if headers > 0 {
+        let _ = write!(text, "  {}", output::count(headers, "header"));
+    }
+    if let Some(fields) = frame.mqtt() {
+        let _ = write!(text, "  {}", mqtt::to_text(&fields));
+    }
+    text + "\n"
 }
 
 fn to_json(segment: &SegmentFile, part: &Part<'_>, with_records: bool) -> Value {
@@ -277,17 +281,22 @@ fn to_json(segment: &SegmentFile, part: &Part<'_>, with_records: bool) -> Value 
             }
             let (topic, partition) = segment.partition.rsplit_once('-').unwrap_or_default();
             let partition = partition.parse().unwrap_or(-1);
-            let list: Vec<Value> = records(batch)
-                .iter()
-                .map(|one| jsonl::write(topic, partition, one))
-                .collect();
+            let one = |(record, frame): (WireRecord, FrameView<'_>)| {
+                let mut json = jsonl::write(topic, partition, &record);
+                if let Some(fields) = frame.mqtt() {
+                    json["mqtt"] = mqtt::to_json(&fields);
+                }
+                json
+            };
+            let list: Vec<Value> = records(batch).into_iter().map(one).collect();
             with(value, json!({"content": list}))
         }
     }
 }
 
-/// The records of a batch as a consumer receives them. A placeholder batch has none.
-fn records(stored: &StoredBatch<'_>) -> Vec<WireRecord> {
+/// The records of a batch as a consumer receives them, each with its frame. A placeholder batch has
+/// none.
+fn records<'a>(stored: &StoredBatch<'a>) -> Vec<(WireRecord, FrameView<'a>)> {
     let mut wire = BytesMut::new();
     let from = stored.head.base_offset();
     // The caller has verified the batch, so it can be encoded and read back.
@@ -298,6 +307,7 @@ fn records(stored: &StoredBatch<'_>) -> Vec<WireRecord> {
     batches
         .into_iter()
         .flat_map(|batch| batch.records)
+        .zip(stored.frames().flatten())
         .collect()
 }
 

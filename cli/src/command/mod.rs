@@ -13,11 +13,15 @@ pub mod failure;
 pub mod format;
 pub mod group;
 pub mod jsonl;
+mod lines;
 pub mod log;
+mod mqtt_args;
 pub mod output;
 pub mod place;
 pub mod produce;
+pub mod publish;
 pub mod start;
+pub mod subscribe;
 pub mod topic;
 
 use std::io::{self, Write};
@@ -30,11 +34,16 @@ use failure::Failure;
 /// The environment variable that holds the bootstrap brokers.
 pub const BOOTSTRAP: &str = "HIGHWATER_BOOTSTRAP";
 
+/// The environment variable that holds the address of the MQTT listener.
+pub const MQTT: &str = "HIGHWATER_MQTT";
+
 const EXAMPLES: &str = "\
 Examples:
   highwater start                                  run a broker, data in ./highwater-data
   echo hello | highwater produce greetings         write one record to topic greetings
   highwater consume greetings -o start             read it, and wait for more
+  highwater sub 'sensors/#'                        subscribe with MQTT, and wait for messages
+  highwater pub sensors/a 21.5                     publish one MQTT message
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 cannot connect, 4 not authorised, 5 timed out,
 6 corrupt data.";
@@ -59,6 +68,10 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Consume records from a topic.
     Consume(consume::ConsumeArgs),
+    /// Publish MQTT messages to a topic.
+    Pub(publish::PublishArgs),
+    /// Subscribe to MQTT topic filters and print the messages.
+    Sub(subscribe::SubscribeArgs),
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
@@ -116,6 +129,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Topic(command) => topic::run(command),
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),
+        Command::Pub(args) => publish::run(&args),
+        Command::Sub(args) => subscribe::run(&args),
         Command::Group(command) => group::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Log(command) => log::run(command),

@@ -12,10 +12,11 @@ use highwater_protocol_kafka::batch::{Codec, WireRecord};
 
 use super::Bootstrap;
 use super::failure::Failure;
+use super::lines::{self, Lines};
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::client::{Acks, Client, ClientError, Producer};
-use input::{Input, Lines};
+use input::Input;
 use tally::{Resume, Tallies};
 
 const EXAMPLES: &str = r#"Examples:
@@ -108,7 +109,7 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
         args,
         client: Some(args.bootstrap.connect()?),
         producer: None,
-        lines: input::read_lines(),
+        lines: lines::read_lines(),
         held: None,
         line_no: 0,
         tallies: Tallies::default(),

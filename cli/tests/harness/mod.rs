@@ -23,6 +23,7 @@ pub fn highwater(args: &[&str]) -> Command {
         .env_remove("RUST_BACKTRACE")
         .env_remove("RUST_LOG")
         .env_remove("HIGHWATER_BOOTSTRAP")
+        .env_remove("HIGHWATER_MQTT")
         .stdin(Stdio::null());
     command
 }

@@ -1,0 +1,74 @@
+//! The options and argument parsers that `pub` and `sub` share.
+
+use clap::Args;
+use highwater_protocol_mqtt::{QoS, topic};
+
+use super::failure::Failure;
+use super::{MQTT, bootstrap};
+use crate::mqtt::Connection;
+
+/// How to connect to the broker.
+#[derive(Args)]
+pub(super) struct MqttArgs {
+    /// The broker's MQTT listener; any node of a cluster.
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = MQTT,
+        hide_env_values = true,
+        default_value = "127.0.0.1:1883",
+        value_parser = bootstrap::parse_mqtt
+    )]
+    mqtt: String,
+    /// The client id; another client with the same id is disconnected [default: assigned by the
+    /// broker].
+    #[arg(long, value_name = "ID", value_parser = string)]
+    client_id: Option<String>,
+    /// The keep alive interval; 0 disables it.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    keep_alive: u16,
+}
+
+impl MqttArgs {
+    pub(super) fn connect(&self) -> Result<Connection, Failure> {
+        let client_id = self.client_id.as_deref().unwrap_or("");
+        Ok(Connection::open(&self.mqtt, client_id, self.keep_alive)?)
+    }
+}
+
+pub(super) fn qos(text: &str) -> Result<QoS, &'static str> {
+    let qos = text.parse().ok().and_then(QoS::from_level);
+    qos.ok_or("expected 0, 1 or 2")
+}
+
+/// Source: MQTT 5, 1.5.4.
+pub(super) fn string(text: &str) -> Result<String, &'static str> {
+    if text.chars().any(char::is_control) {
+        return Err("MQTT strings must not contain control characters");
+    }
+    let text = topic::as_string(text.as_bytes()).ok_or("longer than 65535 bytes")?;
+    Ok(text.to_owned())
+}
+
+pub(super) fn topic_name(text: &str) -> Result<String, &'static str> {
+    let name = string(text)?;
+    topic::as_name(name.as_bytes())
+        .ok_or("a topic name must not be empty or contain the wildcards + and #")?;
+    Ok(name)
+}
+
+pub(super) fn topic_filter(text: &str) -> Result<String, &'static str> {
+    let filter = string(text)?;
+    if !topic::is_valid_filter(&filter) {
+        return Err(
+            "not a topic filter: + must be a whole level and # the whole last level, as in \
+             'sensors/+/temperature' or 'sensors/#'",
+        );
+    }
+    Ok(filter)
+}
+
+pub(super) fn user_property(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((string(name)?, string(value)?))
+}

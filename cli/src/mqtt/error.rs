@@ -1,0 +1,159 @@
+//! Errors of the command line's MQTT client.
+
+use std::fmt;
+
+use highwater_protocol_mqtt::{Properties, Property, ReasonCode};
+
+/// A failed MQTT operation. The connection must not be used after any of these but `TooLarge`.
+#[derive(Debug, thiserror::Error)]
+pub enum MqttError {
+    /// The TCP connection could not be established.
+    #[error(
+        "cannot connect to {addr}: {why}. Is a broker serving MQTT there? Start one with \
+         `highwater start`, or specify another with --mqtt HOST:PORT."
+    )]
+    Connect {
+        /// The broker's address.
+        addr: String,
+        /// The OS error message.
+        why: String,
+    },
+    /// The peer closed the connection without sending CONNACK.
+    #[error(
+        "{addr} closed the connection without a CONNACK. Check that this is the broker's MQTT \
+         port, not its Kafka port, and that a majority of its cluster's nodes is up."
+    )]
+    Closed {
+        /// The broker's address.
+        addr: String,
+    },
+    /// CONNACK has an error reason code.
+    #[error("the broker at {addr} rejected the connection: {cause}")]
+    ConnectRejected {
+        /// The broker's address.
+        addr: String,
+        /// The broker's reason.
+        cause: Cause,
+    },
+    /// PUBACK, PUBREC, PUBCOMP or SUBACK has an error reason code.
+    #[error("cannot {what}: {cause}")]
+    Rejected {
+        /// The attempted operation, such as `subscribe to "a/#"`.
+        what: String,
+        /// The broker's reason.
+        cause: Cause,
+    },
+    /// The broker sent DISCONNECT.
+    #[error("disconnected by the broker at {addr}: {cause}")]
+    Disconnected {
+        /// The broker's address.
+        addr: String,
+        /// The broker's reason.
+        cause: Cause,
+    },
+    /// The connection was lost without a DISCONNECT.
+    #[error(
+        "lost the connection to {addr}: {why}. The broker may have stopped. Check its output and \
+         retry."
+    )]
+    Broken {
+        /// The broker's address.
+        addr: String,
+        /// The OS error message.
+        why: String,
+    },
+    /// The broker neither responds nor reads.
+    #[error(
+        "no response from {addr} within {seconds} seconds. The broker may be overloaded or \
+         stopped; try again."
+    )]
+    TimedOut {
+        /// The broker's address.
+        addr: String,
+        /// The timeout.
+        seconds: u64,
+    },
+    /// The peer does not follow MQTT 5.
+    #[error("invalid MQTT 5 packet from {addr}: {why}. Check the port.")]
+    Malformed {
+        /// The broker's address.
+        addr: String,
+        /// The protocol violation.
+        why: String,
+    },
+    /// The message was not sent, because the broker would close the connection.
+    #[error(
+        "the message does not fit in the broker's maximum packet size of {packet_len_max} bytes. \
+         Split it, or raise the broker setting mqtt.max.packet.bytes."
+    )]
+    TooLarge {
+        /// The maximum packet size from CONNACK.
+        packet_len_max: usize,
+    },
+}
+
+/// A reason code with the broker's reason string. Displayed with advice for the user.
+#[derive(Debug)]
+pub struct Cause {
+    /// The reason code.
+    pub code: ReasonCode,
+    reason_string: Option<String>,
+}
+
+impl Cause {
+    /// Takes the reason string, if there is one, from `properties`.
+    #[must_use]
+    pub fn new(code: ReasonCode, mut properties: Properties<'_>) -> Self {
+        let reason_string = properties.find_map(|property| match property {
+            Property::ReasonString(text) => Some(text.trim_end_matches('.').to_owned()),
+            _ => None,
+        });
+        Self {
+            code,
+            reason_string,
+        }
+    }
+
+    fn advice(&self) -> Option<&'static str> {
+        Some(match self.code {
+            ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY => {
+                "A majority of the cluster's nodes must be up. Check `highwater cluster status`, \
+                 then retry or connect to another node."
+            }
+            ReasonCode::SERVER_SHUTTING_DOWN => {
+                "Run the command again once the broker is back, or connect to another node."
+            }
+            ReasonCode::SESSION_TAKEN_OVER => {
+                "Another client connected with the same client id. Use a different --client-id, \
+                 or omit it."
+            }
+            ReasonCode::KEEP_ALIVE_TIMEOUT => {
+                "This process sent nothing for too long: it was suspended, or its output was not \
+                 read. Run the command again."
+            }
+            ReasonCode::NOT_AUTHORIZED => {
+                "Note that topics starting with $SYS or $share are reserved for the broker."
+            }
+            ReasonCode::TOPIC_NAME_INVALID => {
+                "The broker setting mqtt.max.topic.bytes limits the length of a topic name."
+            }
+            ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED => {
+                "Remove $share/GROUP/ from the filter."
+            }
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.code)?;
+        if let Some(text) = &self.reason_string {
+            write!(f, ": {text}")?;
+        }
+        match self.advice() {
+            Some(advice) => write!(f, ". {advice}"),
+            None => f.write_str(". Check the broker's output."),
+        }
+    }
+}
