@@ -70,8 +70,8 @@ impl<'a> MqttFields<'a> {
     /// The prefix of all header names that are reserved for these fields.
     pub const HEADER_PREFIX: &'static [u8] = b"mqtt.";
 
-    /// Reads the fields from the reserved headers of a Kafka producer's record. The QoS defaults to
-    /// 1. An invalid number or an overlong value is ignored, and the last valid one of a name
+    /// Reads the fields from the reserved headers of a Kafka producer's record. The default QoS
+    /// is 1. An invalid number or an overlong value is ignored, and the last valid one of a name
     /// counts. `mqtt.client-id` is not trusted. Text is not validated.
     #[must_use]
     pub fn from_headers(block: &'a [u8]) -> Self {

@@ -82,7 +82,8 @@ impl<R: Runtime> Server<R> {
         .await;
     }
 
-    /// Disconnects the MQTT clients, publishes their wills, and shuts down cleanly: see [`Broker::stop`].
+    /// Disconnects the MQTT clients, publishes their wills, and shuts down cleanly: see
+    /// [`Broker::stop`].
     ///
     /// # Errors
     /// The clean-shutdown marker was not written. Nothing acknowledged is lost; the next startup

@@ -23,8 +23,8 @@ pub(super) struct Bound {
     pub mqtt_skipped: Option<String>,
 }
 
-/// The MQTT address of the broker with `index` in this process, if the operator named no listener of
-/// either protocol.
+/// The MQTT address of the broker with `index` in this process, if the operator named no listener
+/// of either protocol.
 pub(super) fn default_mqtt(settings: &StaticSettings, index: u8) -> Option<Address> {
     let is_default = ["listeners", "mqtt.listeners"]
         .iter()

@@ -24,8 +24,8 @@ impl ReadyFile {
         }
     }
 
-    /// Atomically writes the file with the addresses of each broker in this process. An MQTT address is
-    /// null if the broker has none.
+    /// Atomically writes the file with the addresses of each broker in this process. An MQTT
+    /// address is null if the broker has none.
     pub(super) fn write(&self, bound: &[&Bound]) -> Result<(), ProcessError> {
         let brokers: Vec<_> = bound.iter().map(|it| it.kafka.first()).collect();
         let mqtt: Vec<_> = bound.iter().map(|it| it.mqtt.first()).collect();

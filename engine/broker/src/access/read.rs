@@ -105,8 +105,8 @@ impl Records {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Reads about `bytes_max` bytes of committed records at `from`, at least one batch. If there is
-    /// none, waits up to `wait` and may return no records.
+    /// Reads about `bytes_max` bytes of committed records at `from`, at least one batch. If there
+    /// is none, waits up to `wait` and may return no records.
     ///
     /// # Errors
     /// [`ReadFailure`].

@@ -53,8 +53,8 @@ const UNASSIGNED: Producer = Producer {
     base_sequence: 0,
 };
 
-/// Appends records to one partition with acks=all. Dropping it ends its task once the pushed records
-/// are committed or have failed.
+/// Appends records to one partition with acks=all. Dropping it ends its task once the pushed
+/// records are committed or have failed.
 pub struct PartitionWriter {
     queue: Rc<RefCell<Queue>>,
     flags: Flags,
@@ -369,8 +369,8 @@ fn send_to<R: Runtime>(
     Box::pin(async move { response.await.unwrap_or_else(unavailable) })
 }
 
-/// The producer fields of the batch that follows `batch`. Sequence numbers wrap from `i32::MAX` to 0
-/// (kafka rule 75).
+/// The producer fields of the batch that follows `batch`. Sequence numbers wrap from `i32::MAX` to
+/// 0 (kafka rule 75).
 fn after(producer: Producer, batch: &StagedBatch) -> Producer {
     let next = producer
         .base_sequence

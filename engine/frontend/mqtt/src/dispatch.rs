@@ -18,7 +18,8 @@ const MATCHES_MAX: usize = 256 << 10;
 /// Who reads the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
-    /// The tailer, for the sessions at the tail. A session with this many queued bytes starts to lag.
+    /// The tailer, for the sessions at the tail. A session with this many queued bytes starts to
+    /// lag.
     Tailer { queued_bytes_max: usize },
     /// One lagging session, for itself.
     CatchUp,
@@ -97,8 +98,8 @@ pub(crate) fn dispatch<'a>(
     }
 }
 
-/// Whether `queue` takes the message at `offset` and the rest of this read. If not, the session lags.
-/// It has queued messages then, so its connection will notice without a wake-up.
+/// Whether `queue` takes the message at `offset` and the rest of this read. If not, the session
+/// lags. It has queued messages then, so its connection will notice without a wake-up.
 fn admit(
     queue: &mut DeliveryQueue,
     (partition, offset): (PartitionKey, Offset),

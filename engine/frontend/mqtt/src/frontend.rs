@@ -25,8 +25,9 @@ use crate::{MESSAGES_TOPIC, MqttStats, topics};
 /// How often the background tasks run, once an MQTT topic exists.
 const TICK: Duration = Duration::from_millis(250);
 
-/// A broker whose lease has been expired for this long closes its connections, so that their clients
-/// move to other brokers. The lease alone would drop every client during a controller election.
+/// A broker whose lease has been expired for this long closes its connections, so that their
+/// clients move to other brokers. The lease alone would drop every client during a controller
+/// election.
 const ISOLATION_GRACE: Duration = Duration::from_secs(8);
 
 /// How long a clean shutdown waits for the wills.

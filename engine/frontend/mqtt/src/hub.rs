@@ -170,8 +170,9 @@ impl<R: Runtime> Hub<R> {
     /// Makes the tailer deliver every record from the returned offsets on. The caller adds its
     /// subscriptions before it awaits anything.
     ///
-    /// The tailer may have passed `starts` while the leaders responded. The subscription then starts
-    /// at the tailer's position, which is committed too, and the SUBACK has not been sent yet.
+    /// The tailer may have passed `starts` while the leaders responded. The subscription then
+    /// starts at the tailer's position, which is committed too, and the SUBACK has not been sent
+    /// yet.
     pub(crate) fn start_tailing(self: &Rc<Self>, mut starts: StartOffsets) -> Rc<StartOffsets> {
         let is_first = self.trie.borrow().is_empty();
         if is_first {
@@ -215,8 +216,9 @@ impl<R: Runtime> Hub<R> {
         }
     }
 
-    /// Frees the memory of the clients that do not read. Their queues can be read again from the log;
-    /// a half-written packet and a page of retained messages cannot, so their holders are closed.
+    /// Frees the memory of the clients that do not read. Their queues can be read again from the
+    /// log; a half-written packet and a page of retained messages cannot, so their holders are
+    /// closed.
     fn release_stalled(&self) {
         for session in self.sessions.borrow().values() {
             let mut queue = session.queue.borrow_mut();

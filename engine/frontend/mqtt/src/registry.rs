@@ -187,7 +187,8 @@ impl Registration {
         Some(self.registry.claim(&self.client_id, entry))
     }
 
-    /// Records that the CONNACK will be sent. Returns `false` if the connection has lost its client id.
+    /// Records that the CONNACK will be sent. Returns `false` if the connection has lost its client
+    /// id.
     pub(crate) fn set_connected(&self) -> bool {
         let mut state = self.registry.lock();
         let entry = state.clients.get_mut(&self.client_id);

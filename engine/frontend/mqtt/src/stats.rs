@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// A broker's counters since startup.
 #[derive(Debug, Default)]
 pub struct MqttStats {
-    /// Kafka records with a null value, or with a key that is not a valid topic name. Each is counted
-    /// once, on the broker that leads `__mqtt_retained`.
+    /// Kafka records with a null value, or with a key that is not a valid topic name. Each is
+    /// counted once, on the broker that leads `__mqtt_retained`.
     pub unmappable_records: AtomicU64,
-    /// Kafka headers that cannot be user properties, counted once per core that delivers the record.
+    /// Kafka headers that cannot be user properties, counted once per core that delivers the
+    /// record.
     pub dropped_headers: AtomicU64,
     /// Messages that expired before they were sent, counted per subscriber.
     pub expired_messages: AtomicU64,

@@ -113,8 +113,8 @@ fn is_live<R: Runtime>(router: &Router<R>, broker: BrokerId) -> bool {
     state.broker(broker).is_some_and(|it| !it.fenced)
 }
 
-/// Sends `claims` to `broker` at once. The future returns `None` if the broker is fenced or does not
-/// respond.
+/// Sends `claims` to `broker` at once. The future returns `None` if the broker is fenced or does
+/// not respond.
 fn send<'a, R: Runtime>(
     router: &'a Router<R>,
     broker: BrokerId,

@@ -1,4 +1,5 @@
-//! Client listeners, and addresses in settings: Kafka's `PLAINTEXT://HOST:PORT` and the short `HOST:PORT`.
+//! Client listeners, and addresses in settings: Kafka's `PLAINTEXT://HOST:PORT` and the short
+//! `HOST:PORT`.
 
 use super::error::BadValue;
 
@@ -14,7 +15,8 @@ pub enum Protocol {
 /// An address on which a broker serves one client protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The name: `PLAINTEXT` for the addresses in `listeners`, `MQTT` for those in `mqtt.listeners`.
+    /// The name: `PLAINTEXT` for the addresses in `listeners`, `MQTT` for those in
+    /// `mqtt.listeners`.
     pub name: String,
     /// The protocol.
     pub protocol: Protocol,

@@ -175,8 +175,8 @@ pub enum Reply {
         /// The log end offset.
         end: Offset,
     },
-    /// Response to [`Call::CommittedEnd`], with one offset, and to [`MqttCall::CopiedOffsets`], with
-    /// one for each partition.
+    /// Response to [`Call::CommittedEnd`], with one offset, and to [`MqttCall::CopiedOffsets`],
+    /// with one for each partition.
     Offsets(Vec<Offset>),
     /// Response to [`MqttCall::Takeover`], in request order.
     Claimed(Vec<ClaimOutcome>),

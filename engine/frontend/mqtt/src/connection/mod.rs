@@ -5,8 +5,8 @@
 //!             refill ---> session queue <--- tailer                  ---^
 //!             keep alive
 //! ```
-//! The loops do not block each other, so the connection keeps reading while a write is blocked. They
-//! are polled in this order; a loop that unblocks an earlier one wakes the task again.
+//! The loops do not block each other, so the connection keeps reading while a write is blocked.
+//! They are polled in this order; a loop that unblocks an earlier one wakes the task again.
 
 mod connect;
 mod inbound;
@@ -213,7 +213,8 @@ impl<R: Runtime> Connection<R> {
         }
     }
 
-    /// Source: MQTT 5, 3.1.2.5. The session ends with the connection, so a will delay has no effect.
+    /// Source: MQTT 5, 3.1.2.5. The session ends with the connection, so a will delay has no
+    /// effect.
     async fn publish_will(&self, will: &OwnedPublish) {
         self.hub.runtime().mark("mqtt.will");
         let receipt = loop {
@@ -233,8 +234,9 @@ impl<R: Runtime> Connection<R> {
         let _ = receipt.await;
     }
 
-    /// Completes when the client has been silent for one and a half times its keep alive. Time during
-    /// which the broker does not read for its own reasons does not count. Source: MQTT 5, 3.1.2.10.
+    /// Completes when the client has been silent for one and a half times its keep alive. Time
+    /// during which the broker does not read for its own reasons does not count. Source: MQTT 5,
+    /// 3.1.2.10.
     async fn keep_alive(&self) -> End {
         let runtime = self.hub.runtime();
         let limit = Duration::from_millis(u64::from(self.options.keep_alive_s) * 1_500);
@@ -270,8 +272,8 @@ impl<R: Runtime> Drop for Connection<R> {
     }
 }
 
-/// Completes when `condition` holds. It registers no waker: whatever changes the condition wakes the
-/// connection's task, or runs earlier in the same poll.
+/// Completes when `condition` holds. It registers no waker: whatever changes the condition wakes
+/// the connection's task, or runs earlier in the same poll.
 fn until(mut condition: impl FnMut() -> bool) -> impl Future<Output = ()> {
     poll_fn(move |_| {
         if condition() {

@@ -36,8 +36,8 @@ struct Output {
 
 /// The topic aliases that the client knows. Source: MQTT 5, 3.3.2.3.4.
 ///
-/// The first topic names keep their aliases: replacing them costs bytes when there are more names than
-/// aliases, because devices publish in turn.
+/// The first topic names keep their aliases: replacing them costs bytes when there are more names
+/// than aliases, because devices publish in turn.
 #[derive(Default)]
 struct TopicAliases(BTreeMap<Box<str>, u16>);
 
@@ -195,8 +195,8 @@ fn encode_next<R: Runtime>(
 }
 
 impl TopicAliases {
-    /// Adds a topic alias to `extra`, if one is available and the packet still `fits`, and empties the
-    /// topic name of `publish` if the client knows the alias.
+    /// Adds a topic alias to `extra`, if one is available and the packet still `fits`, and empties
+    /// the topic name of `publish` if the client knows the alias.
     fn apply(
         &mut self,
         maximum: u16,

@@ -1,4 +1,5 @@
-//! The outbound QoS 1 and 2 messages that a client has not acknowledged. Source: MQTT 5, 4.3 and 4.9.
+//! The outbound QoS 1 and 2 messages that a client has not acknowledged. Source: MQTT 5, 4.3 and
+//! 4.9.
 //!
 //! ```text
 //!  QoS 1: PUBLISH --> awaits PUBACK --> free

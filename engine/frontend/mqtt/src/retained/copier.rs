@@ -231,8 +231,8 @@ impl<R: Runtime> RetainedCopier<R> {
 
     /// Returns one page of retained messages, or `None` if the caller must retry.
     ///
-    /// A deposed leader may respond too: it has reached the start offsets only if it committed every
-    /// retained record below them, or if there was none.
+    /// A deposed leader may respond too: it has reached the start offsets only if it committed
+    /// every retained record below them, or if there was none.
     pub(super) async fn query(&self, query: &RetainedQuery) -> Option<Reply> {
         self.load().await?;
         timeout(

@@ -6,8 +6,9 @@
 //! both        last header "mqtt.source" = topic id [16] | partition u32 | offset u64
 //! ```
 //!
-//! A message has the offset of its source record. A checkpoint has the offset up to which its source
-//! partition is copied. No topic name starts with 0x00, so compaction keeps the two kinds apart.
+//! A message has the offset of its source record. A checkpoint has the offset up to which its
+//! source partition is copied. No topic name starts with 0x00, so compaction keeps the two kinds
+//! apart.
 
 use highwater_partition::PartitionKey;
 use highwater_record::{

@@ -51,8 +51,8 @@ impl<R: Runtime> Default for RetainedStore<R> {
 }
 
 impl<R: Runtime> RetainedStore<R> {
-    /// Starts a copier if this broker has become the leader of `__mqtt_retained`, and lets it follow
-    /// new partitions. The tasks of a copier end by themselves with its leader epoch.
+    /// Starts a copier if this broker has become the leader of `__mqtt_retained`, and lets it
+    /// follow new partitions. The tasks of a copier end by themselves with its leader epoch.
     pub(crate) fn apply_leadership(&self, frontend: &Arc<MqttFrontend<R>>, router: &Rc<Router<R>>) {
         let mut copier = lock(&self.copier);
         if !copier.as_ref().is_some_and(|it| it.is_current()) {
@@ -68,7 +68,8 @@ impl<R: Runtime> RetainedStore<R> {
         lock(&self.retention_limits).of(partition)
     }
 
-    /// Asks how far the copy is, if that limits the retention of a partition that this broker leads.
+    /// Asks how far the copy is, if that limits the retention of a partition that this broker
+    /// leads.
     pub(crate) async fn refresh_retention_limits(&self, router: &Router<R>) {
         let broker = router.broker();
         let Some(topic) = broker.catalog().named(MESSAGES_TOPIC).cloned() else {
