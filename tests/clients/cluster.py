@@ -98,7 +98,7 @@ def run(arguments):
         if not book.acked or not commits(book):
             raise Broken("nothing was acknowledged: the run proves nothing")
         messages = mqtt.summary()
-        check_readings({"any": log, **read_under_each(nodes, list(log))})
+        check_readings({**read_under_each(nodes, PARTITIONS), "any": log})
         nodes.stop(*nodes.brokers)
         compare_files(nodes, log)
         report(faults.silent)
