@@ -82,14 +82,20 @@ impl<R: Runtime> Server<R> {
         .await;
     }
 
-    /// Disconnects the MQTT clients, publishes their wills, and shuts down cleanly: see
+    /// Disconnects the MQTT clients and publishes their wills. The broker keeps running. Before
+    /// stopping a whole cluster, drain every broker: a will needs the others to be committed.
+    pub async fn drain(&self) {
+        self.mqtt.drain().await;
+    }
+
+    /// Drains, then shuts down cleanly: see
     /// [`Broker::stop`].
     ///
     /// # Errors
     /// The clean-shutdown marker was not written. Nothing acknowledged is lost; the next startup
     /// runs log recovery.
     pub async fn stop(&self) -> Result<(), DiskError> {
-        self.mqtt.drain().await;
+        self.drain().await;
         self.broker.stop().await
     }
 }

@@ -9,6 +9,7 @@ mod error;
 mod keys;
 mod limits;
 mod listeners;
+mod local_broker;
 mod local_cluster;
 mod members;
 mod node;

@@ -42,6 +42,9 @@ const RECEIVE_MAXIMUM: u16 = 1_024;
 /// The number of topic aliases in each direction.
 const TOPIC_ALIAS_MAXIMUM: u16 = 64;
 
+/// How long a closing connection waits for the commits that its last responses depend on.
+const COMMIT_WAIT: Duration = Duration::from_secs(1);
+
 /// How long a closing connection may take to send its last responses.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -89,6 +92,8 @@ struct Connection<R: Runtime> {
     /// Whether the refill loop waits for the queue to run empty.
     awaits_refill: Cell<bool>,
     end: Cell<Option<End>>,
+    /// Set when a closing connection gives up the responses that are not due yet.
+    skips_responses: Cell<bool>,
 }
 
 /// Serves one connection until either side closes it.
@@ -120,15 +125,16 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
             is_writing: Cell::new(false),
             awaits_refill: Cell::new(true),
             end: Cell::new(None),
+            skips_responses: Cell::new(false),
         };
         connection
             .run(&mut input, &mut writer, registration, will)
             .await;
     }
     Box::pin(timeout(hub.runtime(), LINGER, async {
-        if writer.shutdown().await.is_ok() {
-            input.discard_until_closed().await;
-        }
+        // Fails if the connection is lost, or was shut down after its last packet.
+        let _ = writer.shutdown().await;
+        input.discard_until_closed().await;
     }))
     .await;
 }
@@ -201,15 +207,17 @@ impl<R: Runtime> Connection<R> {
         });
         // A blocked write of a stalled subscriber holds the memory that it is closed for.
         let is_stalled = self.session.close_reason.get().is_some() && self.is_writing.get();
-        let limit = if is_stalled {
-            Duration::ZERO
-        } else {
-            FLUSH_TIMEOUT
-        };
-        let mut flush = pin!(timeout(self.hub.runtime(), limit, outbound));
+        let mut flush = pin!(async {
+            let (runtime, mut outbound) = (self.hub.runtime(), pin!(outbound));
+            if !is_stalled && timeout(runtime, COMMIT_WAIT, &mut outbound).await.is_none() {
+                // The client moves to another broker sooner than the writer gives up.
+                self.skips_responses.set(true);
+                timeout(runtime, FLUSH_TIMEOUT, outbound).await;
+            }
+        });
         match select_biased(&mut flush, &mut release).await {
-            Either::First(_) => release.await,
-            Either::Second(()) => drop(flush.await),
+            Either::First(()) => release.await,
+            Either::Second(()) => flush.await,
         }
     }
 

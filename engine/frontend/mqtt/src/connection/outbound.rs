@@ -65,6 +65,8 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut imp
         session.write_pinned_len.set(0);
         session.stalled_checks.set(0);
         if is_last {
+            // The client need not wait until its will is committed.
+            let _ = writer.shutdown().await;
             return;
         }
         if turn_bytes >= TURN_BYTES {
@@ -87,7 +89,7 @@ fn poll_output<R: Runtime>(
         .encode_ready(context, version, &mut output.bytes)
         .is_err();
     if let Some(end) = connection.end.get() {
-        if has_failed || responses.is_empty() {
+        if has_failed || responses.is_empty() || connection.skips_responses.get() {
             if let (End::Closed(reason), Version::V5) = (end, version) {
                 Packet::Disconnect(Reason::new(reason)).encode(version, &mut output.bytes);
             }

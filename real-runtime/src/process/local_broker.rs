@@ -1,0 +1,229 @@
+//! One broker of a local cluster: its settings, its thread, and the commands that it obeys.
+
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
+
+use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::{Address, Layers, Protocol};
+use highwater_types::BrokerId;
+use tokio::sync::{mpsc, watch};
+
+use super::banner::BrokerInfo;
+use super::data_dir::Directory;
+use super::members::Members;
+use super::node::{Node, NodeConfig};
+use super::{ProcessError, TAIL_BYTES, listeners, start_error};
+use crate::disk::RealDisk;
+use crate::runtime::{self, RealRuntime};
+
+/// The setting that holds the listen addresses of each protocol.
+const LISTENER_SETTINGS: [(Protocol, &str); 2] = [
+    (Protocol::Kafka, "listeners"),
+    (Protocol::Mqtt, "mqtt.listeners"),
+];
+
+/// A command for a broker's thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BrokerCommand {
+    Serve,
+    /// Disconnect the MQTT clients, and keep replicating.
+    Drain,
+    /// Shut down cleanly.
+    Stop,
+    /// Exit without a clean shutdown, as in a crash.
+    Crash,
+}
+
+/// An event from a broker's thread.
+pub(super) enum BrokerEvent {
+    /// The broker is serving clients.
+    Up(Box<BrokerInfo>),
+    /// The broker has published the wills of its MQTT clients.
+    Drained,
+    /// The broker has exited and its data directory is unlocked.
+    Ended(Result<(), ProcessError>),
+}
+
+/// One broker of the local cluster, running or stopped.
+pub(super) struct LocalBroker {
+    number: u8,
+    plan: NodeConfig,
+    directory: PathBuf,
+    pub(super) commands: watch::Sender<BrokerCommand>,
+    /// `None` while the broker is stopped.
+    pub(super) thread: Option<JoinHandle<()>>,
+}
+
+impl LocalBroker {
+    pub(super) fn new(
+        number: u8,
+        count: u8,
+        settings: &StaticSettings,
+        dir: &Directory,
+        nodes: &str,
+    ) -> Result<Self, ProcessError> {
+        let dir = dir.path().join(format!("node-{number}"));
+        let known = Layers::of_statics(settings).broker_settings();
+        let mut own = vec![
+            ("node.id", number.to_string()),
+            ("cluster.nodes", nodes.to_owned()),
+            ("data_dir", dir.display().to_string()),
+        ];
+        for (protocol, key) in LISTENER_SETTINGS {
+            let listeners = known.listeners.iter().filter(|it| it.protocol == protocol);
+            let addresses: Vec<Address> = listeners.map(|it| it.address.clone()).collect();
+            if !addresses.is_empty() {
+                own.push((key, nth(&addresses, number)?));
+            }
+        }
+        let default_mqtt = listeners::default_mqtt(settings, number - 1);
+        if !known.advertised_listeners.is_empty() {
+            let reported = nth(&known.advertised_listeners, number)?;
+            own.push(("advertised.listeners", reported));
+        }
+        let own = own.iter().map(|(key, value)| (*key, value.as_str()));
+        let settings = settings.clone().overridden_by(own);
+        let settings = settings.expect("each setting was validated or is generated here");
+        let members = Members::of(&settings)?;
+        let cluster = members.as_ref().map(Members::config).transpose()?;
+        Ok(Self {
+            number,
+            directory: dir,
+            plan: NodeConfig {
+                settings,
+                default_mqtt,
+                cluster,
+                cores: 1,
+                broker_count: count,
+                tail_bytes: TAIL_BYTES / usize::from(count),
+            },
+            commands: watch::channel(BrokerCommand::Serve).0,
+            thread: None,
+        })
+    }
+
+    /// Starts the broker on its own thread.
+    pub(super) fn start(
+        &mut self,
+        tell: &mpsc::UnboundedSender<(u8, BrokerEvent)>,
+    ) -> Result<(), ProcessError> {
+        let (number, plan, dir) = (self.number, self.plan.clone(), self.directory.clone());
+        let (orders, received) = watch::channel(BrokerCommand::Serve);
+        self.commands = orders;
+        let tell = tell.clone();
+        let life = move || {
+            // The receiver lives as long as the process.
+            let report = |event| drop(tell.send((number, event)));
+            let ended = run_broker(number, &plan, &dir, received, report);
+            report(BrokerEvent::Ended(ended));
+        };
+        let name = format!("highwater-broker-{number}");
+        let started = thread::Builder::new().name(name).spawn(life);
+        self.thread = Some(started.map_err(|error| start_error::spawn_failed(&error))?);
+        Ok(())
+    }
+
+    /// Pins the ports that the OS assigned, so that clients find the broker again after a restart.
+    pub(super) fn keep_port(&mut self, info: &BrokerInfo) {
+        let bound = [&info.bound.kafka, &info.bound.mqtt];
+        for ((_, key), bound) in LISTENER_SETTINGS.into_iter().zip(bound) {
+            let Some(bound) = bound
+                .first()
+                .filter(|_| self.plan.settings.value(key).is_some())
+            else {
+                continue;
+            };
+            let bound = bound.to_string();
+            let settings = self.plan.settings.clone();
+            let settings = settings.overridden_by([(key, bound.as_str())]);
+            self.plan.settings = settings.expect("the address was bound");
+        }
+    }
+
+    /// Joins the thread of a broker that has exited.
+    pub(super) fn join(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            // A panic on that thread would have aborted the process.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The address of broker `number`: the first broker's address, from `addresses`, with the port
+/// increased by `number - 1`.
+fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
+    let [address] = addresses else {
+        return Err(ProcessError::usage(
+            "--nodes takes exactly one address per protocol: the first broker's. The other brokers use \
+             the following ports.",
+        ));
+    };
+    let port = match address.port {
+        0 => Some(0),
+        port => port.checked_add(u16::from(number) - 1),
+    };
+    let port = port.ok_or_else(|| {
+        ProcessError::usage(format!(
+            "the port of broker {number} is out of range when starting at {}: choose a lower port \
+             with --kafka or --mqtt.",
+            address.port
+        ))
+    })?;
+    let host = address.host.clone();
+    Ok(Address { host, port }.addr())
+}
+
+/// Runs one broker on the current thread until it exits.
+fn run_broker(
+    number: u8,
+    plan: &NodeConfig,
+    dir: &Path,
+    received: watch::Receiver<BrokerCommand>,
+    report: impl Fn(BrokerEvent),
+) -> Result<(), ProcessError> {
+    let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
+    let runtime = RealRuntime::for_node(disk, Some(BrokerId(number.into())), plan.broker_count);
+    let runtime = runtime.map_err(|error| start_error::random_failed(&error))?;
+    let ended = runtime::on_core(serve(plan, &runtime, dir, received, report));
+    ended.map_err(|error| start_error::event_loop_failed(&error))?
+}
+
+async fn serve(
+    plan: &NodeConfig,
+    runtime: &RealRuntime,
+    dir: &Path,
+    mut received: watch::Receiver<BrokerCommand>,
+    report: impl Fn(BrokerEvent),
+) -> Result<(), ProcessError> {
+    let shown = dir.display().to_string();
+    let mut node = tokio::select! {
+        biased;
+        node = Node::start(plan, runtime, &shown) => node?,
+        // The broker is not serving yet, so a clean shutdown would gain nothing.
+        _ = received.wait_for(|order| *order != BrokerCommand::Serve) => return Ok(()),
+    };
+    report(BrokerEvent::Up(Box::new(BrokerInfo {
+        bound: node.bound.clone(),
+        advertised: node.advertised.clone(),
+        cluster_id: node
+            .server
+            .broker()
+            .metadata()
+            .state()
+            .cluster_id()
+            .to_string(),
+        report: std::mem::take(&mut node.report),
+    })));
+    let mut next = async |last| received.wait_for(|it| *it != last).await.map(|it| *it);
+    let mut order = next(BrokerCommand::Serve).await;
+    if let Ok(BrokerCommand::Drain) = order {
+        node.server.drain().await;
+        report(BrokerEvent::Drained);
+        order = next(BrokerCommand::Drain).await;
+    }
+    match order {
+        Ok(BrokerCommand::Stop) => node.stop().await,
+        // Drop the node without a clean shutdown: unwritten data is lost, as in a crash.
+        _ => Ok(()),
+    }
+}
