@@ -9,6 +9,10 @@ use uuid::Uuid;
 
 use super::{Client, ClientError};
 
+/// The explanation for a topic name with a slash, which Kafka never allows.
+const MQTT_NAME_HINT: &str = "this is not a valid Kafka topic name. MQTT messages are in the topic \
+                              mqtt.messages, with their MQTT topic as the key";
+
 /// The highest Metadata version that this client supports.
 const METADATA_MAX: i16 = 12;
 
@@ -171,7 +175,8 @@ fn read(response: &MetadataResponse, wanted: Option<&str>) -> Result<Cluster, Cl
             .map(|name| name.to_string())
             .unwrap_or_default();
         if wanted == Some(name.as_str()) {
-            ClientError::check(format!("find topic {name:?}"), topic.error_code, None)?;
+            let hint = name.contains('/').then(|| MQTT_NAME_HINT.to_owned());
+            ClientError::check(format!("find topic {name:?}"), topic.error_code, hint)?;
         }
         let mut partitions: Vec<_> = topic
             .partitions

@@ -18,9 +18,9 @@ pub enum ClientError {
     },
     /// The peer accepted the connection and closed it before the first response.
     #[error(
-        "the broker at {addr} closes connections immediately. It serves no clients until a \
-         majority of its cluster's nodes is up (all nodes, for a new cluster). Check its output \
-         and retry."
+        "the broker at {addr} closes connections immediately. Check that this is its Kafka port, \
+         not its MQTT port. A cluster node serves no clients until a majority of the nodes is up \
+         (all nodes, for a new cluster): check its output and retry."
     )]
     Closed {
         /// The broker's address.

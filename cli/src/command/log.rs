@@ -74,7 +74,7 @@ pub enum LogCommand {
 pub struct DumpArgs {
     /// A data directory or a partition directory.
     directory: PathBuf,
-    /// Also print the records of each batch, with their MQTT fields.
+    /// Also print the records of each batch, with the MQTT fields of those from MQTT clients.
     #[arg(long)]
     records: bool,
     /// Output format.

@@ -10,7 +10,8 @@ pub enum MqttError {
     /// The TCP connection could not be established.
     #[error(
         "cannot connect to {addr}: {why}. Is a broker serving MQTT there? Start one with \
-         `highwater start`, or specify another with --mqtt HOST:PORT."
+         `highwater start` (with --kafka it needs --mqtt too), or specify another with --mqtt \
+         HOST:PORT."
     )]
     Connect {
         /// The broker's address.

@@ -242,14 +242,19 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
 }
 
 #[test]
-fn a_tls_client_hello_is_logged() {
+fn a_tls_client_hello_and_an_mqtt_connect_are_logged() {
     let events = logged_by(async |world, address| {
         send_rejected(world, address, Bytes::from_static(b"GET / HTTP/1.1\r\n")).await;
         let hello = Bytes::from_static(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03");
         send_rejected(world, address, hello).await;
+        let connect = Bytes::from_static(b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0");
+        send_rejected(world, address, connect).await;
     });
-    assert_messages(&events, &["TLS handshake on a plaintext listener"]);
-    assert_eq!(fields(&events, "suppressed"), ["0"]);
+    assert_messages(
+        &events,
+        &["TLS handshake on a plaintext listener", "MQTT CONNECT"],
+    );
+    assert_eq!(fields(&events, "suppressed"), ["0", "0"]);
 }
 
 #[test]

@@ -113,12 +113,16 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
 /// Appends a broker's MQTT listeners, or why it has none.
 fn mqtt(text: &mut String, label: &str, bound: &Bound) {
     for address in &bound.mqtt {
-        let _ = writeln!(text, "  {label}  {address}   MQTT 3.1, 3.1.1 and 5");
+        let _ = writeln!(text, "  {label}  {address}   versions 3.1, 3.1.1 and 5");
     }
-    if let Some(why) = &bound.mqtt_skipped {
+    if bound.mqtt.is_empty() {
+        let why = bound
+            .mqtt_skipped
+            .as_deref()
+            .unwrap_or("only Kafka has a listen address");
         let _ = writeln!(
             text,
-            "  {label}  no MQTT: {why}. Choose a port with --mqtt HOST:PORT."
+            "  {label}  off: {why}. Serve MQTT with --mqtt HOST:PORT."
         );
     }
 }
@@ -193,7 +197,7 @@ pub(super) fn of_several(
                 "  Broker {number}  {bound}   advertised as {host}:{port}"
             );
         }
-        mqtt(&mut text, &format!("Broker {number}"), &one.bound);
+        mqtt(&mut text, "    MQTT", &one.bound);
     }
     let layers = Layers::of_statics(settings);
     let replicas = layers.broker_settings().default_replication_factor;

@@ -29,7 +29,6 @@ use highwater_runtime::{NetError, Reader, Runtime, Writer};
 use crate::KafkaFrontend;
 use crate::client::ClientSoftware;
 use crate::dispatch::{Reply, dispatch};
-use crate::unsupported::is_tls_handshake;
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const PENDING_RESPONSES_MAX: usize = 64;
@@ -116,9 +115,11 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
                 yield_now().await;
             }
         }
-        // Read as a length prefix, a TLS record header is over 350 MiB, so it is never consumed.
-        if self.input.last_frame_len == 0 && is_tls_handshake(&self.input.bytes) {
-            self.frontend.log_tls_handshake(self.peer);
+        // Read as a length prefix, the start of TLS or MQTT is over 256 MiB, so it is never
+        // consumed.
+        if self.input.last_frame_len == 0 {
+            self.frontend
+                .log_other_protocol(self.peer, &self.input.bytes);
         }
         // Batches may have been appended although their responses were not sent. The producer sees
         // the disconnect and retries.

@@ -19,7 +19,7 @@ use crate::forward::Forwarding;
 use crate::groups::Groups;
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::SequenceGaps;
-use crate::unsupported::{Feature, UnsupportedLog};
+use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handshake};
 
 /// Minimum interval between log lines about clients that do not speak the Kafka protocol: anyone
 /// who can reach the port may reconnect continuously.
@@ -103,19 +103,26 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
     }
 
-    /// Logs that a client started a TLS handshake. The caller closes the connection.
-    pub(crate) fn log_tls_handshake(&self, peer: SocketAddr) {
+    /// Logs if `bytes`, the first from a client, are TLS or MQTT. The caller closes the connection.
+    pub(crate) fn log_other_protocol(&self, peer: SocketAddr, bytes: &[u8]) {
+        let (feature, why) = if is_tls_handshake(bytes) {
+            let why = "started a TLS handshake on a plaintext listener; set \
+                       security.protocol=PLAINTEXT in the client";
+            (Feature::Tls, why)
+        } else if is_mqtt_connect(bytes) {
+            let why = "sent an MQTT CONNECT to a Kafka listener; use the port of --mqtt";
+            (Feature::Mqtt, why)
+        } else {
+            return;
+        };
         let client = Client {
             address: peer,
             id: "",
             software: &ClientSoftware::default(),
         };
-        let message = format_args!(
-            "closed a connection: the client started a TLS handshake on a plaintext listener; set \
-             security.protocol=PLAINTEXT in the client"
-        );
+        let message = format_args!("closed a connection: the client {why}");
         self.unsupported
-            .log(self.broker.runtime(), client, Feature::Tls, message);
+            .log(self.broker.runtime(), client, feature, message);
     }
 }
 

@@ -40,6 +40,8 @@ pub(crate) enum Feature {
     /// A setting, a value of a setting, or a type of config resource.
     Setting,
     Tls,
+    /// MQTT on a Kafka listener.
+    Mqtt,
 }
 
 impl Feature {
@@ -53,6 +55,7 @@ impl Feature {
             Self::CoordinatorType => "coordinator_type",
             Self::Setting => "setting",
             Self::Tls => "tls",
+            Self::Mqtt => "mqtt",
         }
     }
 
@@ -94,6 +97,14 @@ pub(crate) fn is_unsupported_setting(error: &AlterConfigError) -> bool {
 /// Source: RFC 8446, section 5.1: content type 22, then protocol version 3.x.
 pub(crate) fn is_tls_handshake(bytes: &[u8]) -> bool {
     matches!(bytes, [22, 3, 0..=4, ..])
+}
+
+/// Whether `bytes`, the first of a connection, start an MQTT CONNECT: its packet type, a length of
+/// up to four bytes, and the protocol name. Source: MQTT 5, 3.1.
+pub(crate) fn is_mqtt_connect(bytes: &[u8]) -> bool {
+    let is_name =
+        |rest: &[u8]| rest.starts_with(b"\0\x04MQTT") || rest.starts_with(b"\0\x06MQIsdp");
+    bytes.first() == Some(&0x10) && (2..=5).filter_map(|at| bytes.get(at..)).any(is_name)
 }
 
 /// The rate-limited log of missing features. Shared by all cores.

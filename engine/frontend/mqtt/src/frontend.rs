@@ -1,7 +1,5 @@
 //! The state that all MQTT connections of a broker share, and its background tasks.
 
-use std::fmt;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,6 +15,7 @@ use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, Runtime, warn};
 use highwater_types::{Offset, TopicId};
 
+use crate::client_log::ClientLog;
 use crate::registry::ClientRegistry;
 use crate::retained::RetainedStore;
 use crate::takeover::{self, MissedClaims};
@@ -33,10 +32,6 @@ const ISOLATION_GRACE: Duration = Duration::from_secs(8);
 /// How long a clean shutdown waits for the wills.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Minimum interval between log lines about closed connections: anyone who can reach the port may
-/// reconnect continuously.
-const CLOSED_LOG_PAUSE: Duration = Duration::from_secs(10);
-
 /// Serves MQTT on top of a [`Broker`]. Shared by all cores, each of which has a [`crate::Hub`].
 pub struct MqttFrontend<R: Runtime> {
     pub(crate) broker: Arc<Broker<R>>,
@@ -52,8 +47,8 @@ pub struct MqttFrontend<R: Runtime> {
     has_background_tasks: AtomicBool,
     lease_expired_since: Mutex<Option<Duration>>,
     is_draining: AtomicBool,
-    closed_log: LogLimiter,
-    unsupported_log: LogLimiter,
+    pub(crate) client_log: ClientLog<R>,
+    isolated_log: LogLimiter,
     pub(crate) deleted_log: LogLimiter,
     pub(crate) unmappable_log: LogLimiter,
 }
@@ -64,6 +59,7 @@ impl<R: Runtime> MqttFrontend<R> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
             registry: ClientRegistry::new(broker.metadata().broker()),
+            client_log: ClientLog::new(broker.runtime().clone()),
             broker,
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::default(),
@@ -73,8 +69,7 @@ impl<R: Runtime> MqttFrontend<R> {
             has_background_tasks: AtomicBool::new(false),
             lease_expired_since: Mutex::new(None),
             is_draining: AtomicBool::new(false),
-            closed_log: LogLimiter::default(),
-            unsupported_log: LogLimiter::default(),
+            isolated_log: LogLimiter::default(),
             deleted_log: LogLimiter::default(),
             unmappable_log: LogLimiter::default(),
         })
@@ -115,45 +110,6 @@ impl<R: Runtime> MqttFrontend<R> {
         since.is_some_and(|since| self.broker.runtime().mono() >= since + ISOLATION_GRACE)
     }
 
-    /// Logs that the broker closes the connection from `peer`. `client_id` is empty before CONNECT.
-    pub(crate) fn log_closed(&self, peer: SocketAddr, client_id: &str, why: impl fmt::Display) {
-        self.log(
-            &self.closed_log,
-            peer,
-            client_id,
-            format_args!("closed: {why}"),
-        );
-    }
-
-    /// Logs that a client is rejected because the broker lacks a feature.
-    pub(crate) fn log_unsupported(&self, peer: SocketAddr, client_id: &str, why: &str) {
-        self.log(
-            &self.unsupported_log,
-            peer,
-            client_id,
-            format_args!("rejected: {why}"),
-        );
-    }
-
-    fn log(
-        &self,
-        limiter: &LogLimiter,
-        peer: SocketAddr,
-        client_id: &str,
-        what: fmt::Arguments<'_>,
-    ) {
-        let runtime = self.broker.runtime();
-        if let Some(suppressed) = limiter.try_log(runtime.mono(), CLOSED_LOG_PAUSE) {
-            warn!(
-                runtime,
-                client_address = %peer,
-                client_id = &client_id[..client_id.floor_char_boundary(128)],
-                suppressed = suppressed,
-                "MQTT client {peer} {what}"
-            );
-        }
-    }
-
     /// Starts the background tasks on the calling core, unless another core has.
     pub(crate) fn start_background_tasks(self: &Arc<Self>, router: &Rc<Router<R>>) {
         if !self.has_background_tasks.swap(true, Ordering::SeqCst) {
@@ -188,6 +144,13 @@ impl<R: Runtime> MqttFrontend<R> {
             self.retained.apply_leadership(&self, &router);
             if self.is_isolated() && !self.registry.is_empty() {
                 runtime.mark("mqtt.isolated");
+                if self.isolated_log.allows(runtime.mono()) {
+                    warn!(
+                        runtime,
+                        "no contact with the controller for {ISOLATION_GRACE:?}: closing all MQTT \
+                         connections, and rejecting new ones until it is back"
+                    );
+                }
                 self.registry.close_all(ReasonCode::SERVER_BUSY);
             }
             timeout(runtime, TICK, self.metadata_changed.notified()).await;

@@ -20,6 +20,7 @@
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADR 21.
 
+mod client_log;
 mod connection;
 mod dispatch;
 mod frontend;

@@ -60,8 +60,12 @@ pub(super) async fn accept<R: Runtime>(
         },
         Ok(_) => unreachable!("the first byte was checked"),
         Err(error) => {
-            hub.frontend
-                .log_closed(peer, "", format_args!("invalid CONNECT: {error}"));
+            hub.frontend.client_log.closed(
+                peer,
+                "",
+                error.reason_code(),
+                format_args!("invalid CONNECT: {error}"),
+            );
             match (Connect::peek_version(packet), error.reason_code()) {
                 // Every version can read the short form that a client of an unknown one gets.
                 (_, reason @ ReasonCode::UNSUPPORTED_PROTOCOL_VERSION) => (Version::V311, reason),
@@ -89,7 +93,7 @@ async fn read_connect<R: Runtime>(
         if input.buffered().starts_with(TLS_HANDSHAKE) {
             let why =
                 "it started a TLS handshake on a plaintext listener; disable TLS in the client";
-            frontend.log_unsupported(peer, "", why);
+            frontend.client_log.unsupported(peer, "", why);
             return None;
         }
         let is_connect = input.buffered()[0] >> 4 == CONNECT_TYPE;
@@ -101,7 +105,9 @@ async fn read_connect<R: Runtime>(
             }
             _ => "its first packet is not a valid CONNECT; this port serves MQTT over TCP only",
         };
-        frontend.log_closed(peer, "", why);
+        frontend
+            .client_log
+            .closed(peer, "", ReasonCode::MALFORMED_PACKET, why);
         return None;
     }
 }
@@ -185,12 +191,13 @@ fn check<R: Runtime>(
     let needs_id = is_persistent || connect.version == Version::V31;
     if client_id.len() > CLIENT_ID_BYTES_MAX || client_id.is_empty() && needs_id {
         let why = format_args!("its client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes");
-        frontend.log_closed(peer, client_id, why);
-        return Err(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID);
+        let reason = ReasonCode::CLIENT_IDENTIFIER_NOT_VALID;
+        frontend.client_log.closed(peer, client_id, reason, why);
+        return Err(reason);
     }
     if is_persistent {
         let why = "this broker does not store sessions; set clean session in the client";
-        frontend.log_unsupported(peer, client_id, why);
+        frontend.client_log.unsupported(peer, client_id, why);
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     if connect
@@ -198,13 +205,19 @@ fn check<R: Runtime>(
         .into_iter()
         .any(|it| matches!(it, Property::AuthenticationMethod(_)))
     {
-        frontend.log_unsupported(peer, client_id, "this broker has no authentication methods");
+        frontend.client_log.unsupported(
+            peer,
+            client_id,
+            "this broker has no authentication methods",
+        );
         return Err(ReasonCode::BAD_AUTHENTICATION_METHOD);
     }
     if let Some(will) = &connect.will
         && let Err((reason, why)) = inbound::check_topic(will.topic, &frontend.settings)
     {
-        frontend.log_closed(peer, client_id, format_args!("invalid will: {why}"));
+        frontend
+            .client_log
+            .closed(peer, client_id, reason, format_args!("invalid will: {why}"));
         return Err(reason);
     }
     Ok(())

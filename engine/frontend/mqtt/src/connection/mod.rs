@@ -268,7 +268,8 @@ impl<R: Runtime> Connection<R> {
     fn reject(&self, reason: ReasonCode, why: impl std::fmt::Display) -> End {
         self.hub
             .frontend
-            .log_closed(self.peer, &self.session.client_id, why);
+            .client_log
+            .closed(self.peer, &self.session.client_id, reason, why);
         End::Closed(reason)
     }
 }

@@ -77,7 +77,8 @@ fn add<R: Runtime>(
     if topic::is_shared(filter) {
         let why = "this broker does not support shared subscriptions; subscribe without $share";
         hub.frontend
-            .log_unsupported(connection.peer, &session.client_id, why);
+            .client_log
+            .unsupported(connection.peer, &session.client_id, why);
         return ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED;
     }
     let (mut subscriptions, mut scans) = (

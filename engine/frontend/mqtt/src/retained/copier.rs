@@ -13,7 +13,7 @@ use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, Partition, PartitionKey};
 use highwater_protocol_peer::{Reply, RetainedQuery};
-use highwater_record::StagedBatch;
+use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId};
@@ -298,7 +298,7 @@ fn select<R: Runtime>(
                 newest.insert(message.topic, (message, frame.timestamp, frame.offset));
             }
             Some(_) => {}
-            None => report_unmappable(frontend, partition.1, frame.offset),
+            None => report_unmappable(frontend, partition.1, &frame),
         }
     }
     let mut round = (!newest.is_empty()).then(RetainedBatches::default)?;
@@ -308,20 +308,31 @@ fn select<R: Runtime>(
     Some(round)
 }
 
-fn report_unmappable<R: Runtime>(frontend: &MqttFrontend<R>, partition: u32, offset: Offset) {
+fn report_unmappable<R: Runtime>(
+    frontend: &MqttFrontend<R>,
+    partition: u32,
+    frame: &FrameView<'_>,
+) {
     let (runtime, count) = (
         frontend.broker.runtime(),
         &frontend.stats.unmappable_records,
     );
     stats::add(count, 1);
     if frontend.unmappable_log.allows(runtime.mono()) {
+        let (offset, why) = (
+            frame.offset,
+            match (frame.key, frame.value) {
+                (None, _) => "it has no key; set the key to the MQTT topic name",
+                (_, None) => "its value is null",
+                _ => "its key is not an MQTT topic name (UTF-8, not empty, no + or #, not $SYS)",
+            },
+        );
         warn!(
             runtime,
             topic = MESSAGES_TOPIC,
             partition = partition,
             total = count.load(std::sync::atomic::Ordering::Relaxed),
-            "MQTT subscribers do not get offset {offset} of {MESSAGES_TOPIC}-{partition}: its value is \
-             null, or its key is not an MQTT topic name (UTF-8, not empty, no wildcard, not $SYS)"
+            "MQTT subscribers do not get offset {offset} of {MESSAGES_TOPIC}-{partition}: {why}"
         );
     }
 }

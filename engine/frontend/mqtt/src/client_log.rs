@@ -1,0 +1,80 @@
+//! Logs why clients are rejected or disconnected. Before MQTT 5 nothing else tells them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_runtime::{LogLimiter, Runtime, warn};
+
+/// Minimum interval between events of one cause: anyone who can reach the port may reconnect
+/// continuously.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// What has a rate limit of its own, so that one client in a reconnect loop hides no other error.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Reason(u8),
+    MissingFeature(&'static str),
+}
+
+/// The rate-limited log of a broker's MQTT clients. Shared by all cores.
+pub(crate) struct ClientLog<R> {
+    runtime: R,
+    limiters: Mutex<BTreeMap<Cause, LogLimiter>>,
+}
+
+impl<R: Runtime> ClientLog<R> {
+    pub(crate) fn new(runtime: R) -> Self {
+        Self {
+            runtime,
+            limiters: Mutex::default(),
+        }
+    }
+
+    /// Logs that the broker closes a connection. `client_id` is empty before CONNECT.
+    pub(crate) fn closed(
+        &self,
+        peer: SocketAddr,
+        client_id: &str,
+        reason: ReasonCode,
+        why: impl fmt::Display,
+    ) {
+        self.log(
+            Cause::Reason(reason.0),
+            peer,
+            client_id,
+            format_args!("closed: {why}"),
+        );
+    }
+
+    /// Logs that a request is rejected because the broker lacks a feature.
+    pub(crate) fn unsupported(&self, peer: SocketAddr, client_id: &str, why: &'static str) {
+        self.log(
+            Cause::MissingFeature(why),
+            peer,
+            client_id,
+            format_args!("rejected: {why}"),
+        );
+    }
+
+    fn log(&self, cause: Cause, peer: SocketAddr, client_id: &str, what: fmt::Arguments<'_>) {
+        let mut limiters = self.limiters.lock().expect("the lock is not poisoned");
+        let allowed = limiters
+            .entry(cause)
+            .or_default()
+            .try_log(self.runtime.mono(), PAUSE);
+        drop(limiters);
+        if let Some(suppressed) = allowed {
+            warn!(
+                self.runtime,
+                client_address = %peer,
+                client_id = &client_id[..client_id.floor_char_boundary(128)],
+                suppressed = suppressed,
+                "MQTT client {peer} {what}"
+            );
+        }
+    }
+}
