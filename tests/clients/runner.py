@@ -19,7 +19,7 @@ def child(case, bootstrap, pipe):
         pipe.send(None)
     except BaseException as error:  # noqa: B902 - every way to fail is a failure
         where = traceback.extract_tb(error.__traceback__)
-        mine = [f for f in where if "/cases/" in f.filename]
+        mine = [f for f in where if "/cases/" in f.filename and f.name != "__call__"]
         line = f" ({mine[0].name}:{mine[0].lineno})" if mine else ""
         pipe.send(f"{type(error).__name__}: {error}{line}"[:1500])
     finally:
@@ -57,6 +57,25 @@ def answers(bootstrap):
         return False
 
 
+def report(case, why, took):
+    """Prints the outcome of one case; returns True if it passed."""
+    print(f"{'ok  ' if why is None else 'FAIL'} {case.name} ({took:.1f} s)", flush=True)
+    if why is not None:
+        print(f"     {why}", flush=True)
+    return why is None
+
+
+def summarise(count, failed):
+    """Prints the names in `failed` and the totals; returns the exit code."""
+    if not count:
+        print("no case has such a name", file=sys.stderr)
+        return 2
+    for name in failed:
+        print(f"failed: {name}")
+    print(f"{count - len(failed)} passed, {len(failed)} failed")
+    return 1 if failed else 0
+
+
 def main():
     parser = argparse.ArgumentParser(description="Drives real Kafka clients against a broker.")
     parser.add_argument("bootstrap", help="HOST:PORT of the broker")
@@ -80,18 +99,9 @@ def main():
             break
         start = time.monotonic()
         why = outcome(case, arguments.bootstrap)
-        took = time.monotonic() - start
-        print(f"{'ok  ' if why is None else 'FAIL'} {case.name} ({took:.1f} s)", flush=True)
-        if why is not None:
-            print(f"     {why}", flush=True)
+        if not report(case, why, time.monotonic() - start):
             failed.append(case.name)
-    if not chosen:
-        print("no case has such a name", file=sys.stderr)
-        return 2
-    for name in failed:
-        print(f"failed: {name}")
-    print(f"{len(chosen) - len(failed)} passed, {len(failed)} failed")
-    return 1 if failed else 0
+    return summarise(len(chosen), failed)
 
 
 if __name__ == "__main__":

@@ -119,7 +119,8 @@ class Nodes:
 def free_ports(count):
     """Returns unused ports outside the ephemeral range."""
     held, ports = [], []
-    for port in range(21_000 + os.getpid() % 9_000, 32_768):
+    # Processes with adjacent ids, such as concurrent cases, start their search 8 ports apart.
+    for port in range(21_000 + os.getpid() * 8 % 9_000, 32_768):
         one = socket.socket()
         try:
             one.bind(("127.0.0.1", port))

@@ -1,0 +1,54 @@
+"""What the cases do with any MQTT client, in terms of `publish`, `subscribe` and `next`."""
+
+from ..model import equal
+from .wire import Message
+
+# The longest wait for one event.
+LIMIT_S = 40
+# Wildcards at the first level do not match these topics, so a marker reaches only its own client.
+MARKER = "$marker/"
+
+
+class Client:
+    """Base of the clients; a subclass sets `client_id`."""
+
+    def take(self, count):
+        """The next `count` messages."""
+        messages = []
+        try:
+            while len(messages) < count:
+                messages.append(self.next())
+        except TimeoutError:
+            raise AssertionError(f"got {len(messages)} of {count} messages, the last: {messages[-1:]}") from None
+        return messages
+
+    def drain(self):
+        """Every message up to a marker that the client publishes now.
+
+        With one partition, these are all live messages that were acknowledged before the call, so
+        a case can show that a message was not delivered without waiting for a timeout.
+        """
+        topic = MARKER + self.client_id
+        self.subscribe(topic, qos=2)
+        self.publish(Message(topic, b"marker", qos=2))
+        return list(iter(lambda: None if (one := self.next()).topic == topic else one, None))
+
+    def expect(self, messages, ordered=True):
+        """Checks that exactly these messages arrive."""
+        got = self.take(len(messages)) + self.drain()
+        if not ordered:
+            got, messages = sorted(got, key=repr), sorted(messages, key=repr)
+        same(got, messages, f"messages of {self.client_id}")
+
+
+def same(got, want, what):
+    """Like `equal` for lists, but names the first element that differs."""
+    for index, (one, other) in enumerate(zip(got, want)):
+        if one != other:
+            equal(one, other, f"{what}, number {index}")
+    equal(got[len(want):], want[len(got):], f"{what}, after {min(len(got), len(want))} equal ones")
+
+
+def numbered(topic, count, qos=1, size=0):
+    """Messages whose payloads count from 0, padded to `size` bytes."""
+    return [Message(topic, (b"%d" % number).ljust(size, b"."), qos) for number in range(count)]

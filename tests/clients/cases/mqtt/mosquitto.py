@@ -1,0 +1,142 @@
+"""mosquitto_pub, mosquitto_sub, mosquitto_rr, and a mosquitto broker that bridges to this one."""
+
+import contextlib
+import shutil
+import subprocess
+from functools import partial
+
+from ledgers.nodes import free_ports
+
+from ..external import program
+from ..model import Record, equal, eventually, in_threads
+from .raw import Raw
+from .wire import Message
+from .world import case
+
+claim = case("mosquitto")
+VERSIONS = ("mqttv31", "mqttv311", "mqttv5")
+MOSQUITTO = shutil.which("mosquitto") or "/usr/sbin/mosquitto"
+
+
+def command(world, tool, *arguments, version="mqttv5"):
+    host, port = world.address().rsplit(":", 1)
+    return [f"mosquitto_{tool}", "-h", host, "-p", port, "-V", version, *arguments]
+
+
+@contextlib.contextmanager
+def running(arguments):
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@contextlib.contextmanager
+def subscribed(world, *arguments, **more):
+    """Runs mosquitto_sub. A retained message, its first line, shows that it has subscribed."""
+    world.connect().publish(Message("ready", b"ready", retain=True))
+    with running(command(world, "sub", *arguments, "-t", "ready", **more)) as process:
+        assert process.stdout.readline(), "mosquitto_sub did not subscribe"
+        yield process
+
+
+@claim
+def pub_reaches_sub_and_kafka_in_every_version_and_qos(world):
+    lines = [b"line-%d" % number for number in range(50)]
+    for version in VERSIONS:
+        with subscribed(world, "-t", "lines/+", "-q", "2", "-F", "%t %q %p", version=version) as sub:
+            for qos in "012":
+                program(command(world, "pub", "-t", f"lines/{qos}", "-q", qos, "-l", version=version),
+                        stdin=b"\n".join(lines) + b"\n")
+                equal([sub.stdout.readline().decode() for _ in lines],
+                      [f"lines/{qos} {qos} {line.decode()}\n" for line in lines], f"output for {version}")
+    equal([one.value for one in world.kafka().records() if one.key != b"ready"], lines * 9, "values")
+
+
+@claim
+def pub_sets_properties_that_sub_and_kafka_read(world):
+    properties = (("user-property", "k", "1"), ("user-property", "k", "2"), ("content-type", "text/plain"),
+                  ("response-topic", "reply"), ("correlation-data", "id-7"), ("payload-format-indicator", "1"))
+    flags = [word for one in properties for word in ("-D", "publish", *one)]
+    with subscribed(world, "-t", "p", "-D", "subscribe", "subscription-identifier", "9",
+                    "-F", "%p|%P|%C|%R|%D|%F|%S") as sub:
+        program(command(world, "pub", "-i", "device", "-t", "p", "-q", "1", "-m", "text", *flags))
+        equal(sub.stdout.readline(), b"text|k:1 k:2|text/plain|reply|id-7|1|9\n", "output")
+    equal(world.kafka().records()[-1].headers,
+          [("k", b"1"), ("k", b"2"), ("mqtt.qos", b"1"), ("mqtt.client-id", b"device"),
+           ("mqtt.content-type", b"text/plain"), ("mqtt.response-topic", b"reply"),
+           ("mqtt.correlation-data", b"id-7"), ("mqtt.payload-format", b"1")], "headers")
+
+
+@claim
+def sub_prints_a_binary_kafka_record(world):
+    with subscribed(world, "-t", "from/#", "-F", "%t %P %x|%l") as sub:
+        world.kafka().send(Record(bytes(range(256)), b"from/kafka", [("trace", b"7")]))
+        equal(sub.stdout.readline().decode(), f"from/kafka trace:7 {bytes(range(256)).hex()}|256\n", "output")
+
+
+@claim
+def pub_sets_and_clears_retained_messages(world):
+    for topic, *payload in (("r/a", "-m", "1"), ("r/b", "-m", "2"), ("r/a", "-n")):
+        program(command(world, "pub", "-r", "-q", "1", "-t", topic, *payload))
+    equal(program(command(world, "sub", "-t", "r/#", "-C", "1", "-F", "%t %r %p")), "r/b 1 2\n", "output")
+    world.subscriber("r/#").expect([Message("r/b", b"2", retain=True)])
+
+
+@claim
+def a_killed_sub_leaves_its_will(world):
+    reader = world.subscriber("w")
+    with subscribed(world, "--will-topic", "w", "--will-payload", "gone", "--will-qos", "1"):
+        reader.expect([])
+    reader.expect([Message("w", b"gone")])
+
+
+@claim
+def rr_gets_its_response_from_a_kafka_service(world):
+    reader, kafka = world.subscriber("service"), world.kafka()
+
+    def request():
+        output = program(command(world, "rr", "-t", "service", "-e", "reply/1", "-m", "ping", "-F", "%p %D",
+                                 "-D", "publish", "correlation-data", "id-7"))
+        equal(output, "pong id-7\n", "output")
+
+    def respond():
+        reader.next()
+        headers = dict(kafka.records()[0].headers)
+        kafka.send(Record(b"pong", headers["mqtt.response-topic"],
+                          [("mqtt.correlation-data", headers["mqtt.correlation-data"])]))
+
+    in_threads([request, respond])
+
+
+def bridge(world, version):
+    """A bridge in both directions. It would forward each message back and forth without no-local."""
+    port, config = free_ports(1)[0], world.directory / "mosquitto.conf"
+    config.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\nconnection highwater\n"
+                      f"address {world.address()}\nbridge_protocol_version {version}\ncleansession true\n"
+                      "remote_clientid edge\nnotifications false\ntopic b/# both 2\n")
+    central = world.subscriber("b/up")
+    central.publish(Message("b/ready", b"x", retain=True))
+    with running([MOSQUITTO, "-c", config]):
+        def listening():
+            with contextlib.suppress(ConnectionError):
+                return Raw(f"127.0.0.1:{port}")
+
+        edge = eventually(listening, "mosquitto listens")
+        edge.connect("local")
+        # With retain-as-published.
+        edge.subscribe("b/#", qos=2 | 8)
+        equal(edge.next(), Message("b/ready", b"x", retain=True), "the retained message")
+        up = [Message("b/up", b"%d" % number, 1) for number in range(20)]
+        edge.publish(*up)
+        equal(central.take(20), up, "messages from the bridge")
+        down = Message("b/down", b"x", 2, True)
+        central.publish(down)
+        equal(edge.take(21), [*up, down], "messages at the edge")
+        central.expect([])
+    equal([one.value for one in world.kafka().records() if one.key == b"b/up"], [one.payload for one in up], "values")
+
+
+for one in ("mqttv31", "mqttv311", "mqttv50"):
+    case("mosquitto", name=f"an_{one}_bridge_forwards_both_ways_without_a_loop")(partial(bridge, version=one))

@@ -1,0 +1,144 @@
+"""The brokers of one case, and the case registry."""
+
+import dataclasses
+import itertools
+import json
+import shutil
+import signal
+import tempfile
+from pathlib import Path
+
+from ledgers.broker import HIGHWATER, Broker
+from ledgers.nodes import Nodes
+
+from ..model import Case, equal
+from .kafka import Kafka
+from .raw import Raw
+
+CASES = []
+TIMEOUT_S = 150
+
+
+class World:
+    """One broker, or three. Nodes are numbered from 1.
+
+    Three nodes share a process (`--nodes 3`) unless `processes` is set; then `cluster` can kill,
+    pause and isolate each.
+    """
+
+    def __init__(self, binary, count, settings, processes):
+        self.binary, self.count, self.cluster = binary, count, None
+        self.directory = Path(tempfile.mkdtemp(prefix="highwater-mqtt-"))
+        if processes:
+            self.cluster = Nodes(binary, self.directory, settings)
+            self.brokers = list(self.cluster.brokers.values())
+        else:
+            flags = [f"-c {one}" for one in settings] + ([f"--nodes {count}"] if count > 1 else [])
+            self.brokers = [Broker(" ".join([HIGHWATER, *flags]), binary, self.directory)]
+        for broker in self.brokers:
+            broker.command += " --mqtt 127.0.0.1:0"
+        self.turn, self.names = itertools.cycle(range(1, count + 1)), itertools.count(1)
+        # Kept so that no connection is closed by the garbage collector.
+        self.clients = []
+
+    # Processes
+
+    def start(self, *nodes):
+        """Starts the given nodes of `cluster`, or all brokers."""
+        for broker in self.brokers:
+            if not broker.pid or not broker.alive():
+                # A concurrent case may have taken the previous port.
+                broker.port = 0
+        if self.cluster:
+            self.cluster.start(*(nodes or self.cluster.brokers))
+        else:
+            self.brokers[0].start()
+
+    def stop(self):
+        """Stops every running broker with SIGTERM; each must exit with code 0."""
+        if self.cluster:
+            self.cluster.stop(*(number for number, broker in self.cluster.brokers.items() if broker.alive()))
+        else:
+            self.brokers[0].stop()
+        for broker in self.brokers:
+            assert broker.process.wait() == 0, f"the broker exited with {broker.process.returncode}"
+
+    def end(self):
+        if self.cluster:
+            self.cluster.end()
+        elif self.brokers[0].pid and self.brokers[0].alive():
+            self.brokers[0].kill()
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+    # Clients
+
+    def address(self, node=None):
+        """The MQTT address of `node`. By default the nodes take turns, so consecutive clients differ."""
+        node = node or next(self.turn)
+        if self.cluster:
+            return json.loads(self.brokers[node - 1].ready.read_text())["mqtt"]
+        return json.loads(self.brokers[0].ready.read_text())["mqtt_brokers"][node - 1]
+
+    def name(self):
+        return f"client-{next(self.names)}"
+
+    def socket(self, version=5, node=None):
+        """A connection that has not sent CONNECT."""
+        self.clients.append(Raw(self.address(node), version))
+        return self.clients[-1]
+
+    def connect(self, client_id=None, version=5, node=None, **options):
+        client = self.socket(version, node)
+        equal(client.connect(client_id or self.name(), **options), 0, "reason code of CONNACK")
+        return client
+
+    def subscriber(self, *filters, qos=2, **options):
+        client = self.connect(**options)
+        equal(client.subscribe(*filters, qos=qos), [qos] * len(filters), "reason codes of SUBACK")
+        return client
+
+    def kafka(self):
+        """A Kafka client for the brokers that run now."""
+        return Kafka(",".join(broker.bootstrap for broker in self.brokers if broker.alive()))
+
+
+@dataclasses.dataclass
+class Run:
+    """Runs `function` in a new `World` and stops the brokers, whatever the result."""
+
+    function: object
+    count: int
+    settings: tuple
+    processes: bool
+
+    def __call__(self, binary):
+        signal.signal(signal.SIGALRM, time_out)
+        signal.alarm(TIMEOUT_S)
+        world = World(binary, self.count, self.settings, self.processes)
+        try:
+            world.start()
+            self.function(world)
+            world.stop()
+        except Exception as error:
+            logs = "; ".join(broker.tail()[-250:] for broker in world.brokers)
+            raise AssertionError(f"{type(error).__name__}: {error} [broker log: {logs}]").with_traceback(
+                error.__traceback__) from None
+        finally:
+            world.end()
+
+
+def time_out(*_):
+    raise AssertionError(f"no result within {TIMEOUT_S} s")
+
+
+def case(client, nodes=(1, 3), settings=(), processes=False, name=None):
+    """Registers the decorated function, which takes a `World`, once for each cluster size in `nodes`."""
+
+    def register(function):
+        for count in nodes:
+            claim = f"{name or function.__name__}[{count} node{'s' * (count > 1)}]"
+            run = Run(function, count, settings, processes and count > 1)
+            CASES.append(Case(client, claim, run, TIMEOUT_S + 30))
+        return function
+
+    return register
