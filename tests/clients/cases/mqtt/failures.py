@@ -160,8 +160,8 @@ def a_paused_node_learns_of_a_takeover_when_it_resumes(world):
     new = world.connect("device", node=1)
     new.publish(Message("t"))
     world.cluster.go_on(3)
-    # 0x88 if the pause outlasted the node's grace period.
-    assert (reason := old.closed_with()) in (0x8E, 0x88), reason
+    # 0x89 if the pause outlasted the node's grace period.
+    assert (reason := old.closed_with()) in (0x8E, 0x89), reason
     new.ping()
 
 
@@ -176,7 +176,7 @@ def without_a_quorum_nothing_is_acknowledged_or_delivered(world):
         world.cluster.pause(node)
     publisher.send(wire.publish(Message("uncommitted", qos=0)) + wire.publish(Message("uncommitted"), 1))
     for client in (publisher, reader):
-        equal((client.closed_with(), [*client.responses, *client.messages]), (0x88, []), "DISCONNECT, other packets")
+        equal((client.closed_with(), [*client.responses, *client.messages]), (0x89, []), "DISCONNECT, other packets")
     equal(world.socket(node=leader).connect("late"), 0x88, "CONNACK")
     for node in others(leader):
         world.cluster.go_on(node)

@@ -121,24 +121,31 @@ class Exchange:
             except TimeoutError:
                 return "nothing"
 
+    def take_or_probe(self):
+        """The next response where the broker should close the connection, or `open`."""
+        self.client.socket.settimeout(1)
+        got = self.take(False)
+        self.client.socket.settimeout(WAIT_S - 1)
+        # PINGREQ shows that a connection is open without a long wait. It is sent only after a
+        # pause, because its bytes could complete or spoil the packet under test.
+        if got == "nothing":
+            self.send(wire.PINGREQ)
+            got = self.take(False)
+        return "open" if got == "PINGRESP" else got
+
     def expect(self, want):
-        got = self.take(want.startswith("PUBLISH"))
-        if got != want and not (got == "close" and self.script.expects_close and is_rejection(want)):
+        may_close = self.script.expects_close and is_rejection(want)
+        got = self.take_or_probe() if may_close else self.take(want.startswith("PUBLISH"))
+        if got != want and not (got == "close" and may_close):
             self.differences.append(f"{got} instead of {want}")
 
     def finish(self):
         if self.script.expects_close:
-            # PINGREQ shows quickly that a connection is open, but it must not be what closes it.
-            self.client.socket.settimeout(2)
-            got = self.take(False)
-            self.client.socket.settimeout(WAIT_S - 2)
-            if got == "nothing":
-                self.send(wire.PINGREQ)
-                got = self.take(False)
+            got = self.take_or_probe()
             if is_rejection(got):
                 got = self.take(False)
             if got != "close":
-                self.differences.append(f"{'open' if got == 'PINGRESP' else got} instead of close")
+                self.differences.append(f"{got} instead of close")
         else:
             self.send(wire.PINGREQ)
             self.expect("PINGRESP")

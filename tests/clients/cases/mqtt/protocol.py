@@ -91,14 +91,14 @@ def exceeding_the_brokers_receive_maximum_gets_0x93(world):
     equal(client.closed_with(), 0x93, "DISCONNECT")
 
 
-@case("protocol", settings=("mqtt.max.packet.bytes=1000", "mqtt.max.topic.bytes=20"))
+@case("protocol", settings=("mqtt.max.packet.bytes=2000", "mqtt.max.topic.bytes=20"))
 def the_configured_packet_and_topic_limits_are_inclusive(world):
     reader, client = world.subscriber("#"), world.connect()
-    equal(client.connack.properties["maximum_packet_size"], 1000, "maximum packet size")
-    largest = Message("t" * 20, b"x" * 972)
-    equal(len(wire.publish(largest, 1)), 1000, "length of the packet")
+    equal(client.connack.properties["maximum_packet_size"], 2000, "maximum packet size")
+    largest = Message("t" * 20, b"x" * 1972)
+    equal(len(wire.publish(largest, 1)), 2000, "length of the packet")
     client.publish(largest)
-    for version, message, reason in ((5, replace(largest, payload=b"x" * 973), 0x95),
+    for version, message, reason in ((5, replace(largest, payload=b"x" * 1973), 0x95),
                                      (5, Message("t" * 21, qos=0), 0x90), (4, Message("t" * 21), None)):
         client = world.connect(version=version)
         client.send(wire.publish(message, 1, version))
@@ -235,20 +235,24 @@ def a_subscription_has_no_gap_and_no_overlap_between_retained_and_live(world):
 
     def subscribe():
         for _ in range(15):
-            readers.append(world.subscriber("counter", qos=0))
+            acknowledged = count
+            readers.append((acknowledged, world.subscriber("counter", qos=0), count + 5))
 
     def publish():
         nonlocal count
-        while count < 50_000 and (count == 0 or len(readers) < 15):
-            publisher.publish(*(Message("counter", b"%d" % (count + one), retain=True) for one in range(5)))
+        while count < 50_000 and len(readers) < 15:
+            publisher.publish(*(Message("counter", b"%d" % (count + one), retain=True) for one in range(1, 6)))
             count += 5
 
-    publisher.publish(Message("counter", b"-1", retain=True))
+    publisher.publish(Message("counter", b"0", retain=True))
     in_threads([subscribe, publish], 100)
-    for reader in readers:
+    for acknowledged_before, reader, sent_by_suback in readers:
         got = reader.take(1) + reader.drain()
-        first = int(got[0].payload)
-        same(got, [Message("counter", b"%d" % one, 0, one == first) for one in range(first, count)], "messages")
+        # A retained message that is replaced during SUBSCRIBE is left out: its successor arrives live.
+        first, is_retained = int(got[0].payload), got[0].retain
+        assert acknowledged_before <= first - (not is_retained) <= sent_by_suback, got[0]
+        want = [Message("counter", b"%d" % one, 0, is_retained and one == first) for one in range(first, count + 1)]
+        same(got, want, "messages")
 
 
 @claim
