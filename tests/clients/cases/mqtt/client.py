@@ -31,7 +31,10 @@ class Client:
         topic = MARKER + self.client_id
         self.subscribe(topic, qos=2)
         self.publish(Message(topic, b"marker", qos=2))
-        return list(iter(lambda: None if (one := self.next()).topic == topic else one, None))
+        messages = []
+        while (message := self.next()).topic != topic:
+            messages.append(message)
+        return messages
 
     def expect(self, messages, ordered=True):
         """Checks that exactly these messages arrive."""

@@ -76,11 +76,15 @@ def retained_messages_survive_kill_9_right_after_their_acknowledgement(world):
 
 @claim
 def a_clean_stop_sends_0x8b_and_publishes_wills(world):
-    wills = [Message(f"kept/{number}", b"offline", retain=True) for number in range(3)]
-    clients = [world.connect(will=will) for will in wills]
-    world.stop()
-    equal([client.closed_with() for client in clients], [0x8B] * 3, "DISCONNECT")
-    world.start()
+    """One node at a time has a will: the idle nodes must not stop before it is committed."""
+    wills = [Message(f"kept/{node}", b"offline", retain=True) for node in range(1, world.count + 1)]
+    for node, will in enumerate(wills, 1):
+        # After a restart, the will needs partition leaders.
+        world.connect().publish(Message("ready"))
+        client = world.connect(node=node, will=will)
+        world.stop()
+        equal(client.closed_with(), 0x8B, "DISCONNECT")
+        world.start()
     expect_retained(world, wills)
 
 
@@ -99,7 +103,10 @@ def retained_messages_survive_the_loss_of_each_leader(world):
 
 
 def stream_across(world, fault):
-    """Applies `fault` to the leader of `mqtt.messages` while clients of the other nodes publish and read."""
+    """Applies `fault` to the leader of `mqtt.messages` while clients of the other nodes publish and read.
+
+    Returns the number of that node.
+    """
     world.connect()
     world.cluster.await_whole()
     leader = world.kafka().leader(MESSAGES)
@@ -129,13 +136,12 @@ def stream_across(world, fault):
     same(sorted(got[0], key=lambda one: one.topic), sent[0] + sent[1], "messages of each publisher")
     same([(one.key.decode(), one.value) for one in world.kafka().records()],
          [(one.topic, one.payload) for one in got[0]], "records")
+    return leader
 
 
 @with_processes
 def connections_lose_and_repeat_nothing_when_the_leader_is_killed(world):
-    killed = []
-    stream_across(world, lambda leader: (world.cluster.kill(leader), killed.append(leader)))
-    world.start(*killed)
+    world.start(stream_across(world, world.cluster.kill))
 
 
 @with_processes

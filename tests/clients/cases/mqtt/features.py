@@ -11,7 +11,8 @@ from .world import case
 
 claim = case("paho-mqtt")
 PROPERTIES = {"payload_format": 1, "content_type": "text/plain; ü", "response_topic": "reply/to",
-              "correlation_data": b"\0\xff\xfe\0", "user": [("b", "1"), ("a", "2"), ("b", "1"), ("", ""), ("é", "😀")]}
+              "correlation_data": b"\0\xff\xfe\0",
+              "user": [("b", "1"), ("a", "2"), ("b", "1"), ("", ""), ("é", "😀")]}
 
 
 def subscriber(world, topic_filter, qos=2, **options):

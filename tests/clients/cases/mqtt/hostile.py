@@ -62,7 +62,6 @@ def unharmed(world, mib):
     watcher.join()
     assert not errors, f"the well-behaved client failed: {errors[0]!r}"
     grown = (max(samples) - samples[0]) // MIB
-    if os.environ.get("SHOW_RSS"): print("   rss", grown, "of", mib * world.count, flush=True)
     assert grown <= mib * world.count, f"anonymous RSS grew by {grown} MiB, at most {mib * world.count} allowed"
 
 

@@ -3,6 +3,8 @@
 import dataclasses
 import itertools
 import json
+import os
+import random
 import shutil
 import signal
 import tempfile
@@ -35,8 +37,6 @@ class World:
         else:
             flags = [f"-c {one}" for one in settings] + ([f"--nodes {count}"] if count > 1 else [])
             self.brokers = [Broker(" ".join([HIGHWATER, *flags]), binary, self.directory)]
-        for broker in self.brokers:
-            broker.command += " --mqtt 127.0.0.1:0"
         self.turn, self.names = itertools.cycle(range(1, count + 1)), itertools.count(1)
         # Kept so that no connection is closed by the garbage collector.
         self.clients = []
@@ -47,8 +47,8 @@ class World:
         """Starts the given nodes of `cluster`, or all brokers."""
         for broker in self.brokers:
             if not broker.pid or not broker.alive():
-                # A concurrent case may have taken the previous port.
-                broker.port = 0
+                # A concurrent case may have taken the previous ports.
+                broker.port = broker.mqtt_port = 0
         if self.cluster:
             self.cluster.start(*(nodes or self.cluster.brokers))
         else:
@@ -76,7 +76,7 @@ class World:
         """The MQTT address of `node`. By default the nodes take turns, so consecutive clients differ."""
         node = node or next(self.turn)
         if self.cluster:
-            return json.loads(self.brokers[node - 1].ready.read_text())["mqtt"]
+            return f"127.0.0.1:{self.brokers[node - 1].mqtt_port}"
         return json.loads(self.brokers[0].ready.read_text())["mqtt_brokers"][node - 1]
 
     def name(self):
@@ -112,6 +112,9 @@ class Run:
     processes: bool
 
     def __call__(self, binary):
+        # The broker's memory limits apply to each core, so every machine runs a case on two cores.
+        cores = sorted(os.sched_getaffinity(0))
+        os.sched_setaffinity(0, random.sample(cores, min(2, len(cores))))
         signal.signal(signal.SIGALRM, time_out)
         signal.alarm(TIMEOUT_S)
         world = World(binary, self.count, self.settings, self.processes)
