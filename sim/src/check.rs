@@ -9,6 +9,7 @@ mod durable;
 mod fenced;
 mod groups;
 mod invented;
+pub mod mqtt;
 mod offsets;
 mod producers;
 mod starts;
@@ -42,6 +43,7 @@ pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
         commits::check,
         groups::check,
         topics::check,
+        mqtt::check,
     ]
     .iter()
     .filter_map(|check| check(evidence).err())
@@ -57,7 +59,7 @@ impl CheckInput<'_> {
     /// Whether `place` may have lost acknowledged records and the loss was reported, either in the
     /// metadata or by a failed fsync. No report is required if there is only one replica.
     fn is_loss_reported(&self, place: TopicPartition) -> bool {
-        let topic = &self.plan.topics[usize::from(place.topic)];
+        let topic = self.plan.topic(place);
         let is_told =
             self.plan.brokers == 1 || topic.replicas == 1 || !self.history.failed_syncs.is_empty();
         self.may_lose(place) && (is_told || self.history.declared_unclean.contains(&place))
@@ -65,7 +67,7 @@ impl CheckInput<'_> {
 
     /// Whether every record of `place` that was visible to clients must still exist, unchanged.
     fn is_durable(&self, place: TopicPartition) -> bool {
-        let topic = &self.plan.topics[usize::from(place.topic)];
+        let topic = self.plan.topic(place);
         let is_kept = topic.durability == Durability::Fsync || self.plan.brokers > 1;
         is_kept && !self.may_lose(place)
     }

@@ -26,6 +26,9 @@ enum Command {
         /// Simulate clusters.
         #[arg(long)]
         cluster: bool,
+        /// Skip the seeds that have no MQTT clients.
+        #[arg(long)]
+        mqtt: bool,
         /// The first seed [default: 1, or 1000000 with --cluster].
         #[arg(long, value_name = "SEED")]
         first: Option<u64>,
@@ -118,6 +121,7 @@ fn execute(command: Command) -> Result<u8, String> {
         Command::Swarm {
             seeds,
             cluster,
+            mqtt,
             first,
             jobs,
             bug,
@@ -131,6 +135,7 @@ fn execute(command: Command) -> Result<u8, String> {
             Ok(swarm::swarm(swarm::Batch {
                 first,
                 seeds,
+                only_mqtt: mqtt,
                 jobs: jobs.count(),
                 mutant: bug.mutant,
             }))

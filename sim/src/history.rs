@@ -1,10 +1,21 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
+pub mod mqtt;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+
+/// How long after a fault brokers may still be fenced, or unreachable for each other. A broker
+/// whose request was lost retries after 5.5 s.
+pub const RECOVERY_TIME: Duration = Duration::from_secs(7);
+
+/// The index of `mqtt.messages` among the topics of a plan.
+pub const MQTT_TOPIC: u16 = u16::MAX - 1;
+
+const MQTT_TOPIC_NAME: &str = "mqtt.messages";
 
 /// A partition of one of the plan's topics. Kafka: TopicPartition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,18 +34,26 @@ impl TopicPartition {
         partition: 0,
     };
 
+    /// Partition `partition` of `mqtt.messages`.
+    pub fn mqtt(partition: i32) -> Self {
+        Self {
+            topic: MQTT_TOPIC,
+            partition,
+        }
+    }
+
     /// The topic's name.
     pub fn topic_name(self) -> String {
-        if self == Self::RECREATED {
-            return "again".to_owned();
-        }
-        format!("t{}", self.topic)
+        topic_name(self.topic)
     }
 
     /// The partition `partition` of the topic `name`, or `None` if that is not a topic of the plan.
     pub fn named(name: &str, partition: u32) -> Option<Self> {
         Some(Self {
-            topic: name.strip_prefix('t')?.parse().ok()?,
+            topic: match name {
+                MQTT_TOPIC_NAME => MQTT_TOPIC,
+                _ => name.strip_prefix('t')?.parse().ok()?,
+            },
             partition: partition as i32,
         })
     }
@@ -48,9 +67,21 @@ impl TopicPartition {
 
 impl std::fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "t{}-{}", self.topic, self.partition)
+        write!(f, "{}-{}", self.topic_name(), self.partition)
     }
 }
+
+/// The name of the topic with the index `topic`.
+pub fn topic_name(topic: u16) -> String {
+    match topic {
+        MQTT_TOPIC => MQTT_TOPIC_NAME.to_owned(),
+        _ if topic == TopicPartition::RECREATED.topic => "again".to_owned(),
+        _ => format!("t{topic}"),
+    }
+}
+
+/// The name and value of a record header.
+pub type Header = (String, Bytes);
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +110,8 @@ pub struct SentRecord {
     pub value: Bytes,
     /// The record's timestamp.
     pub timestamp: i64,
-    /// The record's header, if it has one.
-    pub header: Option<Bytes>,
+    /// The record's headers, in order.
+    pub headers: Vec<Header>,
     /// Whether the record was acknowledged.
     pub outcome: Outcome,
     /// The offset that the broker reported.
@@ -103,8 +134,8 @@ pub struct ReadRecord {
     pub value: Option<Bytes>,
     /// The record's timestamp.
     pub timestamp: i64,
-    /// The record's header, if it has one.
-    pub header: Option<Bytes>,
+    /// The record's headers, in order.
+    pub headers: Vec<Header>,
 }
 
 /// A property violation.
@@ -252,6 +283,10 @@ pub struct History {
     pub power_losses: Vec<Duration>,
     /// The times of injected fsync failures.
     pub failed_syncs: Vec<Duration>,
+    /// The history of the MQTT clients.
+    pub mqtt: mqtt::MqttHistory,
+    /// When each fault was active. The end is `Duration::MAX` until it is known.
+    pub faults: Vec<Range<Duration>>,
     /// Property violations detected during the run.
     pub failures: Vec<Failure>,
     /// Number of records acknowledged.
@@ -264,6 +299,24 @@ impl History {
     /// Whether a broker process exited at or after `at`.
     pub fn died_since(&self, at: Duration) -> bool {
         self.deaths.iter().any(|died| *died >= at)
+    }
+
+    /// Records that a fault begins at `at`, and returns its index in [`History::faults`].
+    pub fn begin_fault(&mut self, at: Duration) -> usize {
+        self.faults.push(at..Duration::MAX);
+        self.faults.len() - 1
+    }
+
+    /// Whether no fault was active during `time` or within [`RECOVERY_TIME`] before it.
+    pub fn is_fault_free(&self, time: Range<Duration>) -> bool {
+        self.fault_count(time) == 0
+    }
+
+    /// Number of faults that were active during `time` or within [`RECOVERY_TIME`] before it.
+    pub fn fault_count(&self, time: Range<Duration>) -> usize {
+        let from = time.start.saturating_sub(RECOVERY_TIME);
+        let overlaps = |fault: &&Range<Duration>| fault.start <= time.end && from <= fault.end;
+        self.faults.iter().filter(overlaps).count()
     }
 
     /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.

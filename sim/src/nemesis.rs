@@ -50,7 +50,9 @@ pub async fn run(workload: &Rc<Workload>) -> FaultCounts {
         }
         *strikes.entry(fault.kind()).or_default() += 1;
         trace_fault(workload, format!("{fault:?}"));
+        let index = workload.history.borrow_mut().begin_fault(exec::now());
         inject(workload, node, fault).await;
+        workload.history.borrow_mut().faults[index].end = exec::now();
     }
     wait(workload, node, until.saturating_sub(exec::now()), until).await;
     strikes
@@ -275,9 +277,7 @@ async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
             workload.note_checkpoint_corrupt(node.number());
             let trims = |dir: &str| {
                 let place = TopicPartition::parse(dir);
-                place.is_some_and(|place| {
-                    workload.plan.topics[usize::from(place.topic)].deletes_records
-                })
+                place.is_some_and(|place| workload.plan.topic(place).deletes_records)
             };
             let spoil = || {
                 let spoilt = corruption::make_unreadable(&node.disk().reboot(), *what, &trims);
@@ -371,6 +371,9 @@ async fn degrade_disk(workload: &Workload, node: &Node, fault: &Fault) {
 pub async fn heal(workload: &Workload) -> Result<(), Failure> {
     trace_fault(workload, "healing all faults".to_owned());
     workload.cluster.heal_net();
+    for fault in &mut workload.history.borrow_mut().faults {
+        fault.end = fault.end.min(exec::now());
+    }
     for node in workload.cluster.nodes() {
         node.machine_state().disable_buggify();
         node.device().heal(workload.plan.sync_mean);

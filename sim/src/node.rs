@@ -270,6 +270,13 @@ impl Node {
         }
     }
 
+    /// Whether the process is up, has not been asked to shut down, and is in `incarnation`.
+    pub fn is_serving(&self, incarnation: u64) -> bool {
+        self.status() == Status::Up
+            && !lock(&self.inner.stop).requested
+            && self.disk().incarnation() == incarnation
+    }
+
     /// Completes when a shutdown is requested.
     pub async fn stop_requested(&self) {
         poll_fn(|cx| {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod fault;
+mod mqtt;
 mod rare;
 mod single_node;
 mod step;
@@ -12,12 +13,13 @@ use kafka_protocol::records::Compression;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use crate::history::TopicPartition;
+use crate::history::{MQTT_TOPIC, TopicPartition};
 use crate::mutant::Mutant;
 use crate::runtime::{Buggify, Clock};
 
 pub use cluster::kind;
 pub use fault::{Fault, SequentialFault};
+pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use step::{
     Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step, Target,
 };
@@ -105,8 +107,10 @@ pub struct Plan {
     pub brokers: u8,
     /// The failure detection timeouts.
     pub timeouts: Timeouts,
-    /// Topics that exist for the whole run.
+    /// The topics `t0`, `t1` and so on, which exist for the whole run.
     pub topics: Vec<TopicPlan>,
+    /// The MQTT clients and `mqtt.messages`, if the run has them.
+    pub mqtt: Option<MqttPlan>,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
@@ -178,14 +182,16 @@ pub struct Plan {
 impl Plan {
     /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
-        match seed {
+        let mut plan = match seed {
             0..CLUSTER_SEEDS => {
                 let mut plan = Self::draw_single_node(seed);
                 plan.add_rare();
                 plan
             }
             _ => Self::draw_cluster(seed),
-        }
+        };
+        plan.add_mqtt();
+        plan
     }
 
     /// The clock of a machine.
@@ -194,9 +200,32 @@ impl Plan {
         self.clocks.get(at).copied().unwrap_or_default()
     }
 
+    /// The topics that exist for the whole run, each with its index.
+    pub fn all_topics(&self) -> impl Iterator<Item = (u16, &TopicPlan)> {
+        let mqtt = self.mqtt.iter().map(|mqtt| (MQTT_TOPIC, &mqtt.topic));
+        (0..).zip(&self.topics).chain(mqtt)
+    }
+
+    /// The topic of `place`, which must be one of [`Plan::partitions`].
+    pub fn topic(&self, place: TopicPartition) -> &TopicPlan {
+        match &self.mqtt {
+            Some(mqtt) if place.topic == MQTT_TOPIC => &mqtt.topic,
+            _ => &self.topics[usize::from(place.topic)],
+        }
+    }
+
+    /// The `min.insync.replicas` of the topics that are not in the plan.
+    pub fn default_min_in_sync(&self) -> u8 {
+        if self.mqtt.is_some() && self.brokers > 2 {
+            2
+        } else {
+            1
+        }
+    }
+
     /// All partitions of the topics that exist for the whole run.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.topics.iter().zip(0..).flat_map(|(plan, topic)| {
+        self.all_topics().flat_map(|(topic, plan)| {
             (0..plan.partitions).map(move |partition| TopicPartition { topic, partition })
         })
     }

@@ -22,6 +22,9 @@ pub const PORT: u16 = 9092;
 /// The inter-broker listener port.
 pub const PEER_PORT: u16 = 9093;
 
+/// The port of a broker's first MQTT hub. Further hubs use the following ports.
+pub const MQTT_PORT: u16 = 1883;
+
 /// Runs a broker from startup to exit and returns the reason for the exit.
 pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
     let (server, report) = match Server::start(runtime.clone(), config(plan, node.number())).await {
@@ -29,12 +32,20 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         Err(error) => return format!("cannot start: {error}"),
     };
     node.log(format!("recovered: {report:?}"));
-    let listener = match runtime.net().listen(&format!("0.0.0.0:{PORT}")).await {
-        Ok(listener) => listener,
-        Err(error) => return format!("cannot listen: {error}"),
-    };
-    let listeners = vec![(Protocol::Kafka, listener)];
-    runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+    let hubs = plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.hubs);
+    // Each call of `serve` stands for one core. The first also has the Kafka listener.
+    for core in 0..hubs.max(1) {
+        let kafka = (core == 0).then_some((Protocol::Kafka, PORT));
+        let mqtt = (core < hubs).then_some((Protocol::Mqtt, MQTT_PORT + core));
+        let mut listeners = Vec::new();
+        for (protocol, port) in kafka.into_iter().chain(mqtt) {
+            match runtime.net().listen(&format!("0.0.0.0:{port}")).await {
+                Ok(listener) => listeners.push((protocol, listener)),
+                Err(error) => return format!("cannot listen: {error}"),
+            }
+        }
+        runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+    }
     node.set_up(server.broker());
     node.stop_requested().await;
     match server.stop().await {
@@ -70,6 +81,19 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ("offsets.topic.replication.factor", replicas),
             ("log.scrub.interval.seconds", "2".to_owned()),
             ("forward_writes", plan.forwards.to_string()),
+        ]);
+    }
+    if plan.mqtt.is_some() {
+        // The defaults of a real cluster, which apply to `__mqtt_retained`.
+        pairs.extend([
+            (
+                "default.replication.factor",
+                plan.brokers.min(3).to_string(),
+            ),
+            (
+                "min.insync.replicas",
+                plan.default_min_in_sync().to_string(),
+            ),
         ]);
     }
     if plan.racks {

@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
-use crate::workload::{Phase, Workload};
+use crate::workload::{Phase, Workload, mqtt};
 use crate::world::SimCluster;
 use crate::{converge, watch};
 
@@ -302,6 +302,7 @@ async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result
         let property = "progress: clients finish their pending work after the faults end";
         return Err(Failure::liveness(property, what));
     }
+    mqtt::finish(workload).await?;
     if !is_single_node {
         converge::await_equal_replicas(workload).await?;
     }

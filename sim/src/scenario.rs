@@ -4,6 +4,7 @@
 //! unspecified, from task order to fsync latency.
 
 mod fields;
+mod mqtt;
 mod steps;
 
 use std::time::Duration;
@@ -59,6 +60,10 @@ impl Scenario {
         plan.producers.clear();
         for client in file.tables("client")? {
             add_client(&mut plan, &client)?;
+        }
+        if let Some(mqtt) = &mut plan.mqtt {
+            // `mqtt.messages` takes the place of `t0`.
+            mqtt.topic = plan.topics.remove(0);
         }
         for step in file.tables("at")? {
             plan.steps.push(steps::step(&step)?);
@@ -159,6 +164,7 @@ fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
             lag_max: time("lag", 800)?,
         },
         topics: vec![topic],
+        mqtt: None,
         producers: Vec::new(),
         consumers: 0,
         commits: false,
@@ -227,6 +233,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
             plan.producers.extend(all);
         }
         "consumer" => plan.consumers += count()? as u16,
+        "mqtt" => mqtt::add_clients(plan, client)?,
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
         "admin" => plan.churn = true,
@@ -238,6 +245,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
             let kinds = [
                 "producer",
                 "consumer",
+                "mqtt",
                 "commits",
                 "group",
                 "admin",
@@ -254,8 +262,9 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
 
 /// Parses a partition name such as `t0-2`.
 fn parse_partition(text: &str) -> Result<TopicPartition, String> {
-    TopicPartition::parse(text)
-        .ok_or_else(|| format!("{text:?} is not a partition: expected t0-0, t0-1 and so on"))
+    TopicPartition::parse(text).ok_or_else(|| {
+        format!("{text:?} is not a partition: expected t0-0, mqtt.messages-1 or similar")
+    })
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::mutant::Mutant;
 use crate::output::line;
+use crate::plan::Plan;
 use crate::report::{self, Totals};
 use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
@@ -27,6 +28,8 @@ pub struct Batch {
     pub first: u64,
     /// Number of seeds.
     pub seeds: u64,
+    /// Whether to skip the seeds that have no MQTT clients.
+    pub only_mqtt: bool,
     /// Number of parallel runs.
     pub jobs: u64,
     /// A planted bug.
@@ -48,6 +51,9 @@ pub fn swarm(batch: Batch) -> u8 {
                     let failed = totals.lock().expect("adding never panics").failed;
                     if seed >= end || failed >= FAILURES_MAX {
                         return;
+                    }
+                    if batch.only_mqtt && Plan::draw(seed).mqtt.is_none() {
+                        continue;
                     }
                     let outcome = run::run(
                         seed,

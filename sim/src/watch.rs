@@ -10,6 +10,7 @@ mod epochs;
 mod isr;
 mod leaders;
 mod log;
+pub mod mqtt_log;
 mod offsets;
 mod resources;
 mod unclean;
@@ -215,5 +216,9 @@ impl Checkers {
 
 /// Whether `place` must retain all its committed records.
 fn must_be_durable(workload: &Workload, place: TopicPartition) -> bool {
-    usize::from(place.topic) < workload.plan.topics.len() && workload.is_durable(place)
+    workload
+        .plan
+        .all_topics()
+        .any(|(topic, _)| topic == place.topic)
+        && workload.is_durable(place)
 }

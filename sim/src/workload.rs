@@ -1,4 +1,4 @@
-//! The workload of a run: producers, consumers, consumer groups and admin clients.
+//! The workload of a run: producers, consumers, consumer groups, admin clients and MQTT clients.
 
 mod admin;
 mod codec;
@@ -9,6 +9,7 @@ mod fence;
 mod finals;
 mod group;
 mod lookup;
+pub(crate) mod mqtt;
 mod probe;
 mod producer;
 mod reassignment;
@@ -32,6 +33,7 @@ use crate::history::{Failure, History, TopicPartition};
 use crate::plan::{Durability, Plan};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
+use crate::watch::mqtt_log;
 use crate::world::{CLIENTS, SimCluster};
 
 pub(crate) use codec::CODECS;
@@ -77,6 +79,8 @@ pub struct Workload {
     pub reassignments_stopped: Cell<bool>,
     /// The state of the topic that is deleted and recreated.
     pub recreated: RefCell<recreate::Recreated>,
+    /// How far the replicas of `mqtt.messages` have been read into the history.
+    pub(crate) mqtt_cursors: RefCell<mqtt_log::Cursors>,
     /// The coverage counters of the run.
     pub marks: Marks,
     /// Clients that have not finished, by name.
@@ -99,6 +103,7 @@ impl Workload {
             phase: Cell::new(Phase::Faults),
             reassignments_stopped: Cell::new(false),
             recreated: RefCell::default(),
+            mqtt_cursors: RefCell::default(),
             marks,
             busy: RefCell::default(),
             lost_unsynced: RefCell::default(),
@@ -131,7 +136,11 @@ impl Workload {
             let member = group::Member::new(self.clone(), number);
             self.spawn(format!("memb{number}"), member.run());
         }
-        if self.plan.topics.iter().any(|topic| topic.deletes_records) {
+        if self
+            .plan
+            .all_topics()
+            .any(|(_, topic)| topic.deletes_records)
+        {
             self.spawn("trim".to_owned(), delete_records::run(self.clone()));
         }
         self.spawn("lookup".to_owned(), lookup::run(self.clone()));
@@ -148,6 +157,7 @@ impl Workload {
         if self.plan.alters_min_isr {
             self.spawn("rules".to_owned(), rules::run(self.clone()));
         }
+        mqtt::start(self);
     }
 
     fn spawn(self: &Rc<Self>, name: String, client: impl Future<Output = ()> + 'static) {
@@ -213,7 +223,7 @@ impl Workload {
 
     /// The `durability` setting of the topic of `place`.
     pub fn durability(&self, place: TopicPartition) -> Durability {
-        self.plan.topics[usize::from(place.topic)].durability
+        self.plan.topic(place).durability
     }
 
     /// Whether all acknowledged or consumed records of `place` must survive, given the faults so
@@ -226,7 +236,7 @@ impl Workload {
 
     /// Whether a fault so far may legitimately have lost acknowledged records of `place`.
     pub fn may_lose(&self, place: TopicPartition) -> bool {
-        if self.plan.topics[usize::from(place.topic)].unclean {
+        if self.plan.topic(place).unclean {
             // A client may see the unclean election before the next invariant check does.
             let state = self.cluster.partition(&place.topic_name(), place.partition);
             if state.is_some_and(|state| state.unclean > LeaderEpoch(0)) {
@@ -274,7 +284,7 @@ impl Workload {
             // Records are safe while fewer than `min.insync.replicas` replicas have lost unsynced
             // data. Otherwise the controller cannot know which replica still has them, and may
             // elect one that does not (KIP-966).
-            let topic = &self.plan.topics[usize::from(place.topic)];
+            let topic = self.plan.topic(place);
             let may_have_lost = |other: &&u8| {
                 **other == node
                     || self.has_failing_syncs(**other)
@@ -311,7 +321,7 @@ impl Workload {
 
     /// Whether the log start offset of `place` may advance.
     pub fn may_advance_log_start(&self, place: TopicPartition) -> bool {
-        self.plan.topics[usize::from(place.topic)].may_advance_log_start()
+        self.plan.topic(place).may_advance_log_start()
     }
 
     /// Adds a line from `client` to the trace.
@@ -348,7 +358,7 @@ impl Workload {
 
 /// Whether a fault may legitimately have lost acknowledged records of `place`.
 pub(crate) fn may_lose(plan: &Plan, history: &History, place: TopicPartition) -> bool {
-    let topic = &plan.topics[usize::from(place.topic)];
+    let topic = plan.topic(place);
     let has_forgotten = match plan.brokers {
         1 => !(history.power_losses.is_empty() && history.failed_syncs.is_empty()),
         _ => history.may_have_lost_unsynced.contains(&place),

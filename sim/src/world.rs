@@ -34,7 +34,9 @@ pub struct SimCluster {
     claimed: RefCell<BTreeSet<u8>>,
     message_faults: MessageFaults,
     /// `min.insync.replicas` of each topic.
-    min_in_sync: Vec<u8>,
+    min_in_sync: BTreeMap<u16, u8>,
+    /// `min.insync.replicas` of the topics that are not in the plan.
+    default_min_in_sync: u8,
     /// Partitions with `durability=fsync`, whose sealed segments are durable.
     synced: Vec<TopicPartition>,
     corruptions: RefCell<CorruptionTracker>,
@@ -53,12 +55,14 @@ impl SimCluster {
             leader_history: RefCell::default(),
             claimed: RefCell::default(),
             message_faults: fault,
-            min_in_sync: plan.topics.iter().map(|topic| topic.min_in_sync).collect(),
+            min_in_sync: plan
+                .all_topics()
+                .map(|(index, topic)| (index, topic.min_in_sync))
+                .collect(),
+            default_min_in_sync: plan.default_min_in_sync(),
             synced: plan
                 .partitions()
-                .filter(|place| {
-                    plan.topics[usize::from(place.topic)].durability == Durability::Fsync
-                })
+                .filter(|place| plan.topic(*place).durability == Durability::Fsync)
                 .collect(),
             corruptions: RefCell::default(),
             gone: RefCell::default(),
@@ -342,7 +346,9 @@ impl SimCluster {
         };
         let min_in_sync = |name: &str| {
             let place = TopicPartition::named(name, 0);
-            place.map_or(1, |place| self.min_in_sync[usize::from(place.topic)])
+            place.map_or(self.default_min_in_sync, |place| {
+                self.min_in_sync[&place.topic]
+            })
         };
         self.is_metadata_committed()
             && self.is_metadata_propagated()

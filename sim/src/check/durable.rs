@@ -59,10 +59,10 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the key, value, timestamp and header are equal.
+/// Whether the key, value, timestamp and headers are equal.
 pub(super) fn same(sent: &SentRecord, read: &ReadRecord) -> bool {
     read.value.as_ref() == Some(&sent.value)
         && read.key == sent.key
         && read.timestamp == sent.timestamp
-        && read.header == sent.header
+        && read.headers == sent.headers
 }

@@ -25,6 +25,10 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             .map(|record| (&record.value[..], record))
             .collect();
         for read in &log.records {
+            // `mqtt/cross_protocol.rs` checks the content of these.
+            if evidence.history.mqtt.published_as(*place, read).is_some() {
+                continue;
+            }
             let sent = read
                 .value
                 .as_ref()

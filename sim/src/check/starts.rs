@@ -10,7 +10,7 @@ const CLOCK_SKEW_MS_MAX: i64 = 1_500;
 /// Checks every partition's final log start offset.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.final_state.logs {
-        let topic = &evidence.plan.topics[usize::from(place.topic)];
+        let topic = evidence.plan.topic(*place);
         let start = log.log_start;
         let reported = evidence
             .history

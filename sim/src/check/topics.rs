@@ -1,7 +1,7 @@
 //! Topic durability: whether a topic exists matches its last acknowledged creation or deletion.
 
 use super::CheckInput;
-use crate::history::{Failure, Outcome, TopicChange};
+use crate::history::{Failure, Outcome, TopicChange, topic_name};
 
 /// Checks the topics that were created and deleted during the run, and the plan's own topics.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
@@ -32,9 +32,10 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             ));
         }
     }
-    for topic in 0..evidence.plan.topics.len() {
-        if !evidence.final_state.topics.contains(&format!("t{topic}")) {
-            let what = format!("topic t{topic} does not exist");
+    for (topic, _) in evidence.plan.all_topics() {
+        let name = topic_name(topic);
+        if !evidence.final_state.topics.contains(&name) {
+            let what = format!("topic {name} does not exist");
             return Err(Failure::safety(
                 "topic durability: a topic exists until it is deleted",
                 what,

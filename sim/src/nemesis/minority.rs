@@ -35,6 +35,7 @@ pub(super) async fn fail_permanently(workload: &Workload) {
     };
     trace_fault(workload, format!("brokers {group:?} fail permanently"));
     workload.marks.add("workload.minority-gone");
+    workload.history.borrow_mut().begin_fault(exec::now());
     for node in &group {
         let tear = Tear::default();
         lose_power(workload, world.node(*node), tear);

@@ -138,7 +138,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    fn replicate(&mut self, brokers: u8, rng: &mut ChaCha8Rng) {
+    pub(super) fn replicate(&mut self, brokers: u8, rng: &mut ChaCha8Rng) {
         self.replicas = match chance(rng, 850) {
             true => brokers.min(3),
             false => pick(rng, 1, u64::from(brokers)) as u8,
@@ -198,7 +198,7 @@ fn draw_action(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Action {
             times: pick(rng, 5, 300),
             lasts,
         },
-        "messages" => Action::Messages(draw_message(who, rng)),
+        "messages" => Action::Messages(draw_message(&MESSAGE_KINDS, who, rng)),
         "roll" => Action::Roll {
             down: pick_ms(rng, 10, 500),
         },
@@ -226,19 +226,22 @@ pub(super) fn draw_target(plan: &Plan, rng: &mut ChaCha8Rng) -> Target {
     }
 }
 
-fn draw_message(who: Target, rng: &mut ChaCha8Rng) -> MessageRule {
-    let names = [
-        "heartbeat",
-        "heartbeat-ack",
-        "alter-isr",
-        "isr-altered",
-        "fetch",
-        "fetched",
-        "progress",
-        "quorum",
-        "registered",
-        "forward",
-    ];
+/// The kinds of peer messages that the "messages" family affects.
+const MESSAGE_KINDS: [&str; 10] = [
+    "heartbeat",
+    "heartbeat-ack",
+    "alter-isr",
+    "isr-altered",
+    "fetch",
+    "fetched",
+    "progress",
+    "quorum",
+    "registered",
+    "forward",
+];
+
+/// Draws a fault of one of the kinds of peer messages in `names`.
+pub(super) fn draw_message(names: &[&str], who: Target, rng: &mut ChaCha8Rng) -> MessageRule {
     let name = names[pick(rng, 0, names.len() as u64 - 1) as usize];
     let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
     MessageRule {

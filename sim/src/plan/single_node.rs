@@ -43,6 +43,7 @@ impl Plan {
             },
             steps: Vec::new(),
             topics,
+            mqtt: None,
             producers,
             consumers: pick(rng, 1, 2) as u16,
             commits: chance(rng, 700),
@@ -88,7 +89,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    fn draw(rng: &mut ChaCha8Rng) -> Self {
+    pub(super) fn draw(rng: &mut ChaCha8Rng) -> Self {
         Self {
             partitions: pick(rng, 1, 4) as i32,
             durability: match chance(rng, 150) {

@@ -227,7 +227,7 @@ pub const REQUESTS: [(&str, i16); 14] = [
 ];
 
 /// The kinds of peer messages, by name.
-pub const KINDS: [(&str, u8); 29] = [
+pub const KINDS: [(&str, u8); 40] = [
     ("ping", 0),
     ("discover", 1),
     ("join", 2),
@@ -244,6 +244,11 @@ pub const KINDS: [(&str, u8); 29] = [
     ("unreadable", 13),
     ("log-end-offsets", 14),
     ("behind", 15),
+    ("create-topics", 16),
+    ("append", 17),
+    ("read", 18),
+    ("committed-end", 19),
+    ("mqtt", 20),
     ("rejected", 64),
     ("discovered", 65),
     ("joined", 66),
@@ -255,6 +260,12 @@ pub const KINDS: [(&str, u8); 29] = [
     ("fetched", 72),
     ("chunk", 73),
     ("log-end-offsets-response", 74),
+    ("committed", 75),
+    ("sequence-gap", 76),
+    ("out-of-range", 77),
+    ("offsets", 78),
+    ("claimed", 79),
+    ("retained", 80),
     ("quorum", 128),
     ("progress", 129),
 ];

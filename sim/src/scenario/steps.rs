@@ -320,7 +320,7 @@ fn target_field(fields: &Fields<'_>, key: &'static str) -> Result<Target, String
 }
 
 /// Parses a target: a broker number, or a role that is resolved at injection time.
-fn parse_target(text: &str) -> Result<Target, String> {
+pub(super) fn parse_target(text: &str) -> Result<Target, String> {
     if text == "controller" {
         return Ok(Target::Controller);
     }

@@ -29,7 +29,10 @@ pub struct Limits {
 impl Limits {
     /// Computes the limits for the clients and topics of `plan`.
     pub fn of(plan: &Plan) -> Self {
-        let clients = plan.producers.len() + usize::from(plan.consumers + plan.members) + 10;
+        let clients = plan.producers.len()
+            + usize::from(plan.consumers + plan.members)
+            + plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len())
+            + 10;
         let partitions = plan.partitions().count() + 20;
         // A delayed produce stays at its partition even after the producer has closed the
         // connection.

@@ -19,7 +19,7 @@ pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> 
         let Some(state) = state.filter(|state| state.unclean > LeaderEpoch(0)) else {
             continue;
         };
-        let is_allowed = workload.plan.topics[usize::from(place.topic)].unclean
+        let is_allowed = workload.plan.topic(place).unclean
             || workload.history.borrow().unverifiable.contains(&place);
         if !is_allowed && !workload.may_lose(place) {
             return Err(Failure::safety(

@@ -14,7 +14,7 @@ use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, TopicChange};
+use crate::history::{Failure, Outcome, TopicChange, topic_name};
 use crate::mutant::Mutant;
 use crate::plan::Durability;
 
@@ -28,8 +28,8 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(), Failure> {
     let began = exec::now();
     let mut route = Router::new(workload, "admin");
-    for (number, plan) in workload.plan.topics.iter().enumerate() {
-        let name = format!("t{number}");
+    for (number, plan) in workload.plan.all_topics() {
+        let name = topic_name(number);
         let durability = match plan.durability {
             Durability::Fsync if workload.plan.mutant == Some(Mutant::AckBeforeSync) => {
                 "replicated"

@@ -19,7 +19,7 @@ use super::session::FetchSession;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, TopicPartition};
+use crate::history::{Failure, TopicPartition, topic_name};
 
 /// How long a consumer uses a preferred read replica before it returns to the leader.
 const READ_REPLICA_TTL: Duration = Duration::from_secs(3);
@@ -361,7 +361,7 @@ impl Consumer {
             cursor.next = start;
             return;
         }
-        let topic = &self.workload.plan.topics[usize::from(place.topic)];
+        let topic = self.workload.plan.topic(place);
         let expires = topic.retention_ms.is_some() || topic.retention_bytes.is_some();
         // Records that no DeleteRecords request covers must still exist.
         let may_start = expires || start <= self.workload.history.borrow().start_max(place);
@@ -477,7 +477,7 @@ pub(super) fn fetch_request(parts: &[FetchPosition], bytes_max: i32, wait_ms: i3
     }
     let topics = topics
         .into_iter()
-        .map(|(topic, parts)| topic_to_fetch(&format!("t{topic}"), &parts, bytes_max));
+        .map(|(topic, parts)| topic_to_fetch(&topic_name(topic), &parts, bytes_max));
     of_topics(topics.collect(), bytes_max, wait_ms)
 }
 

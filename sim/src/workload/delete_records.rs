@@ -22,7 +22,7 @@ use crate::history::{Failure, Outcome, TopicPartition};
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "trim");
     let mut places = workload.partitions();
-    places.retain(|place| workload.plan.topics[usize::from(place.topic)].deletes_records);
+    places.retain(|place| workload.plan.topic(*place).deletes_records);
     let mut route = Router::new(&workload, "trim");
     while workload.phase.get() == Phase::Faults {
         exec::sleep(Duration::from_millis(rng.next_u64() % 1_500)).await;
@@ -47,10 +47,10 @@ pub(super) fn acknowledged_end(workload: &Workload, place: TopicPartition) -> i6
     let is_single_node = workload.cluster.is_single_node();
     let acked =
         sent.filter(|sent| sent.outcome != Outcome::Unknown && (sent.acks_all || is_single_node));
-    acked
-        .filter_map(|sent| sent.offset)
-        .max()
-        .map_or(0, |last| last + 1)
+    let last = acked.filter_map(|sent| sent.offset).max();
+    // A PUBACK has no offset.
+    let published = history.mqtt.logs.get(&place).map_or(0, |log| log.end);
+    last.map_or(0, |last| last + 1).max(published)
 }
 
 async fn delete_records(

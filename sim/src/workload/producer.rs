@@ -16,10 +16,10 @@ use rand_chacha::rand_core::RngCore;
 
 use super::records::{ProducerSequence, encode};
 use super::route::Router;
-use super::{Phase, Workload, is_retriable};
+use super::{Phase, Workload, is_retriable, mqtt};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, SentRecord, TopicPartition};
+use crate::history::{Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition, topic_name};
 use crate::mutant::Mutant;
 use crate::node::Node;
 use crate::plan::ProducerPlan;
@@ -292,7 +292,7 @@ impl Producer {
         let mut records = Vec::new();
         let mut index = usize::MAX;
         // As in Kafka, a batch larger than a segment is rejected.
-        let room = self.workload.plan.topics[usize::from(place.topic)].segment_bytes as usize / 3;
+        let room = self.workload.plan.topic(place).segment_bytes as usize / 3;
         let mut bytes = 0;
         for _ in 0..count {
             if bytes > room {
@@ -305,7 +305,7 @@ impl Producer {
                 value.len() + padding.min(room / 2),
                 b'a' + (self.rng.next_u64() % 26) as u8,
             );
-            let sent = SentRecord {
+            let mut sent = SentRecord {
                 producer: self.number,
                 idempotent: self.plan.idempotent,
                 acks_all: self.plan.acks_all,
@@ -313,12 +313,19 @@ impl Producer {
                 key: chance(&mut self.rng, 500).then(|| Bytes::from(format!("k{padding}"))),
                 value: value.into(),
                 timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-                header: chance(&mut self.rng, 200).then(|| Bytes::from_static(b"\xff\x00")),
+                headers: Vec::from_iter(
+                    chance(&mut self.rng, 200)
+                        .then(|| ("h".to_owned(), Bytes::from_static(b"\xff\x00"))),
+                ),
                 outcome: Outcome::Unknown,
                 offset: None,
                 abandoned: false,
                 possible_writes: 0,
             };
+            if place.topic == MQTT_TOPIC {
+                mqtt::address_record(&mut sent, place, &mut history.mqtt, &mut self.rng);
+                bytes += 200;
+            }
             lane.next_number += 1;
             bytes += sent.value.len() + 100;
             let at = history.send(place, sent.clone());
@@ -505,13 +512,7 @@ fn produce_request(
         topics.entry(place.topic).or_default().push(data);
     }
     let topics = topics.into_iter().map(|(topic, data)| {
-        let name = TopicName(StrBytes::from_string(
-            TopicPartition {
-                topic,
-                partition: 0,
-            }
-            .topic_name(),
-        ));
+        let name = TopicName(StrBytes::from_string(topic_name(topic)));
         TopicProduceData::default()
             .with_name(name)
             .with_partition_data(data)

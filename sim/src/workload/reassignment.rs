@@ -43,7 +43,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
 /// Draws a target replica set for `place`, large enough that no fault of the plan loses its
 /// records.
 fn target(workload: &Workload, place: TopicPartition, rng: &mut ChaCha8Rng) -> Vec<i32> {
-    let topic = &workload.plan.topics[usize::from(place.topic)];
+    let topic = workload.plan.topic(place);
     let mut brokers: Vec<i32> = (1..=i32::from(workload.plan.brokers)).collect();
     for at in (1..brokers.len()).rev() {
         brokers.swap(at, (rng.next_u64() % (at as u64 + 1)) as usize);

@@ -1,6 +1,8 @@
 //! Encodes and decodes record batches with the `kafka-protocol` crate, independently of the engine.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use std::cell::RefCell;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::{
@@ -8,7 +10,7 @@ use kafka_protocol::records::{
 };
 
 use super::codec::{compress, decompress};
-use crate::history::{ReadRecord, SentRecord};
+use crate::history::{Header, ReadRecord, SentRecord};
 
 /// The producer id, producer epoch and base sequence of a batch.
 #[derive(Clone, Copy, Debug)]
@@ -38,8 +40,8 @@ pub(crate) fn encode(
         .enumerate()
         .map(|(at, sent)| {
             let mut headers = IndexMap::default();
-            if let Some(header) = &sent.header {
-                headers.insert(StrBytes::from_static_str("h"), Some(header.clone()));
+            for (name, value) in &sent.headers {
+                headers.insert(StrBytes::from_string(name.clone()), Some(value.clone()));
             }
             Record {
                 transactional: false,
@@ -87,11 +89,16 @@ pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<ReadRecord>, String> {
     let mut reads = Vec::new();
     while let Some(len) = batch_len(&batches) {
         let mut batch = batches.split_to(len);
-        let unpacker = |packed: &mut Bytes, codec| Ok(Bytes::from(decompress(packed, codec)?));
+        let raw = RefCell::new(Bytes::new());
+        let unpacker = |packed: &mut Bytes, codec| {
+            raw.replace(Bytes::from(decompress(packed, codec)?));
+            Ok(raw.borrow().clone())
+        };
         let set = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(unpacker))
             .map_err(|error| format!("{error:#}"))?;
+        let mut raw = raw.into_inner();
         for record in set.records {
-            let header = record.headers.values().next().cloned().flatten();
+            let headers = take_headers(&mut raw);
             let Record {
                 offset,
                 key,
@@ -104,11 +111,47 @@ pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<ReadRecord>, String> {
                 key,
                 value,
                 timestamp,
-                header,
+                headers,
             });
         }
     }
     Ok(reads)
+}
+
+/// Takes one record, which the decoder has validated, off `records` and returns its headers. The
+/// decoder's own map drops headers with duplicate names.
+fn take_headers(records: &mut Bytes) -> Vec<Header> {
+    let record = &mut take_field(records);
+    // Attributes, timestamp delta, offset delta, key and value.
+    record.advance(1);
+    take_varint(record);
+    take_varint(record);
+    take_field(record);
+    take_field(record);
+    let count = take_varint(record);
+    let header = |_| {
+        let name = String::from_utf8_lossy(&take_field(record)).into_owned();
+        (name, take_field(record))
+    };
+    (0..count).map(header).collect()
+}
+
+/// Takes a length and that many bytes. Null is returned as empty.
+fn take_field(input: &mut Bytes) -> Bytes {
+    let len = take_varint(input).max(0);
+    input.split_to(len as usize)
+}
+
+fn take_varint(input: &mut Bytes) -> i64 {
+    let mut zigzag = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = input.get_u8();
+        zigzag |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            break;
+        }
+    }
+    (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)
 }
 
 /// The length of the first batch, if it is complete.

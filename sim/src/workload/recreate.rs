@@ -126,7 +126,7 @@ async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<()
         key: None,
         value: value.clone().into(),
         timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-        header: None,
+        headers: Vec::new(),
         outcome: Outcome::Unknown,
         offset: None,
         abandoned: false,

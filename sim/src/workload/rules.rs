@@ -16,7 +16,7 @@ use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::Failure;
+use crate::history::{Failure, topic_name};
 use crate::plan::Durability;
 
 const TOPIC: i8 = 2;
@@ -28,33 +28,34 @@ const TOPIC: i8 = 2;
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "rules");
     let mut route = Router::new(&workload, "rules");
-    let topics = workload.plan.topics.iter().zip(0u16..);
+    let topics = workload.plan.all_topics();
     let topics: Vec<_> = topics
-        .filter(|(plan, _)| plan.durability == Durability::Fsync)
+        .filter(|(_, plan)| plan.durability == Durability::Fsync)
         .collect();
     while workload.phase.get() == Phase::Faults && !topics.is_empty() {
         exec::sleep(Duration::from_millis(rng.next_u64() % 2_000)).await;
-        let (plan, number) = topics[(rng.next_u64() % topics.len() as u64) as usize];
+        let (number, plan) = topics[(rng.next_u64() % topics.len() as u64) as usize];
         let wanted = 1 + (rng.next_u64() % u64::from(plan.replicas)) as u8;
         set(&workload, &mut route, number, wanted).await;
     }
-    for (plan, number) in topics {
+    for (number, plan) in topics {
         while !set(&workload, &mut route, number, plan.min_in_sync).await {}
     }
 }
 
 /// Sets `min.insync.replicas` of `topic` and returns whether the change was accepted.
 async fn set(workload: &Workload, route: &mut Router, topic: u16, wanted: u8) -> bool {
+    let name = topic_name(topic);
     match alter(route, topic, wanted).await {
         Ok(code) => {
             workload.log(
                 "rules",
-                format!("t{topic} min.insync.replicas={wanted}: error {code}"),
+                format!("{name} min.insync.replicas={wanted}: error {code}"),
             );
             if code == 0 {
                 workload.marks.add("workload.min-isr-changed");
             } else if !is_retriable(code) {
-                let what = format!("t{topic} min.insync.replicas={wanted}, error {code}");
+                let what = format!("{name} min.insync.replicas={wanted}, error {code}");
                 let property = "error codes: IncrementalAlterConfigs returns only expected errors";
                 workload.fail(Failure::safety(property, what));
             }
@@ -78,7 +79,7 @@ async fn alter(route: &mut Router, topic: u16, wanted: u8) -> Result<i16, Client
         .with_value(Some(StrBytes::from_string(wanted.to_string())));
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC)
-        .with_resource_name(StrBytes::from_string(format!("t{topic}")))
+        .with_resource_name(StrBytes::from_string(topic_name(topic)))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = route.call_any(0, &request).await?;

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{FetchRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::consumer::{FetchPosition, fetch_request};
-use crate::history::TopicPartition;
+use crate::history::{TopicPartition, topic_name};
 
 /// The client's side of a session.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl FetchSession {
         }
         let forgotten = forgotten.into_iter().map(|(topic, partitions)| {
             ForgottenTopic::default()
-                .with_topic(TopicName(StrBytes::from_string(format!("t{topic}"))))
+                .with_topic(TopicName(StrBytes::from_string(topic_name(topic))))
                 .with_partitions(partitions)
         });
         self.held = wanted;

@@ -64,7 +64,7 @@ impl SingleProducer {
             key: None,
             value: value.into(),
             timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-            header: None,
+            headers: Vec::new(),
             outcome: Outcome::Unknown,
             offset: None,
             abandoned: false,

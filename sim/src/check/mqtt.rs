@@ -1,0 +1,35 @@
+//! The MQTT checkers. They compare what the clients saw with everything that was committed in
+//! `mqtt.messages`, which `watch/mqtt_log.rs` records.
+
+mod cross_protocol;
+pub mod delivery;
+mod retained;
+mod stored;
+pub mod takeover;
+pub mod wills;
+
+use super::CheckInput;
+use crate::history::{Failure, History, TopicPartition};
+use crate::plan::Plan;
+use crate::workload::may_lose;
+
+/// Runs all MQTT checkers and returns the first violation.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    let CheckInput { plan, history, .. } = *evidence;
+    stored::check(evidence)?;
+    cross_protocol::check(evidence)?;
+    for connection in 0..history.mqtt.connections.len() {
+        let first_live = delivery::check(plan, history, connection)?;
+        retained::check(plan, history, connection, &first_live)?;
+        takeover::check(history, connection)?;
+        wills::check(plan, history, connection)?;
+    }
+    Ok(())
+}
+
+/// Whether the recorded log of `place` is all that was ever committed in it, and no fault may
+/// legitimately have lost any of that.
+fn is_exact(plan: &Plan, history: &History, place: TopicPartition) -> bool {
+    let log = history.mqtt.logs.get(&place);
+    !may_lose(plan, history, place) && log.is_none_or(|log| !log.has_gap)
+}

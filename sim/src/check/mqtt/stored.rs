@@ -1,0 +1,79 @@
+//! MQTT durability: an acknowledged message is stored, once, and in the order of its connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::is_exact;
+use crate::check::CheckInput;
+use crate::history::mqtt::{MqttHistory, Origin};
+use crate::history::{Failure, MQTT_TOPIC, TopicPartition};
+
+/// Checks every partition of `mqtt.messages`.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    let history = &evidence.history.mqtt;
+    let logs = evidence.final_state.logs.iter();
+    for (place, log) in logs.filter(|(place, _)| place.topic == MQTT_TOPIC) {
+        let is_exact = is_exact(evidence.plan, evidence.history, *place);
+        let recorded = history.logs.get(place).map(|log| &log.messages[..]);
+        let deleted = recorded.unwrap_or_default().iter().copied();
+        let deleted = deleted.filter(|(offset, _)| is_exact && *offset < log.log_start);
+        let records = log.records.iter();
+        let kept =
+            records.filter_map(|read| Some((read.offset, history.published_as(*place, read)?)));
+        let stored: Vec<(i64, usize)> = deleted.chain(kept).collect();
+        check_order(history, *place, &stored)?;
+        if !is_exact && log.log_start > 0 || evidence.is_loss_reported(*place) {
+            continue;
+        }
+        let stored: BTreeSet<usize> = stored.iter().map(|(_, message)| *message).collect();
+        // The connections of which a later message is stored.
+        let mut continued = BTreeSet::new();
+        for (index, message) in history.messages.iter().enumerate().rev() {
+            let Origin::Publish(connection) = message.origin else {
+                continue;
+            };
+            let property = match message.is_acked {
+                _ if message.place != *place => continue,
+                _ if stored.contains(&index) => {
+                    continued.insert(connection);
+                    continue;
+                }
+                true => "MQTT durability: an acknowledged message is never lost",
+                false if is_exact && continued.contains(&connection) => {
+                    "MQTT ordering: the stored messages of a connection have no gaps"
+                }
+                false => continue,
+            };
+            return Err(Failure::safety(property, message.to_string()));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the offsets and messages in `stored`, which are in offset order.
+fn check_order(
+    history: &MqttHistory,
+    place: TopicPartition,
+    stored: &[(i64, usize)],
+) -> Result<(), Failure> {
+    let (mut offsets, mut last) = (BTreeMap::new(), BTreeMap::new());
+    for (offset, index) in stored {
+        let message = &history.messages[*index];
+        let (connection, position) = match message.origin {
+            Origin::Publish(connection) => (connection, *index),
+            Origin::Will(connection) => (connection, usize::MAX),
+            Origin::Kafka => continue,
+        };
+        let property = if message.place != place {
+            "MQTT partitioning: a message is in the partition of its topic's murmur2 hash"
+        } else if offsets.insert(*index, *offset).is_some() {
+            "no MQTT duplicates: a message is stored once"
+        } else if last.insert(connection, position) > Some(position) {
+            "MQTT ordering: messages are stored in publish order, and the will after them"
+        } else {
+            continue;
+        };
+        let what = format!("{place} offset {offset}: {message}");
+        return Err(Failure::safety(property, what));
+    }
+    Ok(())
+}

@@ -1,0 +1,98 @@
+//! Will rules: a will is published when its connection ends, unless it ends with a normal
+//! DISCONNECT. `stored.rs` checks that it is stored once, after the connection's other messages.
+
+use std::time::Duration;
+
+use highwater_protocol_mqtt::ReasonCode;
+
+use super::{is_exact, takeover};
+use crate::history::mqtt::End;
+use crate::history::{Failure, History};
+use crate::plan::Plan;
+use crate::workload::Workload;
+
+/// The marks of the two cases in which a running broker gives up wills: its lease has been expired
+/// for long, or a partition has been unavailable for long.
+const GIVES_UP: [&str; 2] = ["mqtt.isolated", "writer.failed"];
+
+/// How long a will may take to commit while there is no fault.
+const COMMIT_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Checks when the will of connection `index` was published, if at all.
+pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure> {
+    let connection = &history.mqtt.connections[index];
+    let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
+        return Ok(());
+    };
+    let published = will.committed.map(|(_, seen)| seen);
+    let successors: Vec<usize> = takeover::successors(history, index).collect();
+    let fail = |property| {
+        Err(Failure::safety(
+            property,
+            format!("{will} at {published:?}"),
+        ))
+    };
+    if published.is_some_and(|published| published < connection.served) {
+        return fail("no early will: a will is not published while its connection is served");
+    }
+    let Some((end, ended)) = connection.end else {
+        return Ok(());
+    };
+    // A takeover can overtake the DISCONNECT.
+    if end == End::Disconnected && successors.is_empty() && published.is_some() {
+        return fail("discarded will: a will is not published after a normal DISCONNECT");
+    }
+    // The one fault is the shutdown itself.
+    if end == End::Broker(Some(ReasonCode::SERVER_SHUTTING_DOWN))
+        && history.fault_count(ended..ended + COMMIT_TIME_MAX) == 1
+        && !connection.sent_disconnect
+        && is_exact(plan, history, will.place)
+        && published.is_none()
+    {
+        return fail("will at shutdown: a broker that shuts down publishes its clients' wills");
+    }
+    let is_taken_over = end == End::Broker(Some(ReasonCode::SESSION_TAKEN_OVER));
+    if let [successor] = successors[..]
+        && is_taken_over
+        && !connection.sent_disconnect
+        && let newer = &history.mqtt.connections[successor]
+        && let Some(accepted) = takeover::took_over_at(history, connection, newer)
+        && history.is_fault_free(newer.opened..accepted.max(ended))
+        && is_exact(plan, history, will.place)
+        && published.is_none_or(|published| accepted < published)
+    {
+        return fail("will before takeover: the old will is committed before the new CONNACK");
+    }
+    Ok(())
+}
+
+/// Checks that the will of every connection that ended without a normal DISCONNECT is committed.
+/// Wills are held in memory, so that is required only if the connection's broker is still running.
+///
+/// # Errors
+/// A liveness failure that names the will.
+pub fn check_published(workload: &Workload) -> Result<(), Failure> {
+    let marks = workload.marks.counts();
+    if GIVES_UP.iter().any(|mark| marks.contains_key(mark)) {
+        return Ok(());
+    }
+    let history = workload.history.borrow();
+    for connection in &history.mqtt.connections {
+        let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
+            continue;
+        };
+        let node = workload.cluster.node(connection.node);
+        let is_due = connection.accepted.is_some()
+            && connection.end.is_some()
+            && !connection.sent_disconnect
+            && node.is_serving(connection.incarnation)
+            && is_exact(&workload.plan, &history, will.place);
+        if is_due && will.committed.is_none() {
+            return Err(Failure::liveness(
+                "will delivery: a connection that ends without DISCONNECT has its will published",
+                format!("{will}, connection ended with {:?}", connection.end),
+            ));
+        }
+    }
+    Ok(())
+}

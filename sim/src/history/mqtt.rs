@@ -1,0 +1,242 @@
+//! The history of the MQTT clients, and the committed content of `mqtt.messages`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions, Version};
+
+use super::{MQTT_TOPIC, ReadRecord, TopicPartition};
+
+/// Everything that the MQTT clients of one run sent and observed. Messages and connections are
+/// identified by their index.
+#[derive(Debug, Default)]
+pub struct MqttHistory {
+    /// Every message that subscribers may receive. Those of one connection are in publish order,
+    /// except that its will comes first.
+    pub messages: Vec<Message>,
+    /// Every connection, in the order of the CONNECT packets.
+    pub connections: Vec<Connection>,
+    /// The committed messages of each partition.
+    pub logs: BTreeMap<TopicPartition, CommittedLog>,
+    by_identity: BTreeMap<Bytes, usize>,
+}
+
+/// An application message.
+#[derive(Clone, Debug)]
+pub struct Message {
+    /// The MQTT topic.
+    pub topic: &'static str,
+    /// The payload. It is unique within the run, or empty for at most one message of each topic.
+    pub payload: Bytes,
+    /// The QoS.
+    pub qos: QoS,
+    /// The retain flag.
+    pub retain: bool,
+    /// The MQTT 5 properties.
+    pub properties: MessageProperties,
+    /// The sender.
+    pub origin: Origin,
+    /// The partition that must store the message.
+    pub place: TopicPartition,
+    /// When the message was created. No broker had it earlier.
+    pub sent: Duration,
+    /// Whether a broker told the MQTT publisher that the message is committed.
+    pub is_acked: bool,
+    /// The offset, and when the simulator first saw it below a high watermark.
+    pub committed: Option<(i64, Duration)>,
+}
+
+/// The properties that travel from a publisher to the subscribers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MessageProperties {
+    /// The user properties, in order. Names may repeat.
+    pub user: Vec<(String, String)>,
+    /// The content type.
+    pub content_type: Option<String>,
+    /// The response topic.
+    pub response_topic: Option<String>,
+    /// The correlation data.
+    pub correlation_data: Option<Vec<u8>>,
+    /// The payload format indicator.
+    pub payload_format: Option<u8>,
+    /// Whether there is a message expiry interval. No message expires within a run.
+    pub expires: bool,
+}
+
+/// The sender of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// A PUBLISH on this connection.
+    Publish(usize),
+    /// The will of this connection.
+    Will(usize),
+    /// A Kafka producer.
+    Kafka,
+}
+
+/// One MQTT connection, as its client saw it.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    /// The client id.
+    pub client_id: String,
+    /// The protocol version.
+    pub version: Version,
+    /// The broker's number.
+    pub node: u8,
+    /// The broker's incarnation.
+    pub incarnation: u64,
+    /// When CONNECT was sent.
+    pub opened: Duration,
+    /// When a successful CONNACK arrived.
+    pub accepted: Option<Duration>,
+    /// When the last request was sent that got a response. The broker still served the connection
+    /// after that time.
+    pub served: Duration,
+    /// How and when the connection ended.
+    pub end: Option<(End, Duration)>,
+    /// The will.
+    pub will: Option<usize>,
+    /// Whether the client sent a DISCONNECT that discards the will.
+    pub sent_disconnect: bool,
+    /// The subscriptions, each with a different filter.
+    pub subscriptions: Vec<Subscription>,
+    /// The PUBLISH packets that the client received, in order.
+    pub deliveries: Vec<Delivery>,
+}
+
+/// The end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The client closed the connection, or provoked the broker to.
+    Client,
+    /// The broker closed the connection right after the client's DISCONNECT, and had no other
+    /// reason to.
+    Disconnected,
+    /// The broker or the network closed the connection, with this reason in a CONNACK or
+    /// DISCONNECT.
+    Broker(Option<ReasonCode>),
+}
+
+/// One filter of a SUBSCRIBE.
+#[derive(Clone, Debug)]
+pub struct Subscription {
+    /// The topic filter.
+    pub filter: &'static str,
+    /// The options.
+    pub options: SubscriptionOptions,
+    /// The subscription identifier.
+    pub id: Option<u32>,
+    /// The SUBSCRIBE request.
+    pub subscribe: Request,
+    /// The UNSUBSCRIBE request.
+    pub unsubscribe: Option<Request>,
+    /// Whether a deposed leader may have determined where the subscription starts. After a suspend,
+    /// a broker considers itself the leader until its next heartbeat.
+    pub may_start_early: bool,
+}
+
+/// The times of a request and its response.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    /// When the request was sent.
+    pub sent: Duration,
+    /// When the response arrived.
+    pub acked: Option<Duration>,
+}
+
+/// A PUBLISH that a subscriber received. Its topic, payload and properties are those of `message`.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// The message.
+    pub message: usize,
+    /// When the packet was read.
+    pub at: Duration,
+    /// The QoS of the packet.
+    pub qos: QoS,
+    /// The retain flag of the packet.
+    pub retain: bool,
+    /// The subscription identifiers.
+    pub ids: Vec<u32>,
+}
+
+/// Everything that was ever committed in a partition, including records that were deleted since.
+#[derive(Debug, Default)]
+pub struct CommittedLog {
+    /// The offset and message of each record that subscribers may receive, in offset order.
+    pub messages: Vec<(i64, usize)>,
+    /// The offset after the last known record.
+    pub end: i64,
+    /// Whether records were deleted on all replicas before the simulator read them.
+    pub has_gap: bool,
+    /// Each increase of the highest log start offset of any replica, and when it was seen.
+    pub starts: Vec<(i64, Duration)>,
+}
+
+impl CommittedLog {
+    /// The highest log start offset that was seen until `at`.
+    pub fn start_at(&self, at: Duration) -> i64 {
+        let seen = self.starts.iter().rfind(|(_, seen)| *seen <= at);
+        seen.map_or(0, |(start, _)| *start)
+    }
+}
+
+impl MqttHistory {
+    /// Adds a message that is about to be sent and returns its index.
+    pub fn add(&mut self, message: Message) -> usize {
+        let index = self.messages.len();
+        let identity = identity(message.topic.as_bytes(), &message.payload);
+        let identity = Bytes::copy_from_slice(identity);
+        let other = self.by_identity.insert(identity, index);
+        assert!(other.is_none(), "{message:?} is not unique");
+        self.messages.push(message);
+        index
+    }
+
+    /// The message that has this topic and payload.
+    pub fn find(&self, topic: &[u8], payload: &[u8]) -> Option<usize> {
+        let index = *self.by_identity.get(identity(topic, payload))?;
+        (self.messages[index].topic.as_bytes() == topic).then_some(index)
+    }
+
+    /// The message that a Kafka consumer read from `place` as `record`, if an MQTT client sent it.
+    pub fn published_as(&self, place: TopicPartition, record: &ReadRecord) -> Option<usize> {
+        let index = self.find(record.key.as_ref()?, record.value.as_ref()?)?;
+        let is_published = self.messages[index].origin != Origin::Kafka;
+        (place.topic == MQTT_TOPIC && is_published).then_some(index)
+    }
+
+    /// The connection that sent `message`, unless a Kafka producer did.
+    pub fn sender(&self, message: &Message) -> Option<&Connection> {
+        match message.origin {
+            Origin::Publish(index) | Origin::Will(index) => Some(&self.connections[index]),
+            Origin::Kafka => None,
+        }
+    }
+
+    /// The other connections that have the client id of connection `index`, with their indexes.
+    pub fn rivals(&self, index: usize) -> impl Iterator<Item = (usize, &Connection)> {
+        let client_id = &self.connections[index].client_id;
+        let all = self.connections.iter().enumerate();
+        all.filter(move |(other, one)| *other != index && one.client_id == *client_id)
+    }
+}
+
+impl std::fmt::Display for Message {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let prefix = self.payload.split(|byte| *byte == b':').next();
+        let name = String::from_utf8_lossy(prefix.unwrap_or_default());
+        let retained = if self.retain { ", retained" } else { "" };
+        let (topic, qos, place) = (self.topic, self.qos.level(), self.place);
+        write!(f, "{name:?} on {topic} (QoS {qos}{retained}, {place}")?;
+        match self.committed {
+            Some((offset, _)) => write!(f, " offset {offset})"),
+            None => write!(f, ")"),
+        }
+    }
+}
+
+/// What distinguishes a message from all others.
+fn identity<'a>(topic: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
+    if payload.is_empty() { topic } else { payload }
+}

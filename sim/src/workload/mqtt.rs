@@ -1,0 +1,105 @@
+//! The MQTT workload: starts the clients, and checks that they make progress after the faults end.
+
+mod client;
+mod message;
+mod publisher;
+mod session;
+mod socket;
+mod subscriber;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{QoS, Version};
+
+use super::{Phase, Workload};
+use crate::check::mqtt as check;
+use crate::exec;
+use crate::history::Failure;
+use crate::plan::{MqttClientPlan, PublishPlan, SubscribePlan};
+use crate::watch::mqtt_log;
+
+use client::MqttClient;
+pub(super) use message::address_record;
+pub(crate) use message::{TOPICS, kafka_headers};
+
+/// The time between two reads of the committed logs.
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Timeout for each step of [`finish`].
+const FINISH_LIMIT: Duration = Duration::from_secs(30);
+
+/// Starts the MQTT clients of the plan, if it has any.
+pub(super) fn start(workload: &Rc<Workload>) {
+    let Some(plan) = &workload.plan.mqtt else {
+        return;
+    };
+    for (number, client) in plan.clients.iter().enumerate() {
+        MqttClient::spawn(workload, format!("mqtt{number}"), client.clone());
+    }
+    let workload = Rc::clone(workload);
+    exec::spawn(async move {
+        while workload.phase.get() != Phase::Done {
+            mqtt_log::observe(&workload);
+            exec::sleep(OBSERVE_INTERVAL).await;
+        }
+    });
+}
+
+/// Waits for takeovers and wills to complete. A new client then reads the retained messages and
+/// publishes to every topic, and all open connections must catch up.
+///
+/// # Errors
+/// A liveness failure that names what is missing.
+pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
+    if workload.plan.mqtt.is_none() {
+        return Ok(());
+    }
+    let wait = async |check: &dyn Fn() -> Result<(), Failure>| {
+        let failure = exec::wait(FINISH_LIMIT, || check().err()).await;
+        failure.map_or(Ok(()), Err)
+    };
+    wait(&|| check::takeover::check_settled(&workload.history.borrow())).await?;
+    wait(&|| check::wills::check_published(workload)).await?;
+    let last_client_began = exec::now();
+    MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());
+    let property = "MQTT progress: a new client can subscribe and publish after the faults end";
+    wait(&|| match workload.busy.borrow().is_empty() {
+        true => Ok(()),
+        false => Err(Failure::liveness(
+            property,
+            format!("after {FINISH_LIMIT:?}"),
+        )),
+    })
+    .await?;
+    wait(&|| check::delivery::check_caught_up(workload, last_client_began)).await
+}
+
+fn last_client() -> MqttClientPlan {
+    MqttClientPlan {
+        client_id: "last".to_owned(),
+        version: Some(Version::V5),
+        node: None,
+        lifetime_max: None,
+        reconnect_max: Duration::from_millis(200),
+        has_will: false,
+        publish: Some(PublishPlan {
+            qos: Some(QoS::AtLeastOnce),
+            window: 1,
+            pause_max: Duration::ZERO,
+            payload_max: 0,
+            retain_permille: 0,
+        }),
+        subscribe: Some(SubscribePlan {
+            to_all: true,
+            receive_max: u16::MAX,
+            read_pause_max: Duration::ZERO,
+        }),
+    }
+}
+
+/// The failure for a packet that the MQTT protocol does not allow.
+fn protocol_violation(detail: String) -> Failure {
+    let property = "MQTT conformance: every packet is well-formed and expected";
+    Failure::safety(property, detail)
+}

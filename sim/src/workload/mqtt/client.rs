@@ -1,0 +1,157 @@
+//! An MQTT client, which opens one connection after the other until the run ends.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::Version;
+use highwater_sim_disk::stream;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::RngCore;
+
+use super::message::one_of;
+use super::session::Session;
+use super::socket::Socket;
+use crate::client::ClientError;
+use crate::exec;
+use crate::history::mqtt::Connection;
+use crate::plan::MqttClientPlan;
+use crate::process::MQTT_PORT;
+use crate::workload::{Phase, Workload};
+
+/// One client.
+pub(super) struct MqttClient {
+    workload: Rc<Workload>,
+    name: String,
+    plan: MqttClientPlan,
+    rng: ChaCha8Rng,
+}
+
+/// What the parts of a session share.
+pub(super) struct Context<'a> {
+    pub workload: &'a Workload,
+    /// The client's name in the trace and in [`Workload::busy`].
+    pub name: &'a str,
+    pub rng: &'a mut ChaCha8Rng,
+    pub socket: Socket,
+    /// The connection's index in the history.
+    pub connection: usize,
+}
+
+impl MqttClient {
+    /// Starts a client. It is busy until it has completed its work on a connection after the
+    /// faults, and keeps that connection open until the run ends.
+    pub fn spawn(workload: &Rc<Workload>, name: String, plan: MqttClientPlan) {
+        workload.busy.borrow_mut().insert(name.clone());
+        let client = Self {
+            workload: Rc::clone(workload),
+            rng: stream(workload.plan.seed, &name),
+            name,
+            plan,
+        };
+        exec::spawn(client.run());
+    }
+
+    async fn run(mut self) {
+        while self.reconnects() {
+            if let Err(error) = self.connect().await {
+                self.workload.log_error(&self.name, &error);
+            }
+            let pause_max = match self.workload.phase.get() {
+                Phase::Faults => self.plan.reconnect_max,
+                Phase::Drain | Phase::Done => Duration::from_millis(200),
+            };
+            exec::sleep(pause(&mut self.rng, pause_max)).await;
+        }
+        self.workload.busy.borrow_mut().remove(&self.name);
+    }
+
+    fn reconnects(&self) -> bool {
+        let clients = self
+            .workload
+            .plan
+            .mqtt
+            .iter()
+            .flat_map(|mqtt| &mqtt.clients);
+        let same_id = clients.filter(|other| other.client_id == self.plan.client_id);
+        match self.workload.phase.get() {
+            Phase::Faults => true,
+            // Clients that share an id would take over from each other forever.
+            Phase::Drain => same_id.count() < 2 && self.workload.busy.borrow().contains(&self.name),
+            Phase::Done => false,
+        }
+    }
+
+    /// Connects to a random hub and runs the session until the connection ends.
+    async fn connect(&mut self) -> Result<(), ClientError> {
+        let (workload, rng) = (&*self.workload, &mut self.rng);
+        let target = self
+            .plan
+            .node
+            .filter(|_| workload.phase.get() == Phase::Faults);
+        let any = 1 + (rng.next_u64() % u64::from(workload.plan.brokers)) as u8;
+        let node = target.and_then(|target| workload.cluster.resolve(target));
+        let node = node.unwrap_or(any);
+        let hubs = workload.plan.mqtt.as_ref().map_or(1, |mqtt| mqtt.hubs);
+        let port = MQTT_PORT + (rng.next_u64() % u64::from(hubs)) as u16;
+        let version = one_of(rng, &[Version::V311, Version::V5, Version::V5]);
+        let version = self.plan.version.unwrap_or(version);
+        let incarnation = workload.cluster.node(node).disk().incarnation();
+        let address = format!("10.0.0.{node}:{port}");
+        let socket =
+            Socket::connect(&workload.net, &address, version, workload.timeouts().0).await?;
+        let connection = {
+            let connections = &mut workload.history.borrow_mut().mqtt.connections;
+            connections.push(Connection {
+                client_id: self.plan.client_id.clone(),
+                version,
+                node,
+                incarnation,
+                opened: exec::now(),
+                accepted: None,
+                served: Duration::ZERO,
+                end: None,
+                will: None,
+                sent_disconnect: false,
+                subscriptions: Vec::new(),
+                deliveries: Vec::new(),
+            });
+            connections.len() - 1
+        };
+        let cx = Context {
+            workload,
+            name: &self.name,
+            rng,
+            socket,
+            connection,
+        };
+        cx.log(format!(
+            "connects to {address} as {}, {version:?}",
+            self.plan.client_id
+        ));
+        Session::new(&self.plan, cx).run().await;
+        Ok(())
+    }
+}
+
+impl Context<'_> {
+    /// Adds a line about the connection to the trace.
+    pub fn log(&self, what: String) {
+        let connection = self.connection;
+        let what = format!("connection {connection} {what}");
+        self.workload.log(self.name, what);
+    }
+
+    /// Calls `change` with the connection's history.
+    pub fn with_connection<T>(&self, change: impl FnOnce(&mut Connection) -> T) -> T {
+        change(&mut self.workload.history.borrow_mut().mqtt.connections[self.connection])
+    }
+
+    /// Draws a duration of at most `max`.
+    pub fn pause(&mut self, max: Duration) -> Duration {
+        pause(self.rng, max)
+    }
+}
+
+fn pause(rng: &mut ChaCha8Rng, max: Duration) -> Duration {
+    Duration::from_micros(rng.next_u64() % (max.as_micros() as u64 + 1))
+}

@@ -1,0 +1,283 @@
+//! The subscribing side of an MQTT connection: subscriptions, deliveries and flow control.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use highwater_protocol_mqtt::{
+    Ack, Packet, Properties, Property, Publish, QoS, ReasonCode, RetainHandling, SubAck, Subscribe,
+    SubscribeFilters, SubscriptionOptions, Unsubscribe, UnsubscribeFilters, Version,
+};
+use highwater_sim_disk::chance;
+use rand_chacha::rand_core::RngCore;
+
+use super::client::Context;
+use super::message::{FILTERS, any_qos, one_of};
+use super::protocol_violation;
+use crate::exec;
+use crate::history::Failure;
+use crate::history::mqtt::{Delivery, MessageProperties, Origin, Request, Subscription};
+use crate::plan::SubscribePlan;
+use crate::watch::mqtt_log;
+use crate::workload::Phase;
+
+/// The topic alias maximum that subscribers announce. It is below the number of topics.
+pub(super) const TOPIC_ALIAS_MAX: u16 = 4;
+
+/// Maximum time between two changes of a connection's subscriptions.
+const CHANGE_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+/// The packet id of SUBSCRIBE and UNSUBSCRIBE, above those of the publisher.
+const PACKET_ID: u16 = 1_000;
+
+/// The state of a connection's subscriptions.
+#[derive(Default)]
+pub(super) struct Subscriber {
+    /// When the subscriptions change next.
+    next_change: Duration,
+    /// The indexes of the subscriptions in the pending SUBSCRIBE or UNSUBSCRIBE.
+    pending: Vec<usize>,
+    /// The packet ids of the deliveries that the broker must still count as in flight.
+    in_flight: BTreeSet<u16>,
+    /// The packet ids whose last acknowledgement is queued but not written.
+    completing: Vec<u16>,
+    aliases: BTreeMap<u16, String>,
+}
+
+impl Subscriber {
+    /// Changes the subscriptions if that is due. Returns whether it sent a request.
+    pub fn poll(&mut self, plan: SubscribePlan, cx: &mut Context<'_>) -> bool {
+        let count = cx.with_connection(|connection| connection.subscriptions.len());
+        let changes = !plan.to_all && cx.workload.phase.get() == Phase::Faults;
+        let is_due = count == 0 || changes && exec::now() >= self.next_change;
+        if !is_due || !self.pending.is_empty() {
+            return false;
+        }
+        self.next_change = exec::now() + cx.pause(CHANGE_INTERVAL_MAX);
+        match count > 1 && chance(cx.rng, 400) {
+            true => self.unsubscribe((cx.rng.next_u64() % count as u64) as usize, cx),
+            false => self.subscribe(plan, cx),
+        }
+        !self.pending.is_empty()
+    }
+
+    /// Whether a SUBSCRIBE or UNSUBSCRIBE awaits its response.
+    pub fn is_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// Called when the queued packets have been written.
+    pub fn on_flushed(&mut self) {
+        for id in self.completing.drain(..) {
+            self.in_flight.remove(&id);
+        }
+    }
+
+    fn subscribe(&mut self, plan: SubscribePlan, cx: &mut Context<'_>) {
+        // Determines which records were certainly committed before the subscription.
+        mqtt_log::observe(cx.workload);
+        let mut all = cx.with_connection(|connection| connection.subscriptions.clone());
+        let is_v5 = cx.socket.version == Version::V5;
+        let varies = is_v5 && !plan.to_all;
+        let id = (is_v5 && chance(cx.rng, 700)).then_some(all.len() as u32 + 1);
+        // A connection either keeps the retain flag of live messages or asks for retained messages.
+        // With both, it could not tell the two kinds apart.
+        let first = all.first().map(|first| first.options.retain_as_published);
+        let retain_as_published = first.unwrap_or_else(|| varies && chance(cx.rng, 200));
+        let handlings = [
+            RetainHandling::Always,
+            RetainHandling::IfNew,
+            RetainHandling::Never,
+        ];
+        let mut filters = BytesMut::new();
+        for _ in 0..=cx.rng.next_u64() % 3 {
+            let (filter, qos) = match plan.to_all {
+                true => ("#", QoS::ExactlyOnce),
+                false => (one_of(cx.rng, &FILTERS), any_qos(cx.rng)),
+            };
+            if all.iter().any(|other| other.filter == filter) {
+                continue;
+            }
+            let options = SubscriptionOptions {
+                qos,
+                no_local: varies && chance(cx.rng, 300),
+                retain_as_published,
+                retain_handling: match varies {
+                    _ if retain_as_published => RetainHandling::Never,
+                    true => one_of(cx.rng, &handlings),
+                    false => RetainHandling::Always,
+                },
+            };
+            SubscribeFilters::put(filter, options, &mut filters);
+            cx.log(format!("subscribes to {filter}, id {id:?}, {options:?}"));
+            self.pending.push(all.len());
+            let has_faults = cx.workload.phase.get() == Phase::Faults;
+            all.push(Subscription {
+                filter,
+                options,
+                id,
+                subscribe: request(),
+                unsubscribe: None,
+                may_start_early: has_faults && cx.workload.plan.suspends(),
+            });
+        }
+        if filters.is_empty() {
+            return;
+        }
+        cx.with_connection(|connection| connection.subscriptions = all);
+        let mut properties = BytesMut::new();
+        if let Some(id) = id {
+            Property::SubscriptionIdentifier(id).encode(&mut properties);
+        }
+        cx.socket.send(Packet::Subscribe(Subscribe {
+            packet_id: PACKET_ID,
+            properties: Properties::from_encoded(&properties),
+            filters: SubscribeFilters::from_encoded(&filters),
+        }));
+    }
+
+    fn unsubscribe(&mut self, index: usize, cx: &mut Context<'_>) {
+        let filter = cx.with_connection(|connection| {
+            let subscription = &mut connection.subscriptions[index];
+            let is_active = subscription.unsubscribe.is_none();
+            subscription.unsubscribe.get_or_insert_with(request);
+            is_active.then_some(subscription.filter)
+        });
+        let Some(filter) = filter else { return };
+        cx.log(format!("unsubscribes from {filter}"));
+        self.pending.push(index);
+        let mut filters = BytesMut::new();
+        UnsubscribeFilters::put(filter, &mut filters);
+        cx.socket.send(Packet::Unsubscribe(Unsubscribe {
+            packet_id: PACKET_ID,
+            properties: Properties::EMPTY,
+            filters: UnsubscribeFilters::from_encoded(&filters),
+        }));
+    }
+
+    /// Handles a SUBACK or an UNSUBACK.
+    ///
+    /// # Errors
+    /// The packet does not grant the pending request.
+    pub fn on_ack(&mut self, ack: SubAck<'_>, cx: &mut Context<'_>) -> Result<(), Failure> {
+        let pending = std::mem::take(&mut self.pending);
+        let mut expected = Vec::new();
+        cx.with_connection(|connection| {
+            for index in &pending {
+                let subscription = &mut connection.subscriptions[*index];
+                match &mut subscription.unsubscribe {
+                    Some(request) => {
+                        request.acked = Some(exec::now());
+                        expected.extend((connection.version == Version::V5).then_some(0));
+                    }
+                    None => {
+                        subscription.subscribe.acked = Some(exec::now());
+                        expected.push(subscription.options.qos.level());
+                    }
+                }
+            }
+        });
+        cx.log("SUBACK or UNSUBACK".to_owned());
+        if pending.is_empty() || ack.packet_id != PACKET_ID || ack.reasons != expected {
+            return Err(protocol_violation(format!(
+                "{ack:?}, expected {expected:?}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Records and acknowledges a delivery.
+    ///
+    /// # Errors
+    /// The content differs from what was published, or the packet breaks flow control.
+    pub fn on_publish(
+        &mut self,
+        publish: Publish<'_>,
+        receive_max: u16,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Failure> {
+        let (mut topic, mut ids) = (publish.topic.to_owned(), Vec::new());
+        for property in publish.properties {
+            match property {
+                Property::SubscriptionIdentifier(id) => ids.push(id),
+                Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) if topic.is_empty() => {
+                    topic = self.aliases.get(&alias).cloned().unwrap_or_default();
+                }
+                Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) => {
+                    self.aliases.insert(alias, topic.clone());
+                }
+                Property::TopicAlias(_) => return Err(protocol_violation(format!("{publish:?}"))),
+                _ => {}
+            }
+        }
+        let mut history = cx.workload.history.borrow_mut();
+        let index = history.mqtt.find(topic.as_bytes(), publish.payload);
+        let message = index.map(|index| (index, &history.mqtt.messages[index]));
+        let properties = MessageProperties::decode(publish.properties);
+        let is_v5 = cx.socket.version == Version::V5;
+        let Some((index, message)) =
+            message.filter(|(_, sent)| !is_v5 || sent.properties == properties)
+        else {
+            return Err(Failure::safety(
+                "MQTT integrity: a subscriber receives the topic, payload and properties as sent",
+                format!("got {properties:?} on {topic:?}, sent {message:?}"),
+            ));
+        };
+        let (qos, retain, id) = (publish.qos, publish.retain, publish.packet_id);
+        cx.log(format!("receives {message}: {qos:?}, retain {retain}"));
+        cx.workload.marks.add(match message.origin {
+            Origin::Kafka => "workload.mqtt-kafka-record-received",
+            Origin::Publish(_) => "workload.mqtt-publish-received",
+            Origin::Will(_) => "workload.mqtt-will-received",
+        });
+        history.records_read += 1;
+        history.mqtt.connections[cx.connection]
+            .deliveries
+            .push(Delivery {
+                message: index,
+                at: exec::now(),
+                qos,
+                retain,
+                ids,
+            });
+        let ack = Ack::new(id, ReasonCode::SUCCESS);
+        match qos {
+            QoS::AtMostOnce => return Ok(()),
+            QoS::AtLeastOnce => {
+                cx.socket.send(Packet::PubAck(ack));
+                self.completing.push(id);
+            }
+            QoS::ExactlyOnce => cx.socket.send(Packet::PubRec(ack)),
+        }
+        let is_new = self.in_flight.insert(id);
+        if publish.dup || !is_new || is_v5 && self.in_flight.len() > usize::from(receive_max) {
+            return Err(Failure::safety(
+                "MQTT flow control: deliveries in flight are distinct and within receive maximum",
+                format!("packet id {id}, {:?} of {receive_max}", self.in_flight),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Handles a PUBREL.
+    ///
+    /// # Errors
+    /// No delivery has its packet id.
+    pub fn on_release(&mut self, release: Ack<'_>, cx: &mut Context<'_>) -> Result<(), Failure> {
+        let id = release.packet_id;
+        if release.reason.is_error() || !self.in_flight.contains(&id) {
+            return Err(protocol_violation(format!("PUBREL {release:?}")));
+        }
+        cx.socket
+            .send(Packet::PubComp(Ack::new(id, ReasonCode::SUCCESS)));
+        self.completing.push(id);
+        Ok(())
+    }
+}
+
+fn request() -> Request {
+    Request {
+        sent: exec::now(),
+        acked: None,
+    }
+}
