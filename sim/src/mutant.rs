@@ -92,6 +92,17 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.unknown-epoch-passes") => "replication/short-lived-leader-epoch",
     Mutant::Engine("bug.unsynced-counted") => "power-loss/all-brokers",
     Mutant::Engine("bug.unsynced-reported-as-synced") => "power-loss/all-brokers",
+    Mutant::Engine("bug.puback-before-commit") => "mqtt/isolated-leader",
+    Mutant::Engine("bug.retry-renumbered") => "mqtt/qos2-across-failovers",
+    Mutant::Engine("bug.qos2-replay-stored") => "mqtt/qos2-across-failovers",
+    Mutant::Engine("bug.catch-up-skips-record") => "mqtt/slow-subscribers",
+    Mutant::Engine("bug.retained-read-early") => "mqtt/retained-across-failovers",
+    Mutant::Engine("bug.retention-ignores-copy") => "mqtt/retention-waits-for-retained",
+    Mutant::Engine("bug.takeover-local-only") => "mqtt/takeover-across-brokers",
+    Mutant::Engine("bug.takeover-before-will") => "mqtt/takeover-across-brokers",
+    Mutant::Engine("bug.will-after-disconnect") => "mqtt/wills-across-failovers",
+    Mutant::Engine("bug.user-properties-dropped") => "mqtt/kafka-and-mqtt-across-failovers",
+    Mutant::Engine("bug.client-id-header-missing") => "mqtt/kafka-and-mqtt-across-failovers",
 };
 
 impl Mutant {

@@ -128,7 +128,7 @@ impl Totals {
 
 /// Coverage events (engine marks and disk counters) that every batch of [`SOMETIMES_SEEDS`]
 /// single-node seeds must hit. A miss means that the faults or the workload are too weak.
-pub const SOMETIMES: [&str; 19] = [
+pub const SOMETIMES: [&str; 24] = [
     "disk.lossy-power-loss",
     "disk.read-failed",
     "disk.rejected-full",
@@ -139,6 +139,10 @@ pub const SOMETIMES: [&str; 19] = [
     "log.rolled",
     "log.tail-truncated",
     "log.tail-rewritten",
+    "mqtt.qos2-duplicate",
+    "mqtt.retained-awaited",
+    "mqtt.takeover",
+    "mqtt.will",
     "offsets.by-time",
     "partition.offline",
     "partition.recovered",
@@ -147,6 +151,7 @@ pub const SOMETIMES: [&str; 19] = [
     "retention.deleted",
     "workload.consumer-out-of-range",
     "workload.group-commit-fenced",
+    "workload.mqtt-kafka-record-received",
     "workload.topic-recreated",
 ];
 
@@ -164,7 +169,7 @@ pub const RARELY: [&str; 3] = [
 pub const RARELY_SEEDS: u64 = 1_000;
 
 /// Coverage events that every batch of [`IN_CLUSTERS_SEEDS`] cluster seeds must hit.
-pub const IN_CLUSTERS: [&str; 17] = [
+pub const IN_CLUSTERS: [&str; 21] = [
     "broker.fenced",
     "broker.fenced-immediately",
     "controller.new",
@@ -175,6 +180,9 @@ pub const IN_CLUSTERS: [&str; 17] = [
     "isr.rejected",
     "isr.shrunk",
     "leader.elected-from-elr",
+    "mqtt.catch-up",
+    "mqtt.claims-resent",
+    "mqtt.retained-resumed",
     "partition.deposed",
     "partition.resigned",
     "partition.taken-over",
@@ -182,6 +190,7 @@ pub const IN_CLUSTERS: [&str; 17] = [
     "replica.restarted",
     "replica.rolled",
     "replica.truncated",
+    "writer.retry",
 ];
 
 /// The batch size from which all of [`IN_CLUSTERS`] are required.

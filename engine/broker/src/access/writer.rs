@@ -296,6 +296,8 @@ impl<R: Runtime> WriterTask<R> {
             Reply::Rejected(PeerRejection::Unavailable(why)) if self.is_expired() => {
                 self.fail_all(&format!("{why} (retried for {DELIVERY_TIMEOUT:?})"));
             }
+            // Planted bug: a retry gets new sequence numbers.
+            _ if broker.runtime.planted_bug("bug.retry-renumbered") => self.bump_epoch(),
             _ => broker.runtime.mark("writer.retry"),
         }
         self.abandon_attempts();
@@ -328,6 +330,7 @@ impl<R: Runtime> WriterTask<R> {
             ..
         } = &*self.router;
         failed_deliveries.set(failed_deliveries.get() + 1);
+        broker.runtime.mark("writer.failed");
         let catalog = broker.catalog();
         let topic = catalog.with_id(self.partition.0).map_or("?", |it| &it.name);
         let partition = self.partition.1;

@@ -207,7 +207,9 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
         let call = call.clone();
         Some(Box::pin(async move {
             match call {
-                MqttCall::Takeover(claims) => takeover::handle(&self.registry, &claims).await,
+                MqttCall::Takeover(claims) => {
+                    takeover::handle(self.broker.runtime(), &self.registry, &claims).await
+                }
                 MqttCall::Retained(query) => self.retained.handle_query(&query).await,
                 MqttCall::CopiedOffsets(topic) => self.retained.handle_copied_offsets(topic),
             }
@@ -215,7 +217,9 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
     }
 
     fn retention_limit(&self, name: &str, partition: PartitionKey) -> Offset {
-        match name == MESSAGES_TOPIC {
+        // Planted bug: retained records are deleted before they are copied.
+        let runtime = self.broker.runtime();
+        match name == MESSAGES_TOPIC && !runtime.planted_bug("bug.retention-ignores-copy") {
             true => self.retained.retention_limit(partition),
             false => Offset::MAX,
         }

@@ -54,11 +54,24 @@ impl Publisher {
             return Err(Blocked::Backpressure(oldest));
         }
         let timestamp = frontend.broker.runtime().wall_ms();
+        // Planted bug: Kafka consumers do not get the header `mqtt.client-id`.
+        let hides_id = frontend
+            .broker
+            .runtime()
+            .planted_bug("bug.client-id-header-missing");
         let fields = MqttFields {
             client_id: Some(client_id.as_bytes()),
-            is_client_id_hidden: !frontend.settings.client_id_header,
+            is_client_id_hidden: hides_id || !frontend.settings.client_id_header,
             ..mapping::to_record(publish, timestamp, &mut self.headers)
         };
+        // Planted bug: the user properties are dropped.
+        if frontend
+            .broker
+            .runtime()
+            .planted_bug("bug.user-properties-dropped")
+        {
+            self.headers.start(&[]);
+        }
         let record = NewRecord {
             timestamp,
             key: Some(key),

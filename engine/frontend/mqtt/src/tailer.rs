@@ -120,9 +120,14 @@ pub(crate) async fn catch_up<R: Runtime>(hub: &Hub<R>, session: &Session) {
     let Some((partition, from)) = next_cursor(hub, session) else {
         return;
     };
+    // Planted bug: the cursor is taken for the last delivered offset instead of the next one.
+    let skipped = hub
+        .runtime()
+        .planted_bug("bug.catch-up-skips-record")
+        .into();
     let read = hub
         .router
-        .read(partition, from, READ_BYTES, Duration::ZERO)
+        .read(partition, from.plus(skipped), READ_BYTES, Duration::ZERO)
         .await;
     // Meanwhile the hub may have released the queue, or the tailer may have stopped.
     let tail = hub.tailer.position(partition);

@@ -98,12 +98,20 @@ pub(crate) async fn claim<R: Runtime>(
 }
 
 /// Handles `MqttCall::Takeover`.
-pub(crate) async fn handle(registry: &ClientRegistry, claims: &[ClientIdClaim]) -> Reply {
+pub(crate) async fn handle<R: Runtime>(
+    runtime: &R,
+    registry: &ClientRegistry,
+    claims: &[ClientIdClaim],
+) -> Reply {
     let decided = claims.iter().map(|claim| registry.handle_claim(claim));
     let (outcomes, ends): (Vec<_>, Vec<_>) = decided.unzip();
     for ended in ends.into_iter().flatten() {
-        // The sender is never used: dropping it is the signal.
-        let _ = ended.await;
+        runtime.mark("mqtt.takeover-by-peer");
+        // Planted bug: the response does not wait for the old connection's will.
+        if !runtime.planted_bug("bug.takeover-before-will") {
+            // The sender is never used: dropping it is the signal.
+            let _ = ended.await;
+        }
     }
     Reply::Claimed(outcomes)
 }

@@ -130,6 +130,7 @@ async fn await_retention_limit<R: Runtime>(
         if broker.runtime().mono() >= deadline {
             return Err(ResponseError::RequestTimedOut);
         }
+        broker.runtime().mark("records.deletion-delayed");
         broker.runtime().sleep(RETENTION_LIMIT_INTERVAL).await;
     }
     Ok(Some(to))

@@ -139,12 +139,15 @@ async fn admit<R: Runtime>(
         // this connection is taken over meanwhile, its successor waits for it in turn.
         let _ = ended.await;
     }
+    // Planted bug: the other brokers are not told.
+    let is_local = is_assigned || runtime.planted_bug("bug.takeover-local-only");
     let is_claimed =
-        is_assigned || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
+        is_local || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
     if frontend.is_unavailable() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     if !is_claimed || !registration.set_connected() {
+        runtime.mark("mqtt.claim-lost");
         return Err(ReasonCode::SERVER_BUSY);
     }
     let options = options_of(connect);

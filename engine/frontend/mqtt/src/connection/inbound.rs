@@ -180,7 +180,9 @@ impl Inbound {
             QoS::AtLeastOnce => Response::PubAck(id, reason),
             QoS::ExactlyOnce => Response::PubRec(id, reason),
         };
-        if publish.qos == QoS::ExactlyOnce && self.unreleased.contains(&id) {
+        // Planted bug: a repeated PUBLISH is stored again.
+        let deduplicates = !hub.runtime().planted_bug("bug.qos2-replay-stored");
+        if publish.qos == QoS::ExactlyOnce && deduplicates && self.unreleased.contains(&id) {
             hub.runtime().mark("mqtt.qos2-duplicate");
             responses.push(None, response(ReasonCode::SUCCESS));
             return Ok(Step::Done);
@@ -204,6 +206,10 @@ impl Inbound {
             &connection.session.client_id,
             &Publish { topic, ..*publish },
         ) {
+            // Planted bug: the response does not wait for the commit.
+            Ok(_) if hub.runtime().planted_bug("bug.puback-before-commit") => {
+                responses.push(None, response(ReasonCode::SUCCESS));
+            }
             Ok(receipt) => responses.push(Some(receipt), response(ReasonCode::SUCCESS)),
             Err(blocked) => return Ok(Step::Blocked(blocked)),
         }

@@ -198,8 +198,11 @@ impl<R: Runtime> Connection<R> {
         let mut release = pin!(async {
             // A failure does not matter any more.
             let _ = published.await;
+            // Planted bug: DISCONNECT does not discard the will.
+            let is_kept = end != End::Disconnected
+                || self.hub.runtime().planted_bug("bug.will-after-disconnect");
             // Another broker may have accepted this client since: the will would come too late.
-            let is_due = end != End::Disconnected && !self.hub.frontend.is_isolated();
+            let is_due = is_kept && !self.hub.frontend.is_isolated();
             if let Some(will) = will.filter(|_| is_due) {
                 self.publish_will(&will).await;
             }

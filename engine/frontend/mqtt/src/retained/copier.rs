@@ -128,6 +128,9 @@ impl<R: Runtime> RetainedCopier<R> {
             runtime.sleep(RETRY_BACKOFF).await;
         }
         let mut from = lock(&self.state).index.checkpoint(source);
+        if from > Offset::ZERO {
+            runtime.mark("mqtt.retained-resumed");
+        }
         let mut unchecked_bytes = 0;
         while self.is_current() && self.broker.catalog().with_id(source.0).is_some() {
             self.set_copied(source, from);
@@ -235,12 +238,11 @@ impl<R: Runtime> RetainedCopier<R> {
     /// every retained record below them, or if there was none.
     pub(super) async fn query(&self, query: &RetainedQuery) -> Option<Reply> {
         self.load().await?;
-        timeout(
-            self.broker.runtime(),
-            COPY_TIMEOUT,
-            self.await_copied(query),
-        )
-        .await?;
+        let runtime = self.broker.runtime();
+        // Planted bug: the index is read before the copy has reached the start offsets.
+        if !runtime.planted_bug("bug.retained-read-early") {
+            timeout(runtime, COPY_TIMEOUT, self.await_copied(query)).await?;
+        }
         let found = lock(&self.state).index.find(query);
         let (mut frames, mut next) = (BytesMut::new(), found.next);
         let mut batch: Option<Records> = None;
