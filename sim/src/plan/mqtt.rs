@@ -11,7 +11,7 @@ use super::cluster::{draw_message, draw_target};
 use super::{Action, Plan, Step, Target, TopicPlan, pick, pick_ms};
 
 /// The share of seeds that have MQTT clients, in permille.
-const MQTT_PERMILLE: u32 = 400;
+const MQTT_PERMILLE: u32 = 300;
 
 /// The kinds of peer messages that carry MQTT traffic.
 const MESSAGE_KINDS: [&str; 10] = [

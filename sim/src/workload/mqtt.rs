@@ -72,7 +72,15 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
         )),
     })
     .await?;
-    wait(&|| check::delivery::check_caught_up(workload, last_client_began)).await
+    // With a receive maximum of 1, a long backlog takes longer than any fixed limit.
+    loop {
+        let before = workload.history.borrow().records_read;
+        let result = wait(&|| check::delivery::check_caught_up(workload, last_client_began)).await;
+        let is_progressing = workload.history.borrow().records_read > before;
+        if !(is_progressing && result.as_ref().is_err_and(|failure| failure.liveness)) {
+            return result;
+        }
+    }
 }
 
 fn last_client() -> MqttClientPlan {
