@@ -155,6 +155,12 @@ impl Marks {
         *count
     }
 
+    /// The count of `event`.
+    pub fn count(&self, event: &str) -> u64 {
+        let counts = self.0.lock().expect("counting never panics");
+        counts.get(event).copied().unwrap_or(0)
+    }
+
     /// All counts.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.0.lock().expect("counting never panics").clone()

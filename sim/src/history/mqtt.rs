@@ -90,6 +90,8 @@ pub struct Connection {
     pub opened: Duration,
     /// When a successful CONNACK arrived.
     pub accepted: Option<Duration>,
+    /// Whether a broker got no response to a takeover between CONNECT and CONNACK.
+    pub may_have_missed_peer: bool,
     /// When the last request was sent that got a response. The broker still served the connection
     /// after that time.
     pub served: Duration,

@@ -87,7 +87,10 @@ pub(crate) async fn claim<R: Runtime>(
                 Some([ClaimOutcome::Connecting]) => return false,
                 // That connection is older than this one, and only has a later timestamp.
                 Some([ClaimOutcome::Connected(timestamp)]) => later = later.max(Some(*timestamp)),
-                _ => missed.record(broker, claims[0].timestamp),
+                _ => {
+                    router.broker().runtime().mark("mqtt.claim-missed");
+                    missed.record(broker, claims[0].timestamp);
+                }
             }
         }
         if later.is_none() {

@@ -1,7 +1,7 @@
 //! One connection per client id: a CONNECT ends the older connection, and nothing else does.
 //!
-//! A broker that is unreachable learns of a takeover only when it is back, so the rules for two
-//! brokers apply while there is no fault. [`check_settled`] covers the rest.
+//! A broker that a fault has made unreachable learns of a takeover only when it is back.
+//! [`check_settled`] covers that case.
 
 use std::time::Duration;
 
@@ -76,7 +76,9 @@ pub fn check_settled(history: &History) -> Result<(), Failure> {
 /// When the CONNACK of `newer` arrived, if `older` had to be closed by then.
 pub fn took_over_at(history: &History, older: &Connection, newer: &Connection) -> Option<Duration> {
     let accepted = newer.accepted.filter(|_| is_before(older, newer))?;
-    let is_reachable = older.node == newer.node || history.is_fault_free(newer.opened..accepted);
+    let is_reachable = older.node == newer.node
+        || !newer.may_have_missed_peer
+        || history.is_fault_free(newer.opened..accepted);
     is_reachable.then_some(accepted)
 }
 

@@ -7,7 +7,7 @@ use highwater_protocol_mqtt::ReasonCode;
 
 use super::{is_exact, takeover};
 use crate::history::mqtt::End;
-use crate::history::{Failure, History};
+use crate::history::{Failure, History, RECOVERY_TIME};
 use crate::plan::Plan;
 use crate::workload::Workload;
 
@@ -25,7 +25,6 @@ pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure
         return Ok(());
     };
     let published = will.committed.map(|(_, seen)| seen);
-    let successors: Vec<usize> = takeover::successors(history, index).collect();
     let fail = |property| {
         Err(Failure::safety(
             property,
@@ -35,11 +34,17 @@ pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure
     if published.is_some_and(|published| published < connection.served) {
         return fail("no early will: a will is not published while its connection is served");
     }
+    if published.is_some_and(|published| is_late(history, index, published))
+        && is_exact(plan, history, will.place)
+    {
+        return fail("will before takeover: the old will is committed before the new CONNACK");
+    }
     let Some((end, ended)) = connection.end else {
         return Ok(());
     };
     // A takeover can overtake the DISCONNECT.
-    if end == End::Disconnected && successors.is_empty() && published.is_some() {
+    let is_undisturbed = takeover::successors(history, index).next().is_none();
+    if end == End::Disconnected && is_undisturbed && published.is_some() {
         return fail("discarded will: a will is not published after a normal DISCONNECT");
     }
     // The one fault is the shutdown itself.
@@ -51,19 +56,21 @@ pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure
     {
         return fail("will at shutdown: a broker that shuts down publishes its clients' wills");
     }
-    let is_taken_over = end == End::Broker(Some(ReasonCode::SESSION_TAKEN_OVER));
-    if let [successor] = successors[..]
-        && is_taken_over
-        && !connection.sent_disconnect
-        && let newer = &history.mqtt.connections[successor]
-        && let Some(accepted) = takeover::took_over_at(history, connection, newer)
-        && history.is_fault_free(newer.opened..accepted.max(ended))
-        && is_exact(plan, history, will.place)
-        && published.is_none_or(|published| accepted < published)
-    {
-        return fail("will before takeover: the old will is committed before the new CONNACK");
-    }
     Ok(())
+}
+
+/// Whether a successor of connection `index` was accepted before the will was `published`.
+fn is_late(history: &History, index: usize, published: Duration) -> bool {
+    let connection = &history.mqtt.connections[index];
+    let rivals = history.mqtt.rivals(index);
+    let accepted =
+        rivals.filter_map(|(_, newer)| takeover::took_over_at(history, connection, newer));
+    // Nobody waits for the uncommitted will of a broker that has died, and the death of a leader
+    // hides its last commits from the simulator for a while. A death is recorded at the restart.
+    let mut deaths = history.deaths.iter().chain(&history.power_losses);
+    let window = connection.opened..published + RECOVERY_TIME;
+    accepted.min().is_some_and(|accepted| accepted < published)
+        && !deaths.any(|death| window.contains(death))
 }
 
 /// Checks that the will of every connection that ended without a normal DISCONNECT is committed.
@@ -72,8 +79,7 @@ pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure
 /// # Errors
 /// A liveness failure that names the will.
 pub fn check_published(workload: &Workload) -> Result<(), Failure> {
-    let marks = workload.marks.counts();
-    if GIVES_UP.iter().any(|mark| marks.contains_key(mark)) {
+    if GIVES_UP.iter().any(|mark| workload.marks.count(mark) > 0) {
         return Ok(());
     }
     let history = workload.history.borrow();

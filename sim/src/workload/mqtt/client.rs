@@ -108,6 +108,7 @@ impl MqttClient {
                 incarnation,
                 opened: exec::now(),
                 accepted: None,
+                may_have_missed_peer: true,
                 served: Duration::ZERO,
                 end: None,
                 will: None,

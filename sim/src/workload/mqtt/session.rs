@@ -148,6 +148,8 @@ impl<'a> Session<'a> {
     }
 
     async fn serve(&mut self) -> Result<End, Stop> {
+        let marks = &self.cx.workload.marks;
+        let missed_before = marks.count("mqtt.claim-missed");
         self.send_connect();
         while self
             .cx
@@ -155,6 +157,9 @@ impl<'a> Session<'a> {
         {
             self.exchange(Duration::MAX).await?;
         }
+        let has_missed = marks.count("mqtt.claim-missed") > missed_before;
+        self.cx
+            .with_connection(|connection| connection.may_have_missed_peer = has_missed);
         let lifetime = self.plan.lifetime_max.map(|max| self.cx.pause(max));
         let ends = lifetime.map_or(Duration::MAX, |lifetime| exec::now() + lifetime);
         loop {
