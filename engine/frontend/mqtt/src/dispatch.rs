@@ -3,13 +3,15 @@
 use std::rc::Rc;
 
 use highwater_partition::PartitionKey;
+use highwater_protocol_mqtt::QoS;
 use highwater_record::FrameView;
 use highwater_types::Offset;
 
 use crate::mapping::Message;
 use crate::memory::DeliveryMemory;
 use crate::message_set::MessageSetBuilder;
-use crate::session::{Deliveries, Delivery, DeliveryQueue, QueuedSet, Session, Subscription};
+use crate::queue::{Deliveries, Delivery, DeliveryQueue, QueuedSet};
+use crate::session::{Session, Subscription};
 use crate::trie::{Matches, SubscriptionTrie};
 
 /// One call matches at most about this many subscriptions, so that it does not monopolize the core.
@@ -131,7 +133,7 @@ fn stage<'s>(
     let mut delivery = Delivery {
         index,
         id_count: 0,
-        qos: highwater_protocol_mqtt::QoS::AtMostOnce,
+        qos: QoS::AtMostOnce,
         retain: false,
     };
     for Subscription { options, id, .. } in subscriptions {

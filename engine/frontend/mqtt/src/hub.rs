@@ -21,13 +21,12 @@ use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
 use crate::{MqttFrontend, connection};
 
-/// How often a hub with sessions looks for new partitions and for stalled subscribers.
+/// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// While memory is exhausted, a client that holds [`PINNED_BYTES_MAX`] and has taken no message for
-/// this many checks is disconnected.
-const STALLED_CHECKS_MAX: u32 = 8;
-const PINNED_BYTES_MAX: usize = 32 << 10;
+/// A client is disconnected if one write to it keeps a message set in memory for this many checks
+/// at which memory is exhausted.
+const BLOCKED_CHECKS_MAX: u32 = 8;
 
 /// How many sessions may read the log, and how many may read retained messages, at once.
 const CONCURRENT_READS_MAX: usize = 8;
@@ -132,7 +131,6 @@ impl<R: Runtime> Hub<R> {
         for filter in session.subscriptions.take().keys() {
             self.trie.borrow_mut().remove(filter, session.id);
         }
-        session.retained_scans.take();
         session.queue.take();
     }
 
@@ -208,7 +206,7 @@ impl<R: Runtime> Hub<R> {
                 self.tailer.follow(&self, partition, Offset::ZERO);
             }
             if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
-                self.release_stalled();
+                self.release_memory();
             }
             if self.sessions.borrow().is_empty() {
                 return self.is_checking.set(false);
@@ -216,29 +214,23 @@ impl<R: Runtime> Hub<R> {
         }
     }
 
-    /// Frees the memory of the clients that do not read. Their queues can be read again from the
-    /// log; a half-written packet and a page of retained messages cannot, so their holders are
-    /// closed.
-    fn release_stalled(&self) {
-        for session in self.sessions.borrow().values() {
-            let mut queue = session.queue.borrow_mut();
-            let retained_len = queue.retained.as_ref().map_or(0, |it| it.set.memory_len());
-            let pinned_len = retained_len + session.write_pinned_len.get();
-            if pinned_len + queue.live_len() == 0 {
-                continue;
-            }
-            let checks = session.stalled_checks.get();
-            session.stalled_checks.set(checks + 1);
-            if checks > 0 && queue.live_len() > 0 {
+    /// Drops all queued messages, so that the sessions take turns in reading them again. A
+    /// half-written packet cannot be dropped, so a client that does not read it is closed.
+    fn release_memory(&self) {
+        let sessions = self.sessions.borrow();
+        for session in sessions.values() {
+            if session.queue.borrow_mut().release() {
                 self.runtime().mark("mqtt.queue-released");
-                queue.release();
                 session.wake();
             }
-            if checks >= STALLED_CHECKS_MAX
-                && pinned_len >= PINNED_BYTES_MAX
-                && self.memory.is_exhausted()
-            {
-                session.close(ReasonCode::QUOTA_EXCEEDED);
+        }
+        if !self.memory.is_exhausted() {
+            return;
+        }
+        for session in sessions.values() {
+            match session.blocked_checks.get() {
+                Some(BLOCKED_CHECKS_MAX) => session.close(ReasonCode::QUOTA_EXCEEDED),
+                checks => session.blocked_checks.set(checks.map(|it| it + 1)),
             }
         }
     }

@@ -12,7 +12,7 @@
 //! | `frontend` | the state that all cores share, and the broker's background tasks |
 //! | `hub` | the state of one core: its sessions, subscriptions, writers and tailers |
 //! | `connection` | one task per client: CONNECT, inbound packets, outbound packets |
-//! | `session` | a client's subscriptions and the messages that wait for it |
+//! | `session`, `queue` | a client's subscriptions and the messages that wait for it |
 //! | `publisher`, `mapping` | PUBLISH to record, and record to PUBLISH |
 //! | `tailer`, `dispatch`, `trie` | follow the log and match records against subscriptions |
 //! | `retained` | the copy of retained messages, its index and its queries |
@@ -29,6 +29,7 @@ mod mapping;
 mod memory;
 mod message_set;
 mod publisher;
+mod queue;
 mod registry;
 mod retained;
 mod semaphore;

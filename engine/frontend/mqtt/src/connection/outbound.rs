@@ -11,7 +11,7 @@ use highwater_runtime::{Runtime, Writer};
 
 use super::{Connection, End, subscribe};
 use crate::mapping::remaining_seconds;
-use crate::session::QueuedSet;
+use crate::queue::{Delivery, QueuedSet};
 use crate::stats;
 
 /// One write takes no more messages once it has this many bytes.
@@ -62,8 +62,7 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut imp
             is_writing.set(false);
         }
         drop(parts);
-        session.write_pinned_len.set(0);
-        session.stalled_checks.set(0);
+        session.blocked_checks.set(None);
         if is_last {
             // The client need not wait until its will is committed.
             let _ = writer.shutdown().await;
@@ -118,11 +117,10 @@ fn encode_messages<R: Runtime>(
     output: &mut Output,
 ) {
     let session = &connection.session;
-    let awaits_retained = !session.retained_scans.borrow().is_empty();
     let (mut queue, mut properties) = (session.queue.borrow_mut(), BytesMut::new());
-    while let Some(queued) = queue.front(awaits_retained) {
+    while let Some(queued) = queue.front() {
         let room = WRITE_BYTES.saturating_sub(output.bytes.len());
-        let is_sendable = |next: &crate::session::Delivery| {
+        let is_sendable = |next: &Delivery| {
             next.qos == QoS::AtMostOnce || connection.in_flight.borrow().has_room()
         };
         if queued.deliveries.list.front().is_some_and(is_sendable) {
@@ -192,7 +190,7 @@ fn encode_next<R: Runtime>(
         output.bytes.extend_from_slice(publish.payload);
     } else {
         output.payload = Some(set.share_payload(entry));
-        connection.session.write_pinned_len.set(set.memory_len());
+        connection.session.blocked_checks.set(Some(0));
     }
 }
 

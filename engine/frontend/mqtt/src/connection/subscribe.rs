@@ -14,7 +14,8 @@ use highwater_runtime::task::yield_now;
 
 use super::responses::Response;
 use super::{Connection, End, until};
-use crate::session::{RetainedScan, StartOffsets, Subscription};
+use crate::queue::RetainedScan;
+use crate::session::{StartOffsets, Subscription};
 use crate::topics::RETRY_BACKOFF;
 use crate::{retained, tailer};
 
@@ -81,13 +82,14 @@ fn add<R: Runtime>(
             .unsupported(connection.peer, &session.client_id, why);
         return ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED;
     }
-    let (mut subscriptions, mut scans) = (
+    let (mut subscriptions, mut queue) = (
         session.subscriptions.borrow_mut(),
-        session.retained_scans.borrow_mut(),
+        session.queue.borrow_mut(),
     );
     let old = subscriptions.get(filter);
     let added_levels = if old.is_none() { levels(filter) } else { 0 };
-    if *filter_levels + added_levels > FILTER_LEVELS_MAX || scans.len() >= RETAINED_SCANS_MAX {
+    if *filter_levels + added_levels > FILTER_LEVELS_MAX || queue.scan_count() >= RETAINED_SCANS_MAX
+    {
         return ReasonCode::QUOTA_EXCEEDED;
     }
     *filter_levels += added_levels;
@@ -107,7 +109,7 @@ fn add<R: Runtime>(
         RetainHandling::Never => false,
     };
     if sends_retained {
-        scans.push_back(RetainedScan {
+        queue.push_scan(RetainedScan {
             filter: filter.to_owned(),
             after: String::new(),
             subscription: Rc::clone(&subscription),
@@ -140,8 +142,8 @@ pub(super) fn unsubscribe<R: Runtime>(
         None => ReasonCode::TOPIC_FILTER_INVALID.0,
     };
     let reasons: Vec<u8> = request.filters.map(remove).collect();
-    let mut scans = session.retained_scans.borrow_mut();
-    scans.retain(|scan| subscriptions.contains_key(scan.filter.as_str()));
+    let mut queue = session.queue.borrow_mut();
+    queue.retain_scans(|filter| subscriptions.contains_key(filter));
     encode(connection, Packet::UnsubAck, request.packet_id, &reasons)
 }
 
@@ -199,20 +201,14 @@ pub(super) async fn refill<R: Runtime>(connection: &Connection<R>) -> End {
 }
 
 pub(super) fn needs_refill<R: Runtime>(connection: &Connection<R>) -> bool {
-    let (session, queue) = (&connection.session, connection.session.queue.borrow());
-    let lags = queue.live_len() == 0 && !queue.cursors.is_empty();
-    (lags || !session.retained_scans.borrow().is_empty())
-        && queue.retained.is_none()
+    connection.session.queue.borrow().needs_read()
         && !connection.is_writing.get()
         && connection.in_flight.borrow().has_room()
 }
 
 async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
     let Connection { hub, session, .. } = connection;
-    let (runtime, scan) = (
-        hub.runtime(),
-        session.retained_scans.borrow().front().cloned(),
-    );
+    let (runtime, scan) = (hub.runtime(), session.queue.borrow().next_scan());
     let reads = if scan.is_some() {
         &hub.retained_reads
     } else {
@@ -237,16 +233,6 @@ async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> 
             }
         }
     };
-    let mut scans = session.retained_scans.borrow_mut();
-    // The client may have unsubscribed meanwhile.
-    let first = scans.front_mut();
-    if let Some(first) = first.filter(|it| Rc::ptr_eq(&it.subscription, &scan.subscription)) {
-        session.queue.borrow_mut().retained = page.messages.map(Box::new);
-        match page.next {
-            Some(next) => first.after = next,
-            None if scans.len() == 1 => *scans = Default::default(),
-            None => drop(scans.pop_front()),
-        }
-    }
+    session.queue.borrow_mut().push_page(&scan, page);
     Ok(())
 }

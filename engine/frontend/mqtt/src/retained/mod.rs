@@ -22,7 +22,8 @@ use highwater_types::{Offset, Position, TopicId};
 
 use crate::mapping::Message;
 use crate::message_set::MessageSetBuilder;
-use crate::session::{Deliveries, Delivery, QueuedSet, RetainedScan, StartOffsets};
+use crate::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
+use crate::session::StartOffsets;
 use crate::{Hub, MESSAGES_TOPIC, MqttFrontend, stats, topics};
 use copier::RetainedCopier;
 
@@ -112,14 +113,6 @@ impl<R: Runtime> RetainedStore<R> {
         };
         copier.query(query).await.unwrap_or_else(unavailable)
     }
-}
-
-/// One page of the retained messages for a subscription.
-pub(crate) struct Page {
-    /// `None` if the page has no message.
-    pub(crate) messages: Option<QueuedSet>,
-    /// The topic name after which the next page starts; `None` on the last page.
-    pub(crate) next: Option<String>,
 }
 
 /// Reads the next page of `scan`. After `None`, retry with a backoff.
