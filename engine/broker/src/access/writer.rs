@@ -338,7 +338,8 @@ impl<R: Runtime> WriterTask<R> {
             broker.runtime,
             topic = topic,
             partition = partition,
-            "cannot append records to {topic}-{partition}: {why}; their clients get no acknowledgement"
+            "cannot append records to {topic}-{partition}: {why}; their clients get no \
+             acknowledgement"
         );
         self.batches.clear();
         self.bump_epoch();

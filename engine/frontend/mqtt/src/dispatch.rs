@@ -14,8 +14,9 @@ use crate::queue::{Deliveries, Delivery, DeliveryQueue, QueuedSet};
 use crate::session::{Session, Subscription};
 use crate::trie::{Matches, SubscriptionTrie};
 
-/// One call matches at most about this many subscriptions, so that it does not monopolize the core.
-const MATCHES_MAX: usize = 256 << 10;
+/// One call visits about this many trie nodes and subscriptions at most, so that it does not
+/// monopolize the core.
+const STEPS_MAX: usize = 128 << 10;
 
 /// Who reads the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +47,9 @@ pub(crate) fn dispatch<'a>(
 ) -> Dispatched {
     let (mut set, mut receivers) = (MessageSetBuilder::default(), Vec::<&Session>::new());
     let (mut matches, mut matched_topic) = (Matches::default(), "");
-    let (mut match_count, mut stopped_at) = (0, None);
+    let (mut steps, mut stopped_at) = (0, None);
     for frame in frames {
-        if match_count >= MATCHES_MAX {
+        if steps >= STEPS_MAX {
             stopped_at = Some(frame.offset);
             break;
         }
@@ -56,10 +57,10 @@ pub(crate) fn dispatch<'a>(
             continue;
         };
         if message.topic != matched_topic {
-            trie.find(message.topic, &mut matches);
+            steps += trie.find(message.topic, &mut matches);
             matched_topic = message.topic;
         }
-        match_count += matches.values.len();
+        steps += matches.values.len();
         let mut is_wanted = false;
         for of_session in matches.values.chunk_by(|a, b| a.0 == b.0) {
             let session = &*of_session[0].1.session;

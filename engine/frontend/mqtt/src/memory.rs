@@ -16,7 +16,7 @@ pub(crate) struct DeliveryMemory(Arc<AtomicUsize>);
 #[derive(Debug)]
 pub(crate) struct Reservation {
     memory: DeliveryMemory,
-    len: usize,
+    pub(crate) len: usize,
 }
 
 struct CountedBuffer {

@@ -10,6 +10,7 @@ use highwater_types::Offset;
 use crate::memory::{DeliveryMemory, Reservation};
 use crate::message_set::MessageSet;
 use crate::session::{StartOffsets, Subscription};
+use crate::trie::filter_cost;
 
 /// How one message of a set is sent to one session.
 #[derive(Clone, Copy, Debug)]
@@ -34,10 +35,15 @@ pub(crate) struct Deliveries {
 pub(crate) struct QueuedSet {
     pub(crate) set: Rc<MessageSet>,
     pub(crate) deliveries: Deliveries,
-    _reservation: Reservation,
+    reservation: Reservation,
 }
 
 impl QueuedSet {
+    /// The size of the set and of the deliveries, in bytes.
+    fn memory_len(&self) -> usize {
+        self.set.memory_len() + self.reservation.len
+    }
+
     /// The index in the set of the next message to send.
     fn next_index(&self) -> u32 {
         let next = self.deliveries.list.front();
@@ -55,7 +61,7 @@ impl QueuedSet {
         (!deliveries.list.is_empty()).then(|| Self {
             set: Rc::clone(set),
             deliveries,
-            _reservation: memory.reserve(len),
+            reservation: memory.reserve(len),
         })
     }
 }
@@ -84,6 +90,7 @@ pub(crate) struct Page {
 pub(crate) struct DeliveryQueue {
     /// The subscriptions that still get retained messages, in the order of their SUBSCRIBE.
     scans: VecDeque<RetainedScan>,
+    scan_cost: usize,
     /// The current page of the first scan, with its [`Page::next`].
     page: Option<Box<(QueuedSet, Option<String>)>>,
     live: VecDeque<(PartitionKey, QueuedSet)>,
@@ -102,24 +109,35 @@ impl DeliveryQueue {
     }
 
     pub(crate) fn push(&mut self, partition: PartitionKey, queued: QueuedSet) {
-        self.live_len += queued.set.memory_len();
+        self.live_len += queued.memory_len();
         self.live.push_back((partition, queued));
     }
 
-    pub(crate) fn scan_count(&self) -> usize {
-        self.scans.len()
+    /// The sum of [`filter_cost`] over the pending scans.
+    pub(crate) fn scan_cost(&self) -> usize {
+        self.scan_cost
+    }
+
+    /// Ends the first scans for as long as their filters are unsubscribed. Later ones end when they
+    /// come first, so that an UNSUBSCRIBE need not visit them all.
+    pub(crate) fn skip_unsubscribed(
+        &mut self,
+        subscriptions: &BTreeMap<Box<str>, Rc<Subscription>>,
+    ) {
+        while let Some(first) = self.scans.front() {
+            // A replacement shares the start offsets; a subscription after an UNSUBSCRIBE does not.
+            let current = subscriptions.get(first.filter.as_str());
+            if current.is_some_and(|it| Rc::ptr_eq(&it.starts, &first.subscription.starts)) {
+                return;
+            }
+            self.page = None;
+            self.advance_scan(None);
+        }
     }
 
     pub(crate) fn push_scan(&mut self, scan: RetainedScan) {
+        self.scan_cost += filter_cost(&scan.filter);
         self.scans.push_back(scan);
-    }
-
-    /// Ends the scans whose filter is not subscribed any more.
-    pub(crate) fn retain_scans(&mut self, is_subscribed: impl Fn(&str) -> bool) {
-        let first = self.scans.front();
-        self.page
-            .take_if(|_| first.is_some_and(|scan| !is_subscribed(&scan.filter)));
-        self.scans.retain(|scan| is_subscribed(&scan.filter));
     }
 
     /// Whether the session must read, retained messages or the log, before anything can be sent.
@@ -147,10 +165,14 @@ impl DeliveryQueue {
     }
 
     fn advance_scan(&mut self, next: Option<String>) {
-        match next {
-            Some(next) => self.scans[0].after = next,
-            None if self.scans.len() == 1 => self.scans = VecDeque::new(),
-            None => drop(self.scans.pop_front()),
+        if let Some(next) = next {
+            self.scans[0].after = next;
+            return;
+        }
+        let ended = self.scans.pop_front().expect("a scan is in progress");
+        self.scan_cost -= filter_cost(&ended.filter);
+        if self.scans.is_empty() {
+            self.scans = VecDeque::new();
         }
     }
 
@@ -167,7 +189,7 @@ impl DeliveryQueue {
         if let Some(page) = self.page.take() {
             self.advance_scan(page.1);
         } else if let Some((_, queued)) = self.live.pop_front() {
-            self.live_len -= queued.set.memory_len();
+            self.live_len -= queued.memory_len();
         }
         if self.live.is_empty() && self.live.capacity() > 4 {
             self.live = VecDeque::new();

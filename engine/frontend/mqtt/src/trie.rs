@@ -1,8 +1,14 @@
-//! Finds the topic filters that match a topic name, in time proportional to the name's levels.
+//! Finds the topic filters that match a topic name.
 //!
 //! Source: MQTT 5, 4.7.
 
 use std::collections::BTreeMap;
+
+/// The memory that `filter` can take, in units of about 300 bytes: a node for each level, and the
+/// text.
+pub(crate) fn filter_cost(filter: &str) -> usize {
+    filter.split('/').count() + filter.len() / 128
+}
 
 /// A trie of topic filters. Each filter holds at most one value for each session id.
 ///
@@ -12,7 +18,8 @@ pub(crate) struct SubscriptionTrie<T> {
     /// The root is the first node.
     nodes: Vec<Node<T>>,
     free: Vec<usize>,
-    len: usize,
+    /// The sum of [`filter_cost`] over all values.
+    cost: usize,
 }
 
 #[derive(Debug)]
@@ -36,7 +43,7 @@ impl<T> Default for SubscriptionTrie<T> {
         Self {
             nodes: vec![Node::default()],
             free: Vec::new(),
-            len: 0,
+            cost: 0,
         }
     }
 }
@@ -60,7 +67,12 @@ impl<T> Default for Matches<'_, '_, T> {
 
 impl<T> SubscriptionTrie<T> {
     pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
+        self.cost == 0
+    }
+
+    /// The sum of [`filter_cost`] over all values.
+    pub(crate) fn cost(&self) -> usize {
+        self.cost
     }
 
     /// Sets the value of `session` for the valid filter `filter`.
@@ -79,7 +91,9 @@ impl<T> SubscriptionTrie<T> {
                 }
             };
         }
-        self.len += usize::from(self.nodes[at].values.insert(session, value).is_none());
+        if self.nodes[at].values.insert(session, value).is_none() {
+            self.cost += filter_cost(filter);
+        }
     }
 
     /// Removes the value of `session` for `filter`, and the nodes that no filter needs any more.
@@ -92,7 +106,9 @@ impl<T> SubscriptionTrie<T> {
             };
             at = *child;
         }
-        self.len -= usize::from(self.nodes[at].values.remove(&session).is_some());
+        if self.nodes[at].values.remove(&session).is_some() {
+            self.cost -= filter_cost(filter);
+        }
         while self.nodes[at].values.is_empty()
             && self.nodes[at].children.is_empty()
             && let Some((parent, level)) = path.pop()
@@ -105,13 +121,16 @@ impl<T> SubscriptionTrie<T> {
     }
 
     /// Replaces the contents of `matches` with the values of all filters that match `name`.
-    pub(crate) fn find<'t, 'n>(&'t self, name: &'n str, matches: &mut Matches<'t, 'n, T>) {
+    /// Returns the number of visited nodes: about one per level, unless many filters have a `+`.
+    pub(crate) fn find<'t, 'n>(&'t self, name: &'n str, matches: &mut Matches<'t, 'n, T>) -> usize {
         let Matches { values, stack } = matches;
         values.clear();
         let mut add =
             |at: usize| values.extend(self.nodes[at].values.iter().map(|(id, it)| (*id, it)));
+        let mut visited = 0;
         stack.push((0, Some(name)));
         while let Some((at, rest)) = stack.pop() {
+            visited += 1;
             let child = |level: &str| self.nodes[at].children.get(level).copied();
             // A filter that starts with a wildcard matches no name that starts with `$` (4.7.2).
             let wildcard = |level| child(level).filter(|_| at != 0 || !name.starts_with('$'));
@@ -128,6 +147,7 @@ impl<T> SubscriptionTrie<T> {
             stack.extend(children.map(|child| (child, rest)));
         }
         values.sort_unstable_by_key(|(session, _)| *session);
+        visited
     }
 }
 

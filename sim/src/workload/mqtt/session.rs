@@ -261,7 +261,8 @@ impl<'a> Session<'a> {
         self.next_ping = exec::now() + self.cx.pause(PING_INTERVAL_MAX);
     }
 
-    /// Writes the queued packets, then reads once, at the latest at `until`, and handles the packets.
+    /// Writes the queued packets, then reads once, at the latest at `until`, and handles the
+    /// packets.
     async fn exchange(&mut self, until: Duration) -> Result<(), Stop> {
         let flushed = self.cx.socket.flush(self.timeout).await;
         // If the broker has closed the connection, its last packets can still be read.

@@ -223,3 +223,71 @@ def retained_messages_are_streamed_to_stalled_readers(world):
     with unharmed(world, 64):
         stalled = [world.subscriber("state/#", qos=number % 2) for number in range(12 * world.count)]
         same(sorted(stalled[1].take(len(sent)), key=lambda one: int(one.topic[6:])), sent, "retained messages")
+
+
+def with_full_window(world):
+    """A client that acknowledges nothing, so that its retained messages and its queue wait for ever."""
+    client = world.subscriber("window", node=1, receive_maximum=1)
+    client.acknowledges = False
+    world.connect().publish(Message("window", b"", 1))
+    client.next()
+    return client
+
+
+@claim
+def filters_and_wills_cannot_take_unbounded_memory(world):
+    with unharmed(world, 700):
+        repeating = with_full_window(world)
+        assert any(repeating.subscribe(*["f" * 65_000] * 100)[-1] == 0x97 for _ in range(5)), "repeats are free"
+        deep = [world.connect(node=1).subscribe(f"{number}" + "/" * 60_000)[0] for number in range(40)]
+        assert deep[0] == 1 and deep[-1] == 0x97, f"reason codes for deep filters: {deep}"
+        for _ in range(4):
+            world.subscriber("small/+/#", node=1)
+        will = Message("will", b"", 0, properties={"user": [("k", "v" * 60_000)] * 5})
+        equal(world.socket().connect("large-will", will=will), 0x97, "CONNACK for a large will")
+
+
+@claim
+def unsubscribing_does_not_visit_the_pending_retained_reads(world):
+    client = with_full_window(world)
+    equal(set(client.subscribe(*map(str, range(60_000)))), {1}, "reason codes of SUBACK")
+    with unharmed(world, 64):
+        # Visiting them would take ten minutes.
+        for _ in range(40):
+            client.send(wire.unsubscribe("other", 1) * 1000)
+            for _ in range(1000):
+                client.response("UNSUBACK")
+
+
+@claim
+def clients_that_ping_but_take_no_message_do_not_block_new_subscribers(world):
+    publisher, config = world.connect(), Message("config", b"v", 1, True)
+    publisher.publish(config)
+    idle = [with_full_window(world) for _ in range(16)]
+    done = threading.Event()
+
+    def ping():
+        while not done.wait(0.02):
+            for client in idle:
+                client.send(wire.PINGREQ)
+
+    for number, client in enumerate(idle):
+        client.subscribe(f"large/{number}")
+        client.acknowledges = False
+    threading.Thread(target=ping, daemon=True).start()
+    try:
+        for number in range(len(idle)):
+            publisher.publish(Message(f"large/{number}", bytes(12 * MIB), 1))
+        for _ in range(4):
+            same(world.subscriber("config", node=1).take(1), [config], "retained messages")
+    finally:
+        done.set()
+
+
+@claim
+def a_takeover_first_handles_the_publishes_and_the_disconnect_that_have_arrived(world):
+    watcher, sent = world.subscriber("data", "will"), numbered("data", 60, qos=0, size=1000)
+    for _ in range(20):
+        device = world.connect("device", will=Message("will", b"offline", 1))
+        device.send(b"".join(map(wire.publish, sent)) + wire.DISCONNECT)
+    watcher.expect(sent * 20)

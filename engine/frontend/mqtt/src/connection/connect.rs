@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{
-    ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version,
+    ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Runtime, Writer};
@@ -21,6 +21,9 @@ use crate::{Hub, takeover};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
+
+/// A will stays in memory for as long as its connection. MQTT limits its payload, but not this.
+const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;
 
 /// The packet type of CONNECT, in the upper half of the first byte.
 const CONNECT_TYPE: u8 = 1;
@@ -215,9 +218,11 @@ fn check<R: Runtime>(
         );
         return Err(ReasonCode::BAD_AUTHENTICATION_METHOD);
     }
-    if let Some(will) = &connect.will
-        && let Err((reason, why)) = inbound::check_topic(will.topic, &frontend.settings)
-    {
+    let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {
+        0..=WILL_PROPERTIES_BYTES_MAX => inbound::check_topic(will.topic, &frontend.settings),
+        _ => Err((ReasonCode::QUOTA_EXCEEDED, "its properties exceed 256 KiB")),
+    };
+    if let Some(Err((reason, why))) = connect.will.map(check_will) {
         frontend
             .client_log
             .closed(peer, client_id, reason, format_args!("invalid will: {why}"));

@@ -25,8 +25,8 @@ struct Inbound {
     unreleased: BTreeSet<u16>,
     /// Source: MQTT 5, 3.3.2.3.4.
     aliases: BTreeMap<u16, Box<str>>,
-    /// The number of levels in the session's topic filters.
-    filter_levels: usize,
+    /// The sum of `filter_cost` over the session's subscriptions.
+    session_cost: usize,
 }
 
 /// What handling a packet needs next.
@@ -74,7 +74,7 @@ pub(super) async fn run<R: Runtime>(
                 false => return End::Closed(ReasonCode::SERVER_BUSY),
             },
             Ok(Step::Subscribe) => {
-                let subscribed = subscribe::subscribe(connection, packet, &mut state.filter_levels);
+                let subscribed = subscribe::subscribe(connection, packet, &mut state.session_cost);
                 if let Err(end) = Box::pin(subscribed).await {
                     return end;
                 }
@@ -148,7 +148,7 @@ impl Inbound {
             Packet::Unsubscribe(unsubscribe) => Some(subscribe::unsubscribe(
                 connection,
                 &unsubscribe,
-                &mut self.filter_levels,
+                &mut self.session_cost,
             )?),
             Packet::PingReq => Some(Response::PingResp),
             Packet::Disconnect(reason) => return Err(disconnect(connection, &reason)),
@@ -172,7 +172,7 @@ impl Inbound {
     ) -> Result<Step, End> {
         let Connection { hub, options, .. } = connection;
         let (id, is_v5) = (publish.packet_id, options.version == Version::V5);
-        let topic = resolve_alias(&mut self.aliases, publish)
+        let topic = resolve_alias(&mut self.aliases, publish, &hub.frontend.settings)
             .map_err(|(reason, why)| connection.reject(reason, why))?;
         let mut responses = connection.responses.borrow_mut();
         let response = |reason| match publish.qos {
@@ -224,6 +224,7 @@ impl Inbound {
 fn resolve_alias<'a>(
     aliases: &'a mut BTreeMap<u16, Box<str>>,
     publish: &Publish<'a>,
+    settings: &MqttSettings,
 ) -> Result<&'a str, (ReasonCode, &'static str)> {
     let alias = publish
         .properties
@@ -244,7 +245,9 @@ fn resolve_alias<'a>(
         },
         (Some(alias), topic) => {
             if aliases.get(&alias).is_none_or(|known| **known != *topic) {
-                aliases.insert(alias, topic.into());
+                // One byte above the limit is enough to reject the name again.
+                let len = topic.ceil_char_boundary(settings.topic_bytes_max + 1);
+                aliases.insert(alias, topic[..len].into());
             }
             Ok(topic)
         }

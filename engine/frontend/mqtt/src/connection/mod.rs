@@ -19,7 +19,7 @@ mod subscribe;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
@@ -41,6 +41,10 @@ const RECEIVE_MAXIMUM: u16 = 1_024;
 
 /// The number of topic aliases in each direction.
 const TOPIC_ALIAS_MAXIMUM: u16 = 64;
+
+/// A connection that must close handles input until none arrives for the pause, up to the timeout.
+const LAST_INPUT_PAUSE: Duration = Duration::from_millis(1);
+const LAST_INPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a closing connection waits for the commits that its last responses depend on.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
@@ -151,12 +155,10 @@ impl<R: Runtime> Connection<R> {
         let end = {
             let mut inbound = pin!(inbound::run(self, input));
             let mut refill = pin!(subscribe::refill(self));
+            let mut stop = pin!(self.stop_requested(&mut registration));
             let mut keep_alive = pin!(self.keep_alive());
             let mut failed_deliveries = self.hub.router.failed_deliveries();
             poll_fn(|context| {
-                if let Poll::Ready(Ok(reason)) = Pin::new(&mut registration.stop).poll(context) {
-                    return Poll::Ready(End::Closed(reason));
-                }
                 // Checked before any input is handled: no publish may be stored after a lost one.
                 let failed_before =
                     std::mem::replace(&mut failed_deliveries, self.hub.router.failed_deliveries());
@@ -169,6 +171,9 @@ impl<R: Runtime> Connection<R> {
                 }
                 if let Poll::Ready(end) = inbound.as_mut().poll(context) {
                     return Poll::Ready(end);
+                }
+                if let Poll::Ready(reason) = stop.as_mut().poll(context) {
+                    return Poll::Ready(End::Closed(reason));
                 }
                 if let Poll::Ready(end) = refill.as_mut().poll(context) {
                     return Poll::Ready(end);
@@ -243,6 +248,22 @@ impl<R: Runtime> Connection<R> {
         };
         // The writer logs a failure.
         let _ = receipt.await;
+    }
+
+    /// Completes when the registry closes this connection, and the input that had arrived by then
+    /// is handled: a client that reconnects at once may have sent publishes and a DISCONNECT
+    /// before.
+    async fn stop_requested(&self, registration: &mut Registration) -> ReasonCode {
+        let reason = (&mut registration.stop).await;
+        let runtime = self.hub.runtime();
+        let deadline = runtime.mono() + LAST_INPUT_TIMEOUT;
+        let mut seen = None;
+        while runtime.mono() < deadline
+            && (seen.replace(self.last_input.get()) != seen || !self.is_reading.get())
+        {
+            Box::pin(runtime.sleep(LAST_INPUT_PAUSE)).await;
+        }
+        reason.expect("the registry sends a reason before it drops an entry")
     }
 
     /// Completes when the client has been silent for one and a half times its keep alive. Time

@@ -17,15 +17,19 @@ use super::{Connection, End, until};
 use crate::queue::RetainedScan;
 use crate::session::{StartOffsets, Subscription};
 use crate::topics::RETRY_BACKOFF;
+use crate::trie::filter_cost;
 use crate::{retained, tailer};
 
-/// Limit on the levels of a session's topic filters, each of which can cost a node of the trie. A
-/// long level counts once more for every [`LEVEL_BYTES`].
-const FILTER_LEVELS_MAX: usize = 1 << 16;
-const LEVEL_BYTES: usize = 256;
+/// Limit on the [`filter_cost`] of a session's subscriptions. Its pending scans for retained
+/// messages may cost twice that, because subscribing again starts another scan.
+const SESSION_COST_MAX: usize = 1 << 16;
 
-/// Limit on the filters that wait for their retained messages.
-const RETAINED_SCANS_MAX: usize = 1 << 16;
+/// Once the subscriptions of a core cost this much, a session may cost only [`SMALL_SESSION_COST`].
+const HUB_COST_MAX: usize = 1 << 19;
+const SMALL_SESSION_COST: usize = 64;
+
+/// Limit on the filters in one packet, which is handled without yielding.
+const PACKET_FILTERS_MAX: usize = 1 << 16;
 
 /// How long one page of retained messages is retried.
 const RETAINED_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,7 +38,7 @@ const RETAINED_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn subscribe<R: Runtime>(
     connection: &Connection<R>,
     packet: &[u8],
-    filter_levels: &mut usize,
+    session_cost: &mut usize,
 ) -> Result<(), End> {
     let Connection { hub, options, .. } = connection;
     let Ok(Packet::Subscribe(request)) = Packet::decode(packet, options.version, Sender::Client)
@@ -57,7 +61,7 @@ pub(super) async fn subscribe<R: Runtime>(
             Property::SubscriptionIdentifier(id) => Some(id),
             _ => None,
         });
-    let add = |(filter, options)| add(connection, (filter, options, id), &starts, filter_levels).0;
+    let add = |(filter, options)| add(connection, (filter, options, id), &starts, session_cost).0;
     let reasons: Vec<u8> = request.filters.map(add).collect();
     let response = encode(connection, Packet::SubAck, request.packet_id, &reasons)?;
     connection.responses.borrow_mut().push(None, response);
@@ -69,7 +73,7 @@ fn add<R: Runtime>(
     connection: &Connection<R>,
     (filter, mut options, id): (&str, SubscriptionOptions, Option<u32>),
     starts: &Rc<StartOffsets>,
-    filter_levels: &mut usize,
+    session_cost: &mut usize,
 ) -> ReasonCode {
     let Connection { hub, session, .. } = connection;
     if !topic::is_valid_filter(filter) {
@@ -87,12 +91,20 @@ fn add<R: Runtime>(
         session.queue.borrow_mut(),
     );
     let old = subscriptions.get(filter);
-    let added_levels = if old.is_none() { levels(filter) } else { 0 };
-    if *filter_levels + added_levels > FILTER_LEVELS_MAX || queue.scan_count() >= RETAINED_SCANS_MAX
-    {
+    let added_cost = if old.is_none() {
+        filter_cost(filter)
+    } else {
+        0
+    };
+    let cost_max = match hub.trie.borrow().cost() < HUB_COST_MAX {
+        true => SESSION_COST_MAX,
+        false => SMALL_SESSION_COST,
+    };
+    let is_too_costly = added_cost > 0 && *session_cost + added_cost > cost_max;
+    if is_too_costly || queue.scan_cost() + filter_cost(filter) > 2 * cost_max {
         return ReasonCode::QUOTA_EXCEEDED;
     }
-    *filter_levels += added_levels;
+    *session_cost += added_cost;
     if connection.options.is_bridge {
         (options.no_local, options.retain_as_published) = (true, true);
     }
@@ -127,14 +139,14 @@ fn add<R: Runtime>(
 pub(super) fn unsubscribe<R: Runtime>(
     connection: &Connection<R>,
     request: &Unsubscribe<'_>,
-    filter_levels: &mut usize,
+    session_cost: &mut usize,
 ) -> Result<Response, End> {
     let Connection { hub, session, .. } = connection;
     check_filters(connection, request.filters)?;
     let mut subscriptions = session.subscriptions.borrow_mut();
     let remove = |filter: &str| match subscriptions.remove(filter) {
         Some(_) => {
-            *filter_levels -= levels(filter);
+            *session_cost -= filter_cost(filter);
             hub.trie.borrow_mut().remove(filter, session.id);
             ReasonCode::SUCCESS.0
         }
@@ -143,24 +155,24 @@ pub(super) fn unsubscribe<R: Runtime>(
     };
     let reasons: Vec<u8> = request.filters.map(remove).collect();
     let mut queue = session.queue.borrow_mut();
-    queue.retain_scans(|filter| subscriptions.contains_key(filter));
+    queue.skip_unsubscribed(&subscriptions);
     encode(connection, Packet::UnsubAck, request.packet_id, &reasons)
 }
 
 /// Before MQTT 5 an invalid filter is a protocol violation (MQTT 3.1.1, 4.8).
 fn check_filters<'a, R: Runtime>(
     connection: &Connection<R>,
-    mut filters: impl Iterator<Item = &'a str>,
+    mut filters: impl Iterator<Item = &'a str> + Clone,
 ) -> Result<(), End> {
+    if filters.clone().nth(PACKET_FILTERS_MAX).is_some() {
+        let why = format_args!("a packet has more than {PACKET_FILTERS_MAX} topic filters");
+        return Err(connection.reject(ReasonCode::QUOTA_EXCEEDED, why));
+    }
     if connection.options.version != Version::V5 && !filters.all(topic::is_valid_filter) {
         let why = "a topic filter has a misplaced wildcard or an incomplete $share";
         return Err(connection.reject(ReasonCode::TOPIC_FILTER_INVALID, why));
     }
     Ok(())
-}
-
-fn levels(filter: &str) -> usize {
-    filter.split('/').count() + filter.len() / LEVEL_BYTES
 }
 
 fn encode<'a, R: Runtime>(
@@ -208,6 +220,14 @@ pub(super) fn needs_refill<R: Runtime>(connection: &Connection<R>) -> bool {
 
 async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
     let Connection { hub, session, .. } = connection;
+    let subscriptions = &session.subscriptions;
+    session
+        .queue
+        .borrow_mut()
+        .skip_unsubscribed(&subscriptions.borrow());
+    if !needs_refill(connection) {
+        return Ok(());
+    }
     let (runtime, scan) = (hub.runtime(), session.queue.borrow().next_scan());
     let reads = if scan.is_some() {
         &hub.retained_reads
@@ -228,7 +248,8 @@ async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> 
             Some(page) => break page,
             None if runtime.mono() < deadline => runtime.sleep(RETRY_BACKOFF).await,
             None => {
-                let why = "its retained messages cannot be read, because __mqtt_retained or a partition of mqtt.messages is unavailable";
+                let why = "its retained messages cannot be read, because __mqtt_retained or a \
+                           partition of mqtt.messages is unavailable";
                 return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
             }
         }

@@ -15,7 +15,7 @@ use highwater_partition::{Ack, Partition, PartitionKey};
 use highwater_protocol_peer::{Reply, RetainedQuery};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::{Disk, Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId};
 
 use super::format::{RetainedBatches, RetainedRecord, Source};
@@ -34,6 +34,10 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// A checkpoint is written after this many bytes without a retained record. It bounds what the next
 /// leader reads again.
 const CHECKPOINT_BYTES: usize = 64 << 20;
+
+/// The copy leaves this much disk space free. That is far below the watermarks for clients, because
+/// retention and DeleteRecords can free space only behind the copy.
+const FREE_BYTES_MIN: u64 = 8 << 20;
 
 /// A page ends after this many bytes.
 const PAGE_BYTES: usize = 24 << 10;
@@ -192,7 +196,9 @@ impl<R: Runtime> RetainedCopier<R> {
     /// Appends `batches`, waits until they are committed, and adds them to the index. After `None`
     /// they may still be committed later.
     async fn commit(&self, mut batches: Vec<StagedBatch>) -> Option<()> {
-        if !self.is_current() || self.broker.disk_space().is_critical() {
+        let free_bytes = self.broker.runtime().disk().free_bytes();
+        let len: u64 = batches.iter().map(|it| it.len() as u64).sum();
+        if !self.is_current() || free_bytes.is_ok_and(|free| free < len + FREE_BYTES_MIN) {
             return None;
         }
         let count: u32 = batches.iter().map(|it| it.facts().record_count).sum();
