@@ -191,7 +191,7 @@ impl DeliveryQueue {
         } else if let Some((_, queued)) = self.live.pop_front() {
             self.live_len -= queued.memory_len();
         }
-        if self.live.is_empty() && self.live.capacity() > 4 {
+        if self.live.is_empty() {
             self.live = VecDeque::new();
         }
     }

@@ -134,10 +134,8 @@ impl Responses {
             };
             packet.encode(version, out);
         }
-        // An idle connection keeps no large queue.
-        if self.entries.capacity() > 4 {
-            self.entries = VecDeque::new();
-        }
+        // An idle connection keeps no buffer.
+        self.entries = VecDeque::new();
         Ok(())
     }
 }
