@@ -73,7 +73,7 @@ def prefer(nice):
         os.setsid()
         pathlib.Path("/proc/self/autogroup").write_text(str(nice))
     except OSError as error:
-        print(f"this session's weight stays: {error}", file=sys.stderr)
+        print(f"cannot set the autogroup priority: {error}", file=sys.stderr)
 
 
 def run(options, names, directory):

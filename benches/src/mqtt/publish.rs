@@ -1,4 +1,4 @@
-//! QoS 1 publishers in a closed loop: each PUBACK allows one more PUBLISH. Nobody subscribes.
+//! QoS 1 publishers in a closed loop: each PUBACK allows one more PUBLISH. No client subscribes.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -65,8 +65,9 @@ fn is_late(history: &History, index: usize, published: Duration) -> bool {
     let rivals = history.mqtt.rivals(index);
     let accepted =
         rivals.filter_map(|(_, newer)| takeover::took_over_at(history, connection, newer));
-    // Nobody waits for the uncommitted will of a broker that has died, and the death of a leader
-    // hides its last commits from the simulator for a while. A death is recorded at the restart.
+    // No CONNACK waits for the uncommitted will of a broker that has died, and the death of a
+    // leader hides its last commits from the simulator for a while. A death is recorded at the
+    // restart.
     let mut deaths = history.deaths.iter().chain(&history.power_losses);
     let window = connection.opened..published + RECOVERY_TIME;
     accepted.min().is_some_and(|accepted| accepted < published)

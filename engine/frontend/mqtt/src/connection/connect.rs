@@ -70,7 +70,7 @@ pub(super) async fn accept<R: Runtime>(
                 format_args!("invalid CONNECT: {error}"),
             );
             match (Connect::peek_version(packet), error.reason_code()) {
-                // Every version can read the short form that a client of an unknown one gets.
+                // A client of an unknown version gets the 3.1.1 form of CONNACK.
                 (_, reason @ ReasonCode::UNSUPPORTED_PROTOCOL_VERSION) => (Version::V311, reason),
                 (Some(Version::V5), reason) => (Version::V5, reason),
                 // Earlier versions have no return code for a malformed packet.
