@@ -181,6 +181,22 @@ pub enum ReadError {
         /// The first missing offset.
         offset: Offset,
     },
+    /// Corruption hides which transactions in `[from, end)` were aborted. Retry after the segment
+    /// is repaired, or read at `read_uncommitted`.
+    #[error(
+        "{file:?} is corrupt, so it is unknown which transactions between offsets {from} and {end} \
+         were aborted"
+    )]
+    TransactionsUnknown {
+        /// The corrupt segment.
+        segment: SegmentNo,
+        /// Its file.
+        file: String,
+        /// The first affected offset.
+        from: Offset,
+        /// The offset after the last affected one.
+        end: Offset,
+    },
     /// An I/O error. A later read may succeed.
     #[error(transparent)]
     Disk(#[from] DiskError),

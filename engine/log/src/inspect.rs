@@ -293,7 +293,18 @@ fn snapshot_line(file: &str, content: &[u8], out: &mut String, findings: &mut Ve
             let (first, last) = (batch.first_sequence, batch.last_sequence);
             let _ = write!(out, " {first}..={last}@{}", batch.base_offset);
         }
+        if let Some(first) = snapshot.producers.transactions.first_offset(id) {
+            let _ = write!(out, " open@{first}");
+        }
         out.push('\n');
+    }
+    for aborted in &snapshot.producers.transactions.index.aborted {
+        let (id, first, marker) = (
+            aborted.producer.0,
+            aborted.first_offset,
+            aborted.marker_offset,
+        );
+        line(out, format_args!("{file}: aborted {id} {first}..={marker}"));
     }
 }
 

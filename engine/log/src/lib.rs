@@ -45,5 +45,7 @@ pub use log::{
     UnverifiedSlice,
 };
 pub use meta::stored_start;
-pub use producer_state::{BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch};
+pub use producer_state::{
+    AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,
+};
 pub use report::RecoveryReport;

@@ -33,6 +33,7 @@ mod state;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod truncate;
 
 use highwater_record::CrcSeed;
@@ -47,6 +48,7 @@ use crate::segment::Segment;
 
 pub(crate) use open::Files;
 pub(crate) use snapshots::SUFFIX as SNAPSHOT_SUFFIX;
+pub(crate) use transactions::SegmentAborts;
 
 pub use append::Appended;
 pub use describe::SegmentInfo;

@@ -8,13 +8,16 @@
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::collections::BTreeMap;
 
-use highwater_record::{BatchHead, Producer};
+use highwater_record::{BatchFacts, BatchHead, BatchKind, Producer};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
 pub(crate) use snapshot::{Snapshot, decode, encode};
+pub use transactions::AbortedTransaction;
+pub(crate) use transactions::{AbortIndex, Transactions};
 
 /// The number of batches retained per producer; clients keep no more in flight (kafka rule 73).
 pub(crate) const WINDOW: usize = 5;
@@ -44,6 +47,10 @@ pub struct ProducerEntry {
     pub epoch: ProducerEpoch,
     /// The time of the producer's last append, by the broker's wall clock in ms.
     pub last_seen_ms: i64,
+    /// The largest timestamp of its last batch or marker.
+    pub last_timestamp: i64,
+    /// The coordinator epoch of its last marker; -1 for none.
+    pub coordinator_epoch: i32,
     batches: [BatchEntry; WINDOW],
     batch_count: u8,
 }
@@ -53,6 +60,8 @@ impl ProducerEntry {
         Self {
             epoch,
             last_seen_ms,
+            last_timestamp: -1,
+            coordinator_epoch: -1,
             batches: [BatchEntry::default(); WINDOW],
             batch_count: 0,
         }
@@ -98,6 +107,18 @@ pub enum ProducerRejection {
         /// The batch's epoch.
         got: ProducerEpoch,
     },
+    /// A newer transaction coordinator has written a marker for the producer. The sender must stop.
+    #[error("coordinator epoch {got} is older than {current}")]
+    OldCoordinator {
+        /// The coordinator epoch of the producer's last marker.
+        current: i32,
+        /// The marker's coordinator epoch.
+        got: i32,
+    },
+    /// The batch is not transactional, but its producer has an open transaction and must end it
+    /// first (kafka item 37).
+    #[error("producer {} has an open transaction and sent a batch outside of it", .0.0)]
+    OutsideTransaction(ProducerId),
 }
 
 /// The result of validating an acceptable batch.
@@ -136,6 +157,9 @@ pub(crate) struct ProducerState {
     /// The first rejected batch of each producer that has no entry. Later in-flight batches must
     /// not overtake it. Not persisted, because no batch stays in flight across a restart.
     rejected: BTreeMap<ProducerId, RejectedBatch>,
+    pub(crate) transactions: Transactions,
+    /// The offset of the last marker that was appended or replayed. Not persisted.
+    pub(crate) newest_marker: Option<Offset>,
 }
 
 /// A producer's first rejected batch, which the producer must retry. Later in-flight batches must
@@ -196,6 +220,8 @@ impl Default for ProducerState {
             entries: BTreeMap::new(),
             forgotten: NONE_FORGOTTEN,
             rejected: BTreeMap::new(),
+            transactions: Transactions::default(),
+            newest_marker: None,
         }
     }
 }
@@ -207,6 +233,15 @@ impl ProducerState {
             forgotten: ALL_FORGOTTEN,
             ..Self::default()
         }
+    }
+
+    /// Discards the state, because the batches that follow it were deleted.
+    pub(crate) fn reset(&mut self) {
+        let transactions = Transactions::starting_at(self.transactions.index.from);
+        *self = Self {
+            transactions,
+            ..Self::unknown()
+        };
     }
 
     /// Records that any producer with an id up to `newest` may have appended without having an
@@ -221,7 +256,11 @@ impl ProducerState {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.transactions.used_from.is_none()
+    }
+
+    pub(crate) fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
+        self.entries.get(&id)
     }
 
     /// Whether it is certain that no producer has appended.
@@ -303,6 +342,27 @@ impl ProducerState {
         }
     }
 
+    /// Validates a batch that passed [`ProducerState::check`] against its producer's transaction
+    /// (kafka rule 85, kafka item 37).
+    pub(crate) fn check_transaction(&self, facts: &BatchFacts) -> Result<(), ProducerRejection> {
+        let Some(Producer { id, .. }) = facts.producer else {
+            return Ok(());
+        };
+        if let Some(marker) = facts.marker {
+            let current = self.get(id).map_or(-1, |entry| entry.coordinator_epoch);
+            let got = marker.coordinator_epoch;
+            if got < current {
+                return Err(ProducerRejection::OldCoordinator { current, got });
+            }
+        } else if facts.kind == BatchKind::Records
+            && facts.transactional_producer().is_none()
+            && self.transactions.first_offset(id).is_some()
+        {
+            return Err(ProducerRejection::OutsideTransaction(id));
+        }
+        Ok(())
+    }
+
     /// Records that the given batch was rejected, and that its producer will retry it.
     pub(crate) fn record_rejection(&mut self, place: &Producer) {
         if self.entries.contains_key(&place.id) || place.base_sequence < 0 {
@@ -335,13 +395,20 @@ impl ProducerState {
             return;
         };
         self.rejected.remove(&batch.id);
+        self.transactions.appended(head);
         let entry = self
             .entries
             .entry(batch.id)
             .or_insert_with(|| ProducerEntry::new(batch.epoch, now_ms));
         entry.last_seen_ms = entry.last_seen_ms.max(now_ms);
+        entry.last_timestamp = head.facts.max_timestamp;
         if entry.epoch != batch.epoch {
-            *entry = ProducerEntry::new(batch.epoch, entry.last_seen_ms);
+            (entry.epoch, entry.batch_count) = (batch.epoch, 0);
+            entry.batches = [BatchEntry::default(); WINDOW];
+        }
+        if let Some(marker) = head.facts.marker {
+            entry.coordinator_epoch = marker.coordinator_epoch;
+            self.newest_marker = Some(head.base_offset());
         }
         if batch.first_sequence >= 0 {
             entry.push_batch(BatchEntry {
@@ -384,13 +451,14 @@ impl ProducerState {
         }
     }
 
-    /// Removes producers that were idle for longer than `expiry_ms` (kafka rule 78). Returns their
-    /// number.
+    /// Removes producers that were idle for longer than `expiry_ms` and have no open transaction
+    /// (kafka rule 78). Returns their number.
     pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: u64) -> usize {
         let before = self.entries.len();
-        let forgotten = &mut self.forgotten;
+        let (forgotten, transactions) = (&mut self.forgotten, &self.transactions);
         self.entries.retain(|id, entry| {
-            let is_idle = is_idle(entry, now_ms, expiry_ms);
+            let is_idle =
+                is_idle(entry, now_ms, expiry_ms) && transactions.first_offset(*id).is_none();
             if is_idle {
                 *forgotten = (*forgotten).max(*id);
             }
@@ -401,7 +469,7 @@ impl ProducerState {
 }
 
 /// Extracts the producer fields of a batch header; `None` for a batch without a producer id.
-pub(crate) fn incoming(facts: &highwater_record::BatchFacts) -> Option<Incoming> {
+pub(crate) fn incoming(facts: &BatchFacts) -> Option<Incoming> {
     let producer = facts.producer?;
     Some(Incoming {
         id: producer.id,

@@ -1,12 +1,13 @@
 //! One segment file: its offset range, cached file handle and index. Kafka: `LogSegment`.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, File};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
 use crate::index::PositionIndex;
+use crate::log::SegmentAborts;
 use crate::scan::ScanError;
 use crate::verified::VerifiedRanges;
 
@@ -42,6 +43,8 @@ pub(crate) struct Cache<F> {
     pub(crate) is_partial: bool,
     /// The largest timestamp of a sealed segment; -1 for none.
     pub(crate) max_timestamp: Option<i64>,
+    /// The aborted transactions of a sealed segment, once a read has needed them.
+    pub(crate) aborts: Option<Arc<SegmentAborts>>,
     /// The byte ranges that need no further checksum verification.
     pub(crate) verified: VerifiedRanges,
     /// Whether the segment was used since the last `release_idle` call.
@@ -56,6 +59,7 @@ impl<F: File> Segment<F> {
             index: None,
             is_partial: false,
             max_timestamp: None,
+            aborts: None,
             verified: VerifiedRanges::default(),
             used: true,
         };
@@ -125,7 +129,7 @@ impl<F: File> Segment<F> {
         if std::mem::take(&mut cache.used) {
             return false;
         }
-        cache.index = None;
+        (cache.index, cache.aborts) = (None, None);
         cache.file.take().is_some()
     }
 

@@ -11,7 +11,7 @@ use highwater_types::Offset;
 
 use crate::partition::State;
 use crate::role::Role;
-use crate::{AckError, Partition, ProduceError, Status};
+use crate::{AckError, DelayedFetch, Isolation, Partition, ProduceError, Status};
 
 /// Kafka's batch attribute for `LogAppendTime`.
 const TIMESTAMP_TYPE: u16 = 1 << 3;
@@ -72,29 +72,8 @@ impl<R: Runtime> Partition<R> {
     ) -> Result<Appended, ProduceError> {
         let mut state = self.lock();
         state.may_append(acks)?;
-        let epoch = state.epoch;
-        let appended = match state.log.append(batch, epoch, now_ms) {
-            Ok(appended) => appended,
-            Err(error) => {
-                if let Some(failure) = state.log.failure().cloned() {
-                    self.disk_failed(&mut state, failure);
-                }
-                return Err(error.into());
-            }
-        };
-        if appended.rolled {
-            self.runtime.mark("log.rolled");
-        }
-        if appended.duplicate {
-            self.runtime.mark("produce.duplicate");
-        } else {
-            if let Some(original) = original {
-                state
-                    .tail
-                    .push(appended.base, appended.end, epoch, original);
-            }
-            self.after_append(&mut state, batch.len() as u64);
-        }
+        self.check_verified(&state, batch.facts())?;
+        let appended = self.append_to_log(&mut state, batch, original, now_ms)?;
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed (kafka rule 51).
@@ -116,6 +95,40 @@ impl<R: Runtime> Partition<R> {
             duplicate: appended.duplicate,
             ack,
         })
+    }
+
+    /// Appends `batch` to the log, and `original` to the tail cache.
+    pub(crate) fn append_to_log(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        batch: &mut StagedBatch,
+        original: Option<Bytes>,
+        now_ms: i64,
+    ) -> Result<highwater_log::Appended, ProduceError> {
+        let epoch = state.epoch;
+        let appended = match state.log.append(batch, epoch, now_ms) {
+            Ok(appended) => appended,
+            Err(error) => {
+                if let Some(failure) = state.log.failure().cloned() {
+                    self.disk_failed(state, failure);
+                }
+                return Err(error.into());
+            }
+        };
+        if appended.rolled {
+            self.runtime.mark("log.rolled");
+        }
+        if appended.duplicate {
+            self.runtime.mark("produce.duplicate");
+        } else {
+            if let Some(original) = original {
+                state
+                    .tail
+                    .push(appended.base, appended.end, epoch, original);
+            }
+            self.after_append(state, batch.len() as u64);
+        }
+        Ok(appended)
     }
 
     /// Returns the error for waiting acks=all batches if the partition is under min ISR.
@@ -143,6 +156,9 @@ impl<R: Runtime> Partition<R> {
     ) -> Result<(Offset, Ack), ProduceError> {
         let mut state = self.lock();
         state.may_append(Acks::All)?;
+        for batch in &*batches {
+            self.check_verified(&state, batch.facts())?;
+        }
         let (epoch, before) = (state.epoch, state.log.end());
         let mut bytes = 0;
         for batch in batches {
@@ -208,22 +224,36 @@ impl<R: Runtime> Partition<R> {
 
     /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
     pub(crate) fn commit_to(&self, state: &mut State<R>, to: Offset) {
+        let before = state.offsets;
         if !state.offsets.committed(to) {
             return;
         }
+        self.update_last_stable(state);
         if state.unsynced_recovery_end.is_some_and(|end| to >= end) {
             state.unsynced_recovery_end = None;
             state.delayed_fetches.wake();
         }
         state.delayed_produces.acks.complete_through(to, &Ok(()));
+        let is_plain =
+            before.last_stable == before.high_watermark && state.offsets.last_stable == to;
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
         let is_recovered = state.append_sizes.is_empty();
         if let Some(bytes) = state.append_sizes.pop_through(to) {
             let gained = bytes.saturating_sub(state.committed_bytes);
             state.committed_bytes = bytes;
-            state.delayed_fetches.add_bytes(gained);
+            let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
+            let fetches = &state.delayed_fetches;
+            fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
+            if is_plain {
+                fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
+            }
         } else if is_recovered {
             state.delayed_fetches.wake();
+        }
+        if !is_plain && state.offsets.last_stable > before.last_stable {
+            // The number of bytes that became stable is unknown.
+            let fetches = state.delayed_fetches.at(Isolation::ReadCommitted);
+            fetches.for_each(DelayedFetch::wake);
         }
         state.subscribers.notify(self.key());
     }
@@ -231,7 +261,7 @@ impl<R: Runtime> Partition<R> {
 
 impl<R: Runtime> State<R> {
     /// Checks that the partition can accept a produce with `acks`.
-    fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
+    pub(crate) fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
         match &self.status {
             Status::Online => {}
             Status::Offline(why) => return Err(ProduceError::Offline(why.clone())),

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use crate::Isolation;
+
 /// Counts the bytes that become readable for a parked Fetch request. Wakes the request when there
 /// are enough, or when another event requires a response. Kafka: `DelayedFetch`.
 #[derive(Debug)]
@@ -82,19 +84,19 @@ impl Future for Woken {
 #[derive(Debug, Default)]
 pub(crate) struct DelayedFetches {
     next_id: u64,
-    parked: Vec<(u64, Arc<DelayedFetch>)>,
+    parked: Vec<(u64, Isolation, Arc<DelayedFetch>)>,
 }
 
 impl DelayedFetches {
-    pub(crate) fn park(&mut self, waiter: &Arc<DelayedFetch>) -> u64 {
+    pub(crate) fn park(&mut self, waiter: &Arc<DelayedFetch>, isolation: Isolation) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
-        self.parked.push((id, Arc::clone(waiter)));
+        self.parked.push((id, isolation, Arc::clone(waiter)));
         id
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        if let Some(at) = self.parked.iter().position(|(parked, _)| *parked == id) {
+        if let Some(at) = self.parked.iter().position(|(parked, ..)| *parked == id) {
             self.parked.swap_remove(at);
         }
         if self.parked.is_empty() {
@@ -106,13 +108,16 @@ impl DelayedFetches {
         self.parked.len()
     }
 
-    pub(crate) fn add_bytes(&self, bytes: u64) {
-        self.parked
+    /// The delayed fetches that read at `isolation`.
+    pub(crate) fn at(&self, isolation: Isolation) -> impl Iterator<Item = &DelayedFetch> {
+        let parked = self
+            .parked
             .iter()
-            .for_each(|(_, waiter)| waiter.add_bytes(bytes));
+            .filter(move |(_, of, _)| *of == isolation);
+        parked.map(|(.., waiter)| &**waiter)
     }
 
     pub(crate) fn wake(&self) {
-        self.parked.iter().for_each(|(_, waiter)| waiter.wake());
+        self.parked.iter().for_each(|(.., waiter)| waiter.wake());
     }
 }

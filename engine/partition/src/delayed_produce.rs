@@ -19,16 +19,18 @@ pub(crate) struct DelayedProduces {
     pub(crate) acks: AckQueue,
     /// acks=1: completed by the local log.
     pub(crate) own_acks: AckQueue,
+    /// Transaction markers: completed once the ISR has fsynced them.
+    pub(crate) markers: AckQueue,
 }
 
 impl DelayedProduces {
     pub(crate) fn len(&self) -> usize {
-        self.acks.0.len() + self.own_acks.0.len()
+        self.acks.0.len() + self.own_acks.0.len() + self.markers.0.len()
     }
 
     /// Fails every delayed produce with `error`. The batches stay in the log.
     pub(crate) fn fail_all(&mut self, error: &AckError) {
-        for queue in [&mut self.acks, &mut self.own_acks] {
+        for queue in [&mut self.acks, &mut self.own_acks, &mut self.markers] {
             queue.complete_through(Offset::MAX, &Err(error.clone()));
         }
     }
@@ -39,6 +41,10 @@ impl DelayedProduces {
 pub(crate) struct AckQueue(VecDeque<(Offset, oneshot::Sender<Outcome>)>);
 
 impl AckQueue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Adds a batch that ends at `end`, and returns the channel on which its outcome arrives.
     pub(crate) fn wait_for(&mut self, end: Offset) -> oneshot::Receiver<Outcome> {
         let (sender, receiver) = oneshot::channel();

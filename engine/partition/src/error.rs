@@ -25,6 +25,15 @@ pub enum ProduceError {
     /// The partition is offline while it recovers from a disk failure. Retry.
     #[error("the partition is offline: {0}")]
     Offline(String),
+    /// The batch is transactional, and its transaction is not verified or has ended since. Verify
+    /// it again: see [`crate::Partition::begin_verification`].
+    #[error(
+        "the transaction coordinator has not confirmed that the partition is in the transaction"
+    )]
+    Unverified,
+    /// The marker belongs to a transaction that has ended before. Do not send it again.
+    #[error("the producer has begun a later transaction")]
+    LateMarker,
 }
 
 /// Why an appended batch will not be acknowledged. It may or may not stay in the log.

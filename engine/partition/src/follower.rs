@@ -152,7 +152,7 @@ impl<R: Runtime> Partition<R> {
                 if appended.rolled {
                     self.runtime.mark("replica.rolled");
                 }
-                if state.config.fsync || appended.rolled {
+                if state.config.fsync || appended.rolled || state.log.has_unsynced_marker() {
                     self.start_sync(state);
                 }
             }
@@ -279,6 +279,7 @@ impl<R: Runtime> Partition<R> {
                     );
                 }
                 state.offsets.truncate(state.log.start(), new_end);
+                self.update_last_stable(state);
                 state.append_sizes.truncate(new_end);
                 state.lost_from = state.lost_from.filter(|hole| *hole < new_end);
                 state.lost_end_from = state.lost_end_from.filter(|hole| *hole < new_end);

@@ -1,9 +1,9 @@
 //! A partition replica: its log, watermarks, delayed requests and syncs. Kafka: `Partition`.
 //!
 //! Each kind of event has its own module: leadership changes (`role`), appends (`append`), syncs
-//! (`sync`), reads (`read`; `near` picks a preferred read replica), replication (`supply` on the
-//! leader, `replica` on a follower), time-based rolling and retention (`sweep`), DeleteRecords
-//! (`trim`), corruption (`scrub`) and records lost by the disk (`hole`).
+//! (`sync`), reads (`read`, `read_replica`), replication (`leader`, `follower`), transactions
+//! (`transactions`), time-based rolling and retention (`retention`), DeleteRecords
+//! (`delete_records`), corruption (`scrub`) and records lost by the disk (`lost_range`).
 //!
 //! The partition lock is held only for operations on the page cache, never across an await.
 
@@ -28,6 +28,8 @@ mod sync;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod transactions;
+mod verification;
 
 pub use append::{Ack, Acks, Appended};
 pub use delayed_fetch::{DelayedFetch, Woken};
@@ -39,3 +41,4 @@ pub use ready_set::{Notified, PartitionKey, ReadySet};
 pub use role::AlterIsrOutcome;
 pub use scrub::UnreportedSegments;
 pub use tail::{TailBatch, TailBudget};
+pub use transactions::{Verification, marker_batch};

@@ -92,6 +92,7 @@ impl<R: Runtime> Partition<R> {
                     self.name()
                 );
                 state.offsets.truncate(state.log.start(), end);
+                self.update_last_stable(state);
                 state.append_sizes.truncate(end);
                 self.start_sync(state);
                 state.subscribers.notify(self.key());
@@ -109,6 +110,7 @@ impl<R: Runtime> Partition<R> {
         let range = self.sealed_range(no);
         let mut state = self.lock();
         state.log.segment_verified(no);
+        self.update_last_stable(&mut state);
         let is_filled =
             |hole: &Offset| range.is_some_and(|(start, end)| start <= *hole && *hole < end);
         state.lost_from.take_if(|hole| is_filled(hole));

@@ -51,10 +51,16 @@ impl Offsets {
         let moved = to > self.high_watermark;
         if moved {
             self.high_watermark = to;
-            self.last_stable = to;
         }
         self.check();
         moved
+    }
+
+    /// Sets the last stable offset, given the first offset of the oldest undecided transaction.
+    pub fn set_first_unstable(&mut self, first: Option<Offset>) {
+        self.last_stable = first
+            .unwrap_or(Offset::MAX)
+            .clamp(self.start, self.high_watermark);
     }
 
     /// Sets the log range to `[start, end)` after a truncation, and clamps the watermarks to it.

@@ -18,6 +18,7 @@ use crate::read_replica::Redirect;
 use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
 use crate::tail::{TailBudget, TailCache};
+use crate::verification::Verifications;
 use crate::{AckError, Offsets};
 
 /// The settings of a partition; changed at run time by [`Partition::reconfigure`].
@@ -102,6 +103,7 @@ pub(crate) struct State<R: Runtime> {
     /// The log start offset that each follower last reported.
     pub(crate) follower_starts: BTreeMap<BrokerId, Offset>,
     pub(crate) tail: TailCache,
+    pub(crate) verifications: Verifications,
     /// Whether the sync task is running. It exits when nothing is left to sync.
     pub(crate) syncing: bool,
     /// When the sync in progress began.
@@ -182,6 +184,7 @@ impl<R: Runtime> Partition<R> {
             follower_starts: BTreeMap::new(),
             prefetches: BTreeMap::new(),
             tail: TailCache::new(&config.tails),
+            verifications: Verifications::default(),
             syncing: false,
             sync_began: None,
             failure_log: LogLimiter::default(),

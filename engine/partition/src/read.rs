@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use highwater_log::{ReadError, UnverifiedSlice};
-use highwater_record::CrcSeed;
+use highwater_log::{AbortedTransaction, ReadError};
+use highwater_record::{CrcSeed, StoredBatch};
 use highwater_replication::LeaderState;
 use highwater_runtime::{DiskError, Runtime};
-use highwater_types::{EpochEnd, LeaderEpoch, Offset};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -68,6 +68,8 @@ pub enum Readable {
         seed: CrcSeed,
         /// The watermarks that limited the read.
         offsets: Offsets,
+        /// At [`Isolation::ReadCommitted`], the aborted transactions that overlap the batches.
+        aborted: Vec<AbortedTransaction>,
     },
     /// The producers' original batches, from the tail cache.
     Tail {
@@ -75,6 +77,8 @@ pub enum Readable {
         batches: Vec<TailBatch>,
         /// The watermarks that limited the read.
         offsets: Offsets,
+        /// At [`Isolation::ReadCommitted`], the aborted transactions that overlap the batches.
+        aborted: Vec<AbortedTransaction>,
     },
 }
 
@@ -179,13 +183,27 @@ impl<R: Runtime> Partition<R> {
                 bytes: Bytes::new(),
                 seed,
                 offsets,
+                aborted: Vec::new(),
             }));
         }
+        let needs_aborts = isolation == Isolation::ReadCommitted
+            && !self.runtime.planted_bug("bug.aborts-not-listed");
+        let aborts = |state: &State<R>, end| match needs_aborts {
+            true => state.aborted_from(from, end),
+            false => Ok((Vec::new(), end)),
+        };
         if tail {
             let batches = state.tail.read(from, limit, max_bytes, at_least_one);
-            if !batches.is_empty() {
+            if let Some(last) = batches.last()
+                && let Ok((aborted, end)) = aborts(&state, last.end_offset)
+                && end == last.end_offset
+            {
                 self.runtime.mark("fetch.tail");
-                return Ok(Lookup::Done(Readable::Tail { batches, offsets }));
+                return Ok(Lookup::Done(Readable::Tail {
+                    batches,
+                    offsets,
+                    aborted,
+                }));
             }
         }
         if !stall && let Some(fetching) = state.log.prefetch(from, max_bytes) {
@@ -193,14 +211,30 @@ impl<R: Runtime> Partition<R> {
             return Ok(Lookup::Cold { fetching, offsets });
         }
         let found = state.log.find(from, limit, max_bytes, at_least_one);
+        let found = found.and_then(|found| match aborts(&state, found.end()) {
+            Ok((aborted, end)) if end < found.end() => {
+                let found = state.log.find(from, end, max_bytes, at_least_one)?;
+                Ok((found, Ok(aborted)))
+            }
+            aborted => Ok((found, aborted.map(|(aborted, _)| aborted))),
+        });
         // Bytes that this process has not verified yet are verified outside the lock.
         drop(state);
-        let checked = found.and_then(UnverifiedSlice::verify);
-        let bytes = checked.map_err(|error| self.on_read_error(error))?.bytes;
+        let checked = found.and_then(|(found, aborted)| {
+            let bytes = found.verify()?.bytes;
+            // Batches outside of transactions are committed, whatever became of the others.
+            let aborted = aborted.or_else(|error| match has_transactional(&bytes, seed) {
+                true => Err(error),
+                false => Ok(Vec::new()),
+            });
+            Ok((bytes, aborted?))
+        });
+        let (bytes, aborted) = checked.map_err(|error| self.on_read_error(error))?;
         Ok(Lookup::Done(Readable::Stored {
             bytes,
             seed,
             offsets,
+            aborted,
         }))
     }
 
@@ -330,12 +364,22 @@ impl<R: Runtime> Partition<R> {
         if state.status == Status::Deleted || isolation.limit(&state.offsets) != seen {
             waiter.wake();
         }
-        let id = state.delayed_fetches.park(waiter);
+        let id = state.delayed_fetches.park(waiter, isolation);
         Parked {
             partition: Arc::clone(self),
             id,
         }
     }
+}
+
+/// Whether one of the stored batches in `bytes` is part of a transaction, or cannot be parsed.
+fn has_transactional(mut bytes: &[u8], seed: CrcSeed) -> bool {
+    while let Ok(Some(batch)) = StoredBatch::parse(bytes, Position(0), seed)
+        && batch.head.facts.transactional_producer().is_none()
+    {
+        bytes = &bytes[batch.bytes.len()..];
+    }
+    !bytes.is_empty()
 }
 
 /// The registration of a delayed fetch with a partition. Unregisters on drop.

@@ -154,6 +154,7 @@ impl<R: Runtime> Partition<R> {
         state.abandoned_below = Offset::ZERO;
         // Log start offsets reported in an earlier epoch may be stale.
         state.follower_starts.clear();
+        state.verifications.clear();
         state.start_advanced_at = self.runtime.mono();
         let had_resigned = matches!(state.role, Role::Resigned { .. });
         let now = self.runtime.mono();
@@ -240,6 +241,7 @@ impl<R: Runtime> Partition<R> {
         state.epoch = wanted.leader_epoch;
         state.role = Role::Following(wanted.leader);
         state.unsynced_recovery_end = None;
+        state.verifications.clear();
         state.tail.clear();
         state.delayed_produces.fail_all(&AckError::NotLeader);
         state.delayed_fetches.wake();
@@ -295,7 +297,7 @@ impl<R: Runtime> Partition<R> {
             _ => {}
         }
         let own = state.local_offsets();
-        if own.end > state.offsets.high_watermark {
+        if own.end > state.offsets.high_watermark || !state.delayed_produces.markers.is_empty() {
             // A follower that is about to join the ISR holds back the high watermark. If it has
             // stopped fetching, only this periodic call notices.
             self.advance_high_watermark(&mut state);
@@ -379,6 +381,8 @@ impl<R: Runtime> Partition<R> {
         let mut state = self.lock();
         let end = state.log.end();
         let previous_end = std::mem::replace(&mut state.end_at_last_fail, end);
+        let markers = &mut state.delayed_produces.markers;
+        markers.complete_through(previous_end, &Err(AckError::Isolated));
         let acks = &mut state.delayed_produces.acks;
         if let Some(end) = acks.complete_through(previous_end, &Err(AckError::Isolated)) {
             self.runtime.mark("produce.delayed-failed");
@@ -462,6 +466,13 @@ impl<R: Runtime> Partition<R> {
         let mut committed = leader_state.committed(own, by_sync, min, (state.config.lag_max, now));
         if self.runtime.planted_bug("bug.leader-commits-alone") {
             committed = Some(own.counted(by_sync));
+        }
+        let markers = &mut state.delayed_produces.markers;
+        if !markers.is_empty()
+            && let Some(synced) =
+                leader_state.committed(own, true, min, (state.config.lag_max, now))
+        {
+            markers.complete_through(synced, &Ok(()));
         }
         state
             .delayed_produces

@@ -258,6 +258,7 @@ impl<R: Runtime> Partition<R> {
                 Ok(()) => {
                     self.runtime.mark("partition.recovered");
                     state.status = Status::Online;
+                    self.update_last_stable(&mut state);
                     if let Role::Resigned { ask_at, .. } = &mut state.role {
                         *ask_at = Duration::ZERO;
                     }

@@ -145,6 +145,18 @@ impl BatchKind {
 }
 
 impl BatchFacts {
+    /// The bit of `attributes` that marks a batch as part of a transaction.
+    pub const TRANSACTIONAL: u16 = 1 << 4;
+
+    /// The producer of a batch of application records that is part of a transaction; `None` for
+    /// any other batch, including a marker.
+    #[must_use]
+    pub fn transactional_producer(&self) -> Option<Producer> {
+        let is_transactional =
+            self.kind == BatchKind::Records && self.attributes & Self::TRANSACTIONAL != 0;
+        self.producer.filter(|_| is_transactional)
+    }
+
     /// Returns the sequence number of the batch's last offset. As in Kafka, sequence numbers wrap
     /// from `i32::MAX` to 0 (kafka rule 75).
     #[must_use]

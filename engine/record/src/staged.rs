@@ -70,7 +70,7 @@ impl StagedBatch {
         timestamp: i64,
     ) -> Self {
         let facts = BatchFacts {
-            attributes: ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL,
+            attributes: BatchFacts::TRANSACTIONAL | ATTRIBUTE_CONTROL,
             max_timestamp: timestamp,
             producer: Some(Producer {
                 id,
@@ -276,8 +276,6 @@ impl StagedBatch {
 
 /// The timestamp type bit in Kafka's batch attributes; set for `LogAppendTime`.
 const ATTRIBUTE_APPEND_TIME: u16 = 1 << 3;
-/// The attribute bit of a batch that is part of a transaction.
-const ATTRIBUTE_TRANSACTIONAL: u16 = 1 << 4;
 /// The attribute bit of a control batch.
 const ATTRIBUTE_CONTROL: u16 = 1 << 5;
 

@@ -6,6 +6,7 @@ mod isr_change;
 mod offset;
 mod replica;
 mod sealed;
+mod transaction;
 
 pub use fetch_result::{EpochEnd, FetchResult};
 pub use ids::{
@@ -15,3 +16,4 @@ pub use isr_change::IsrChange;
 pub use offset::{Offset, Position};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
+pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};

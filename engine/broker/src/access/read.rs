@@ -1,14 +1,18 @@
 //! Reads committed records from a local replica that may serve them, or else from the leader.
+//!
+//! Reads are at `read_committed`: they stop at the last stable offset and omit aborted records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use highwater_log::AbortedTransaction;
 use highwater_partition::{
     DelayedFetch, Isolation, OffsetError, Partition, PartitionKey, ReadBudget, Readable,
 };
 use highwater_protocol_peer::{Call, Reply};
-use highwater_record::{Corrupt, CrcSeed, Flags, FrameView, StoredBatch};
+use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{Offset, Position};
@@ -195,16 +199,55 @@ async fn read_replica<R: Runtime>(
         if let Err(OffsetError::Log(error) | OffsetError::Corrupt(error)) = &read {
             broker.log_corrupt(&replica.name().to_string(), error);
         }
-        let Readable::Stored { bytes, offsets, .. } = read? else {
+        let Readable::Stored {
+            bytes,
+            seed,
+            offsets,
+            aborted,
+        } = read?
+        else {
             unreachable!("the budget excludes the tail cache")
         };
         if !bytes.is_empty() || !std::mem::take(&mut may_wait) {
-            return Ok(bytes);
+            return Ok(without_aborted(bytes, seed, &aborted));
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, isolation, isolation.limit(&offsets));
         timeout(&broker.runtime, wait, fetch.woken()).await;
     }
+}
+
+/// Replaces each batch of the `aborted` transactions in `bytes` by a placeholder.
+fn without_aborted(bytes: Bytes, seed: CrcSeed, aborted: &[AbortedTransaction]) -> Bytes {
+    if aborted.is_empty() {
+        return bytes;
+    }
+    let by_marker = aborted
+        .iter()
+        .map(|it| ((it.producer, it.marker_offset), it.first_offset));
+    let by_marker: BTreeMap<_, _> = by_marker.collect();
+    let is_aborted = |head: &BatchHead| {
+        head.facts.transactional_producer().is_some_and(|producer| {
+            let base = head.base_offset();
+            let mut later = by_marker.range((producer.id, base)..=(producer.id, Offset::MAX));
+            later.next().is_some_and(|(_, first)| *first <= base)
+        })
+    };
+    let (mut kept, mut rest) = (BytesMut::with_capacity(bytes.len()), &bytes[..]);
+    while let Ok(Some(batch)) = StoredBatch::parse(rest, Position(0), seed) {
+        rest = &rest[batch.bytes.len()..];
+        if is_aborted(&batch.head) {
+            let facts = &batch.head.facts;
+            let mut placeholder = StagedBatch::placeholder(facts);
+            placeholder.assign(seed, batch.head.base_offset(), facts.leader_epoch);
+            kept.extend_from_slice(placeholder.bytes());
+        } else {
+            kept.extend_from_slice(batch.bytes);
+        }
+    }
+    // The reader finds and reports whatever is corrupt.
+    kept.extend_from_slice(rest);
+    kept.freeze()
 }
 
 /// Handles `Call::Read`.

@@ -139,6 +139,9 @@ impl WireCode for ProduceError {
             Self::NotLeader => ResponseError::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } => ResponseError::NotEnoughReplicas,
             Self::Offline(_) => ResponseError::KafkaStorageError,
+            // Every producer retries this without refreshing its metadata (kafka rule 52).
+            Self::Unverified => ResponseError::NotEnoughReplicas,
+            Self::LateMarker => ResponseError::TransactionCoordinatorFenced,
         }
     }
 }
@@ -205,7 +208,9 @@ impl WireCode for ReadError {
             Self::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
             // Clients report CORRUPT_MESSAGE to the application, whereas they would retry
             // KAFKA_STORAGE_ERROR forever.
-            Self::Corrupt { .. } | Self::Missing { .. } => ResponseError::CorruptMessage,
+            Self::Corrupt { .. } | Self::Missing { .. } | Self::TransactionsUnknown { .. } => {
+                ResponseError::CorruptMessage
+            }
             Self::Disk(_) => ResponseError::KafkaStorageError,
         }
     }
@@ -216,6 +221,8 @@ impl WireCode for ProducerRejection {
         match self {
             Self::OutOfOrder { .. } => ResponseError::OutOfOrderSequenceNumber,
             Self::OldEpoch { .. } => ResponseError::InvalidProducerEpoch,
+            Self::OldCoordinator { .. } => ResponseError::TransactionCoordinatorFenced,
+            Self::OutsideTransaction(_) => ResponseError::InvalidTxnState,
         }
     }
 }

@@ -69,6 +69,7 @@ impl<R: Runtime> Log<R> {
                 }
             }
         }
+        self.producers.check_transaction(batch.facts())?;
         let rolled = self.roll_is_due(batch, now_ms);
         if rolled {
             self.roll_segment(now_ms)

@@ -105,9 +105,9 @@ impl<R: Runtime> Log<R> {
     #[must_use]
     pub fn segment_of(&self, error: &ReadError) -> Option<SegmentNo> {
         match error {
-            ReadError::Corrupt { segment, .. } | ReadError::Missing { segment, .. } => {
-                Some(*segment)
-            }
+            ReadError::Corrupt { segment, .. }
+            | ReadError::Missing { segment, .. }
+            | ReadError::TransactionsUnknown { segment, .. } => Some(*segment),
             ReadError::Disk(error) => {
                 let mut segments = self.segments.iter();
                 let found = segments.find(|segment| segment.path(&self.dir) == error.path);

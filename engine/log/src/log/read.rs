@@ -223,6 +223,12 @@ impl<R: Runtime> Log<R> {
 }
 
 impl UnverifiedSlice {
+    /// The offset after the last batch.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.slice.end
+    }
+
     /// Copies the bytes, so that the file may be truncated immediately. Verification uses the copy.
     pub(super) fn copied(mut self) -> Self {
         self.slice.bytes = Bytes::copy_from_slice(&self.slice.bytes);

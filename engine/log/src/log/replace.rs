@@ -233,13 +233,13 @@ impl<R: Runtime> Log<R> {
     pub fn segment_verified(&mut self, no: SegmentNo) {
         let mut segments = self.segments.iter();
         let broken = segments.find(|one| one.no == no && one.broken.is_some());
-        let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) else {
-            return;
-        };
-        self.reload_segment(no, Some(len));
-        // The epoch cache was loaded without this segment.
-        let epochs = self.epochs_of(no, len, end);
-        self.merge_epochs(&epochs, no, start, end);
+        if let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) {
+            self.reload_segment(no, Some(len));
+            // The epoch cache was loaded without this segment.
+            let epochs = self.epochs_of(no, len, end);
+            self.merge_epochs(&epochs, no, start, end);
+        }
+        self.rebuild_transactions(no);
     }
 
     /// The epochs in the first `len` bytes of segment `no`, which ends at `end`, each with its

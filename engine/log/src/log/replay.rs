@@ -9,7 +9,7 @@ use super::Log;
 use super::open::Files;
 use super::recover::Recovery;
 use crate::error::LogError;
-use crate::producer_state::{self, ProducerState};
+use crate::producer_state::{self, ProducerState, Transactions};
 use crate::scan::{BatchScanner, ScanError, fingerprint};
 
 /// An item produced by a scan of the log.
@@ -20,6 +20,8 @@ enum Step<'a> {
     /// segment but not its successor. The producer state of that range is unknown, and older state
     /// would reject the producers' next batches.
     Gap(Offset),
+    /// Corruption hides the batches from the first offset up to the second.
+    Unreadable(Offset, Offset),
 }
 
 impl<R: Runtime> Log<R> {
@@ -65,6 +67,9 @@ impl<R: Runtime> Log<R> {
         if !loaded && from > Offset::ZERO && !is_empty_at_from {
             self.producers.forget_up_to(producer_state::ALL_FORGOTTEN);
         }
+        if from < self.transactions_start() {
+            self.producers.transactions = Transactions::starting_at(self.transactions_start());
+        }
         recovery.producers_from = Some(from);
         Ok(())
     }
@@ -107,26 +112,37 @@ impl<R: Runtime> Log<R> {
         end == snapshot.offset && (is_unknown || print == Ok(snapshot.fingerprint))
     }
 
-    /// Rebuilds the producer state as of `end` from the newest snapshot up to `end` and later
-    /// batches.
-    pub(super) fn producers_at(&self, end: Offset, now_ms: i64) -> Result<ProducerState, LogError> {
+    /// Rebuilds the producer state as of `end` from the newest snapshot up to `end` that
+    /// `is_usable`, and later batches.
+    pub(super) fn producers_at(
+        &self,
+        end: Offset,
+        now_ms: i64,
+        is_usable: impl Fn(&ProducerState) -> bool,
+    ) -> Result<ProducerState, LogError> {
         let first = self.segments[0].start;
         let snapshots = &self.snapshots;
         let pending = snapshots.pending.iter().map(|(offset, _)| offset);
         let known = snapshots.durable.iter().chain(pending).copied();
         let mut known: Vec<Offset> = known.filter(|at| (first..=end).contains(at)).collect();
         known.sort_unstable();
-        let newest = known
-            .iter()
-            .rev()
-            .find_map(|offset| Some((*offset, self.load_snapshot(*offset, true)?)));
+        let newest = known.iter().rev().find_map(|offset| {
+            Some((
+                *offset,
+                self.load_snapshot(*offset, true).filter(&is_usable)?,
+            ))
+        });
         let (from, mut producers) = newest.unwrap_or_else(|| match first {
             Offset::ZERO => (first, ProducerState::default()),
             _ => (first, ProducerState::unknown()),
         });
+        if from < self.transactions_start() {
+            producers.transactions = Transactions::starting_at(self.transactions_start());
+        }
         self.walk(from, end, |step| match step {
             Step::Batch(head) => producers.appended(head, now_ms),
-            Step::Gap(_) => producers = ProducerState::unknown(),
+            Step::Gap(_) => producers.reset(),
+            Step::Unreadable(from, end) => producers.transactions.skip_unreadable(from, end),
         })?;
         Ok(producers)
     }
@@ -157,7 +173,11 @@ impl<R: Runtime> Log<R> {
             // The scan may start earlier for the epochs. The snapshot covers the producer state
             // here.
             Step::Gap(end) if end <= producers_from => {}
-            Step::Gap(_) => producers = ProducerState::unknown(),
+            Step::Gap(_) => producers.reset(),
+            Step::Unreadable(from, end) => {
+                let from = from.max(producers_from);
+                producers.transactions.skip_unreadable(from, end);
+            }
         })?;
         recovery.report.batches_replayed += replayed;
         (self.epochs, self.producers) = (epochs, producers);
@@ -211,6 +231,8 @@ impl<R: Runtime> Log<R> {
             }
             if reached < segment.end && segment.end <= self.start {
                 see(Step::Gap(segment.end));
+            } else if reached < segment.end {
+                see(Step::Unreadable(reached, segment.end.min(end)));
             }
         }
         Ok(())

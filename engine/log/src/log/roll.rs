@@ -154,6 +154,7 @@ impl<R: Runtime> Log<R> {
                 .push(self.kv_index.put_summary(no, len, max_timestamp));
         }
         self.take_snapshot();
+        self.producers.transactions.roll(self.end());
         self.check();
         Ok(())
     }

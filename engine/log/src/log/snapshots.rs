@@ -42,7 +42,8 @@ impl<R: Runtime> Log<R> {
     /// Whether enough was appended since the last snapshot that the next sync job must write one.
     /// An empty producer state is unchanged by appends, so its snapshot can wait until the roll.
     pub(super) fn snapshot_is_due(&self) -> bool {
-        let table_bytes = self.producers.len() as u64 * PRODUCER_BYTES;
+        let aborts = self.producers.transactions.index.aborted.as_slice();
+        let table_bytes = self.producers.len() as u64 * PRODUCER_BYTES + size_of_val(aborts) as u64;
         !self.producers.is_empty() && self.snapshots.since_bytes >= EVERY_BYTES.max(table_bytes * 8)
     }
 

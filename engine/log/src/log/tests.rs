@@ -17,6 +17,7 @@ mod repair;
 mod replica;
 mod retention;
 mod rolling;
+mod transactions;
 mod truncation;
 
 use highwater_record::{

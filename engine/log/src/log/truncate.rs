@@ -97,10 +97,16 @@ impl<R: Runtime> Log<R> {
         // a scan of the whole log.
         let producers = match self.producers.is_empty() {
             true => self.producers.clone(),
-            false => match self.producers_at(end, now_ms) {
+            false => match self.producers_at(end, now_ms, |_| true) {
                 // An unreadable sector must not stop the replica; it is repaired from the leader
                 // later.
-                Err(LogError::Disk(_)) => ProducerState::unknown(),
+                Err(LogError::Disk(_)) => {
+                    let mut unknown = ProducerState::unknown();
+                    if let Some(from) = self.producers.transactions.used_from {
+                        unknown.transactions.skip_unreadable(from, end);
+                    }
+                    unknown
+                }
                 found => found?,
             },
         };

@@ -1,9 +1,15 @@
-//! The producer snapshot file format: every producer with its retained batches.
+//! The producer snapshot file format: every producer with its retained batches, and the
+//! transactions.
 //!
 //! ```text
-//! "HWPS" | version u8 (3) | offset u64 | print u32 | forgotten i64 | count u32
-//!   | (id i64 | epoch i16 | last_seen_ms i64 | batch_count u8
+//! "HWPS" | version u8 (4) | offset u64 | print u32 | forgotten i64 | count u32
+//!   | (id i64 | epoch i16 | last_seen_ms i64 | last_timestamp i64 | coordinator_epoch i32
+//!      | batch_count u8
 //!      | (first_sequence i32 | last_sequence i32 | base u64 | last u64 | timestamp i64)*)*
+//! | used_from i64 | open_count u32 | (producer i64 | first u64)*
+//! | ended_count u32 | (marker u64 | first u64)*
+//! | index_from u64 | abort_count u32 | (producer i64 | first u64 | marker u64 | stable_after u64)*
+//! | has_unknown u8 | (from u64 | hidden u64 | end u64)?
 //! | crc u32
 //! ```
 //!
@@ -12,14 +18,15 @@
 //! `forgotten` is the largest id of a producer whose state may be missing, or -1 for none.
 //! Specified in `docs/format/log.md`.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
-use super::{BatchEntry, ProducerEntry, ProducerState, WINDOW};
+use super::transactions::UnknownRange;
+use super::{AbortedTransaction, BatchEntry, ProducerEntry, ProducerState, Transactions, WINDOW};
 use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWPS";
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 
 /// Encodes the producer state of a log that ends at `offset`. `print` is the fingerprint of the
 /// last batch.
@@ -33,6 +40,8 @@ pub(crate) fn encode(producers: &ProducerState, offset: Offset, print: u32) -> B
         out.put_i64(id.0);
         out.put_i16(entry.epoch.0);
         out.put_i64(entry.last_seen_ms);
+        out.put_i64(entry.last_timestamp);
+        out.put_i32(entry.coordinator_epoch);
         out.put_u8(entry.batch_count);
         for batch in entry.batches() {
             out.put_i32(batch.first_sequence);
@@ -42,7 +51,36 @@ pub(crate) fn encode(producers: &ProducerState, offset: Offset, print: u32) -> B
             out.put_i64(batch.timestamp);
         }
     }
+    encode_transactions(&producers.transactions, &mut out);
     coding::finish(out)
+}
+
+fn encode_transactions(transactions: &Transactions, out: &mut BytesMut) {
+    let count = |count: usize| u32::try_from(count).expect("fewer transactions than 2^32");
+    out.put_i64(transactions.used_from.map_or(-1, Offset::wire));
+    out.put_u32(count(transactions.open().len()));
+    for (id, first) in transactions.open() {
+        out.put_i64(id.0);
+        out.put_u64(first.0);
+    }
+    out.put_u32(count(transactions.ended().len()));
+    for (marker, first) in transactions.ended() {
+        out.put_u64(marker.0);
+        out.put_u64(first.0);
+    }
+    let index = &transactions.index;
+    out.put_u64(index.from.0);
+    out.put_u32(count(index.aborted.len()));
+    for aborted in &index.aborted {
+        out.put_i64(aborted.producer.0);
+        out.put_u64(aborted.first_offset.0);
+        out.put_u64(aborted.marker_offset.0);
+        out.put_u64(aborted.stable_after.0);
+    }
+    out.put_u8(index.unknown.is_some().into());
+    if let Some(UnknownRange { from, hidden, end }) = index.unknown {
+        [from, hidden, end].iter().for_each(|it| out.put_u64(it.0));
+    }
 }
 
 /// A decoded producer snapshot.
@@ -70,6 +108,7 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
     for _ in 0..take.u32()? {
         let id = ProducerId(take.i64()?);
         let mut entry = ProducerEntry::new(ProducerEpoch(take.i16()?), take.i64()?);
+        (entry.last_timestamp, entry.coordinator_epoch) = (take.i64()?, take.i32()?);
         let batch_count = take.u8()?;
         if usize::from(batch_count) > WINDOW {
             return None;
@@ -85,10 +124,40 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
         }
         producers.entries.insert(id, entry);
     }
+    producers.transactions = decode_transactions(&mut take)?;
     take.done()?;
     Some(Snapshot {
         offset,
         fingerprint: print,
         producers,
     })
+}
+
+fn decode_transactions(take: &mut Decoder<'_>) -> Option<Transactions> {
+    let mut transactions = Transactions::default();
+    transactions.used_from = Offset::from_wire(take.i64()?);
+    for _ in 0..take.u32()? {
+        transactions.begin(ProducerId(take.i64()?), Offset(take.u64()?));
+    }
+    for _ in 0..take.u32()? {
+        transactions.push_ended(Offset(take.u64()?), Offset(take.u64()?));
+    }
+    let index = &mut transactions.index;
+    index.from = Offset(take.u64()?);
+    for _ in 0..take.u32()? {
+        index.aborted.push(AbortedTransaction {
+            producer: ProducerId(take.i64()?),
+            first_offset: Offset(take.u64()?),
+            marker_offset: Offset(take.u64()?),
+            stable_after: Offset(take.u64()?),
+        });
+    }
+    if take.u8()? != 0 {
+        index.unknown = Some(UnknownRange {
+            from: Offset(take.u64()?),
+            hidden: Offset(take.u64()?),
+            end: Offset(take.u64()?),
+        });
+    }
+    Some(transactions)
 }

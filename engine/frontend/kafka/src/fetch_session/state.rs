@@ -30,6 +30,7 @@ pub(crate) struct FetchParams {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SentOffsets {
     pub(crate) high_watermark: i64,
+    pub(crate) last_stable: i64,
     pub(crate) log_start: i64,
 }
 

@@ -174,6 +174,7 @@ impl<R: Runtime> GroupShard<R> {
                 bytes,
                 seed,
                 offsets,
+                ..
             } = readable
             else {
                 continue;

@@ -210,9 +210,9 @@ impl<R: Runtime> Fetch<'_, R> {
             Ok(Lookup::Done(readable)) => {
                 let (offsets, len) = match &readable {
                     Readable::Stored { bytes, offsets, .. } => (*offsets, bytes.len()),
-                    Readable::Tail { batches, offsets } => {
-                        (*offsets, batches.iter().map(|batch| batch.wire.len()).sum())
-                    }
+                    Readable::Tail {
+                        batches, offsets, ..
+                    } => (*offsets, batches.iter().map(|batch| batch.wire.len()).sum()),
                 };
                 let offsets = Some(offsets);
                 ReadResult {

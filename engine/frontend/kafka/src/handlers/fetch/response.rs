@@ -5,9 +5,9 @@ use highwater_partition::{Isolation, Readable, TailBatch};
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::fetch_response::{
-    FetchableTopicResponse, PartitionData,
+    AbortedTransaction, FetchableTopicResponse, PartitionData,
 };
-use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, TopicName};
+use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
 use highwater_record::{Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position};
@@ -56,6 +56,7 @@ impl<R: Runtime> Fetch<'_, R> {
         let reported = self.plan.iter().zip(found).map(|(planned, found)| {
             let sent = found.offsets.map(|offsets| SentOffsets {
                 high_watermark: offsets.high_watermark.wire(),
+                last_stable: offsets.last_stable.wire(),
                 log_start: offsets.start.wire(),
             });
             let update = found.len > 0
@@ -83,7 +84,13 @@ impl<R: Runtime> Fetch<'_, R> {
             .with_last_stable_offset(-1)
             .with_log_start_offset(-1);
         data.aborted_transactions = match self.isolation {
-            Isolation::ReadCommitted if found.error.is_none() => Some(Vec::new()),
+            Isolation::ReadCommitted if found.error.is_none() => Some(
+                found
+                    .readable
+                    .iter()
+                    .flat_map(aborted_transactions)
+                    .collect(),
+            ),
             Isolation::ReadCommitted | Isolation::ReadUncommitted => None,
         };
         if let Some(offsets) = found.offsets {
@@ -138,6 +145,17 @@ impl<R: Runtime> Fetch<'_, R> {
             Readable::Tail { batches, .. } => Ok(batches.iter().flat_map(original_parts).collect()),
         }
     }
+}
+
+/// The aborted transactions among the batches of `readable`, which the consumer skips (kafka rule
+/// 65).
+fn aborted_transactions(readable: &Readable) -> impl Iterator<Item = AbortedTransaction> {
+    let (Readable::Stored { aborted, .. } | Readable::Tail { aborted, .. }) = readable;
+    aborted.iter().map(|aborted| {
+        AbortedTransaction::default()
+            .with_producer_id(ProducerId(aborted.producer.0))
+            .with_first_offset(aborted.first_offset.wire())
+    })
 }
 
 /// Encodes stored batches as v2 batches until `max_bytes` are written. Writes at least one batch.

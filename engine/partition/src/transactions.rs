@@ -1,0 +1,167 @@
+//! Transactions in a partition: verification, markers and the last stable offset (KIP-98, KIP-890).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_log::{AbortedTransaction, ReadError};
+use highwater_record::{BatchFacts, StagedBatch, TransactionMarker, TransactionOutcome};
+use highwater_runtime::Runtime;
+use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence};
+
+use crate::partition::State;
+use crate::role::Role;
+use crate::{Ack, Acks, EpochFence, Partition, ProduceError};
+
+/// A request to the transaction coordinator that is in flight. Dropping it abandons the request.
+#[derive(Debug)]
+pub struct Verification<R: Runtime> {
+    partition: Arc<Partition<R>>,
+    producer: ProducerIdAndEpoch,
+    ticket: u64,
+}
+
+impl<R: Runtime> Verification<R> {
+    /// Lets the producer append, because the coordinator has this partition in its transaction
+    /// `sequence`. Has no effect if that transaction has ended or the leader has changed meanwhile.
+    pub fn complete(self, sequence: TransactionSequence) {
+        let verifications = &mut self.partition.lock().verifications;
+        if !verifications.complete(self.producer, self.ticket, sequence) {
+            self.partition.runtime.mark("txn.verification-outdated");
+        }
+    }
+}
+
+impl<R: Runtime> Drop for Verification<R> {
+    fn drop(&mut self) {
+        let verifications = &mut self.partition.lock().verifications;
+        verifications.cancel(self.producer.id, self.ticket);
+    }
+}
+
+/// Builds the control batch for `end`. `now_ms` is its timestamp.
+#[must_use]
+pub fn marker_batch(end: &EndTransaction, now_ms: i64) -> StagedBatch {
+    let marker = TransactionMarker {
+        outcome: match end.commit {
+            true => TransactionOutcome::Commit,
+            false => TransactionOutcome::Abort,
+        },
+        coordinator_epoch: end.sequence.coordinator_epoch,
+    };
+    StagedBatch::transaction_marker(end.producer.id, end.producer.epoch, marker, now_ms)
+}
+
+impl<R: Runtime> Partition<R> {
+    /// Call before appending a transactional batch of `producer`. If the result is `Some`, ask the
+    /// transaction coordinator and complete it first. `None` means that the coordinator need not be
+    /// asked: the transaction is known, or the append fails for another reason.
+    pub fn begin_verification(
+        self: &Arc<Self>,
+        producer: ProducerIdAndEpoch,
+    ) -> Option<Verification<R>> {
+        let mut state = self.lock();
+        if !matches!(state.role, Role::Leading(_)) || !state.needs_verification(producer) {
+            return None;
+        }
+        Some(Verification {
+            ticket: state.verifications.begin(producer.id),
+            partition: Arc::clone(self),
+            producer,
+        })
+    }
+
+    /// Appends the marker for `end`, if this broker is the leader in the epoch `fence`. `original`
+    /// is [`marker_batch`] of `end` and `now_ms` as a v2 batch, for the tail cache.
+    ///
+    /// The acknowledgement waits until the ISR has fsynced the marker, also with
+    /// `durability=replicated`: the coordinator never sends it again, and without it the
+    /// transaction would stay open forever.
+    ///
+    /// # Errors
+    /// [`ProduceError`]; nothing was appended.
+    pub fn append_marker(
+        self: &Arc<Self>,
+        end: &EndTransaction,
+        fence: EpochFence,
+        original: Option<Bytes>,
+        now_ms: i64,
+    ) -> Result<Ack, ProduceError> {
+        let mut batch = marker_batch(end, now_ms);
+        let mut state = self.lock();
+        // Only the leader that verified a later transaction can recognise a late marker.
+        if fence.is_some_and(|epoch| epoch != state.epoch) {
+            return Err(ProduceError::NotLeader);
+        }
+        state.may_append(Acks::All)?;
+        let (producer, sequence) = (end.producer.id, end.sequence);
+        if sequence.number != u64::MAX
+            && state.verifications.is_superseded(producer, sequence)
+            && !self.runtime.planted_bug("bug.late-marker-accepted")
+        {
+            self.runtime.mark("txn.late-marker");
+            return Err(ProduceError::LateMarker);
+        }
+        let appended = self.append_to_log(&mut state, &mut batch, original, now_ms)?;
+        state.verifications.ended(producer, sequence);
+        if self.runtime.planted_bug("bug.marker-acked-early") {
+            return Ok(Ack::Done);
+        }
+        self.start_sync(&mut state);
+        let markers = &mut state.delayed_produces.markers;
+        Ok(Ack::Wait(markers.wait_for(appended.end)))
+    }
+
+    /// Checks that a transactional batch belongs to a transaction that its coordinator knows.
+    pub(crate) fn check_verified(
+        &self,
+        state: &State<R>,
+        facts: &BatchFacts,
+    ) -> Result<(), ProduceError> {
+        let Some(producer) = facts.transactional_producer() else {
+            return Ok(());
+        };
+        let (id, epoch) = (producer.id, producer.epoch);
+        match state.needs_verification(ProducerIdAndEpoch { id, epoch }) {
+            true => Err(ProduceError::Unverified),
+            false => Ok(()),
+        }
+    }
+
+    /// Recomputes the last stable offset after the high watermark or the log changed other than by
+    /// an append (kafka rule 12).
+    pub(crate) fn update_last_stable(&self, state: &mut State<R>) {
+        let first = state.log.first_unstable(state.offsets.high_watermark);
+        let first = first.filter(|_| !self.runtime.planted_bug("bug.open-transaction-is-stable"));
+        state.offsets.set_first_unstable(first);
+    }
+}
+
+impl<R: Runtime> State<R> {
+    fn needs_verification(&self, producer: ProducerIdAndEpoch) -> bool {
+        let current = self.log.producer(producer.id).map(|entry| entry.epoch);
+        let is_open =
+            current == Some(producer.epoch) && self.log.open_transaction(producer.id).is_some();
+        // The log rejects the batches of a fenced producer.
+        let is_fenced = current > Some(producer.epoch);
+        !is_open && !is_fenced && !self.verifications.is_verified(producer)
+    }
+
+    /// The aborted transactions that a `read_committed` consumer needs for `[from, end)`, and the
+    /// offset at which the read must stop: `end`, or the start of a range in which corruption hides
+    /// the outcome of transactions.
+    ///
+    /// # Errors
+    /// As [`highwater_log::Log::aborted_transactions`], if `from` is in such a range.
+    pub(crate) fn aborted_from(
+        &self,
+        from: Offset,
+        end: Offset,
+    ) -> Result<(Vec<AbortedTransaction>, Offset), ReadError> {
+        match self.log.aborted_transactions(from, end) {
+            Err(ReadError::TransactionsUnknown { from: unknown, .. }) if from < unknown => {
+                self.aborted_from(from, unknown)
+            }
+            found => Ok((found?, end)),
+        }
+    }
+}
