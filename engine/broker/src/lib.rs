@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `lifecycle` | startup, opening logs, shutdown |
 //! | `access` | appends and reads for front ends, on whichever broker leads the partition |
+//! | `coordinator` | runs the state machines of coordinators on the partitions of internal topics |
 //! | `publisher` | applies committed metadata to local partitions |
 //! | `membership` | bootstrap, registration, heartbeats, the leadership lease |
 //! | `replication` | replica fetcher, follower fetch, ISR changes |
@@ -25,6 +26,7 @@ mod catalog;
 mod cluster;
 mod config;
 mod controller;
+pub mod coordinator;
 mod frontend;
 mod lifecycle;
 mod limits;

@@ -1,40 +1,10 @@
-//! The group coordinator: consumer groups (classic protocol) and their committed offsets.
+//! Coordinators, as pure state machines: the broker performs the I/O and makes no decisions.
 //!
-//! A [`Coordinator`] is a pure state machine for one partition of `__consumer_offsets`. Requests,
-//! completed appends and time go in as [`Event`]s; responses and records come out as [`Effect`]s.
-//! Recovery is a [`Replay`] of the partition's records. The broker performs the I/O and makes no
-//! decisions.
+//! [`machine`] is the interface that all of them implement. [`groups`] coordinates consumer groups
+//! and their offsets in `__consumer_offsets`, and [`transactions`] coordinates transactional
+//! producers in `__transaction_state`.
 
-mod config;
-mod coordinator;
-mod describe;
-mod effect;
-mod error;
-mod event;
-mod group;
-mod join;
-mod member;
-mod membership;
-mod offsets;
-mod pending;
-mod record;
-mod replay;
-mod step;
-mod subscription;
-mod timers;
-
-pub use config::{Config, Now};
-pub use coordinator::Coordinator;
-pub use describe::{DescribedMember, Description, Listed};
-pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};
-pub use error::GroupError;
-pub use event::{
-    AppendId, Commit, CommitOffset, DeleteOffsets, Event, Heartbeat, Identity, Join, Leave,
-    Protocol, Sync, Token,
-};
-pub use group::GroupState;
-pub use record::{Committed, GroupValue, Key, MemberValue, Record, RecordError};
-pub use replay::Replay;
-
-#[cfg(test)]
-mod tests;
+mod coding;
+pub mod groups;
+pub mod machine;
+pub mod transactions;

@@ -22,10 +22,18 @@ pub struct Verification<R: Runtime> {
 
 impl<R: Runtime> Verification<R> {
     /// Lets the producer append, because the coordinator has this partition in its transaction
-    /// `sequence`. Has no effect if that transaction has ended or the leader has changed meanwhile.
+    /// `sequence`. Has no effect if that transaction has ended, or the leader or the coordinator
+    /// has changed meanwhile.
     pub fn complete(self, sequence: TransactionSequence) {
-        let verifications = &mut self.partition.lock().verifications;
-        if !verifications.complete(self.producer, self.ticket, sequence) {
+        let mut state = self.partition.lock();
+        // A deposed coordinator does not know that its successor has ended the transaction.
+        let entry = state.log.producer(self.producer.id);
+        let is_deposed = entry.is_some_and(|it| it.coordinator_epoch > sequence.coordinator_epoch);
+        if is_deposed
+            || !state
+                .verifications
+                .complete(self.producer, self.ticket, sequence)
+        {
             self.partition.runtime.mark("txn.verification-outdated");
         }
     }

@@ -37,6 +37,15 @@ impl<R: Runtime> Router<R> {
         })
     }
 
+    /// Creates a router on the shared connections, for a few small calls from any core.
+    pub fn shared(broker: Arc<Broker<R>>) -> Self {
+        Self {
+            peers: broker.peers().cloned(),
+            broker,
+            failed_deliveries: Cell::new(0),
+        }
+    }
+
     /// The local broker.
     pub fn broker(&self) -> &Arc<Broker<R>> {
         &self.broker

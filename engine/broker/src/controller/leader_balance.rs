@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_metadata::state::{BrokerStatus, Election};
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
@@ -48,10 +49,14 @@ impl<R: Runtime> Broker<R> {
         if live.is_empty() {
             return;
         }
-        let wanted = usize::try_from(self.settings().offsets_topic_replication).unwrap_or(1);
-        let wanted = wanted.min(live.len());
+        let settings = self.settings();
         let mut moves: Vec<(TopicId, u32, Option<Vec<i32>>)> = Vec::new();
         for topic in state.topics().filter(|topic| topic.internal) {
+            let wanted = match &*topic.name {
+                TRANSACTIONS_TOPIC => settings.transactions.topic.replication,
+                _ => settings.offsets_topic.replication,
+            };
+            let wanted = live.len().min(wanted as usize);
             for (partition, number) in topic.partitions.iter().zip(0u32..) {
                 // A replica that is being added may never catch up if its broker is down, so
                 // another one is chosen.

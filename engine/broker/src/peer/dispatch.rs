@@ -77,6 +77,7 @@ impl<R: Runtime> Broker<R> {
                 | Call::Read { .. }
                 | Call::CommittedEnd(_)
                 | Call::Mqtt(_)
+                | Call::Transaction(_)
         );
         if needs_controller && !self.metadata.is_controller() {
             if let Call::Join { node, address, .. } = &call {
@@ -98,7 +99,7 @@ impl<R: Runtime> Broker<R> {
                 Ok((first, end)) => Reply::ProducerIds { first, end },
                 Err(error) => commit_rejection(error),
             },
-            Call::Forward { .. } | Call::Mqtt(_) => {
+            Call::Forward { .. } | Call::Mqtt(_) | Call::Transaction(_) => {
                 let mut frontends = self.frontends.iter();
                 match frontends.find_map(|one| one.handle_call(&call)) {
                     Some(response) => response.await,

@@ -58,11 +58,4 @@ impl Context<'_> {
         self.unsupported
             .log(runtime, self.client(), feature, message);
     }
-
-    /// Logs that the request is rejected because it is part of a transaction.
-    pub(crate) fn log_no_transactions<R: Runtime>(&self, runtime: &R) {
-        let why = "this broker does not support transactions; remove transactional.id from the \
-                   producer's configuration";
-        self.log_unsupported(runtime, Feature::Transactions, why);
-    }
 }

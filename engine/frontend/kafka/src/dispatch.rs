@@ -200,10 +200,54 @@ async fn handle_request<R: Runtime>(
             run_handler!(broker, context, h::versions::handle(broker, &context, body))
         }
         Request::InitProducerId(body) => {
-            run_handler!(broker, context, h::producers::init(broker, &context, body))
+            run_handler!(
+                broker,
+                context,
+                h::producers::init(frontend, &context, body)
+            )
         }
+        Request::AddPartitionsToTxn(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::add::partitions(frontend, &context, body)
+        ),
+        Request::AddOffsetsToTxn(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::add::offsets(frontend, &context, body)
+        ),
+        Request::EndTxn(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::end(frontend, &context, body)
+        ),
+        Request::WriteTxnMarkers(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::partitions::write_markers(frontend, body)
+        ),
+        Request::DescribeProducers(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::partitions::describe_producers(broker, body)
+        ),
+        Request::DescribeTransactions(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::admin::describe(frontend, body)
+        ),
+        Request::ListTransactions(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::admin::list(frontend, body)
+        ),
+        Request::TxnOffsetCommit(body) => run_handler!(
+            broker,
+            context,
+            h::transactions::offsets::commit(frontend, &context, body)
+        ),
         Request::FindCoordinator(body) => {
-            run_handler!(broker, context, h::groups::find(broker, &context, body))
+            run_handler!(broker, context, h::groups::find(frontend, &context, body))
         }
         Request::JoinGroup(body) => run_handler!(
             broker,

@@ -3,7 +3,7 @@
 //! Every match is exhaustive on purpose: a new variant does not compile until it has a code.
 
 mod admin;
-mod groups;
+mod coordinators;
 
 use highwater_log::{AppendError, ProducerRejection, ReadError};
 use highwater_partition::{AckError, OffsetError, ProduceError};

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_broker::coordinator::Coordinators;
 use highwater_broker::{Broker, Frontend, PeerResponse};
+use highwater_coordinator::groups::Event;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
 use highwater_runtime::{Listener, LogLimiter, Runtime, warn};
@@ -19,6 +21,7 @@ use crate::forward::Forwarding;
 use crate::groups::Groups;
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::SequenceGaps;
+use crate::transactions::{self, Transactions};
 use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handshake};
 
 /// Minimum interval between log lines about clients that do not speak the Kafka protocol: anyone
@@ -28,7 +31,8 @@ const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 /// Serves Kafka's protocol on top of a [`Broker`]. Shared by all cores.
 pub struct KafkaFrontend<R: Runtime> {
     pub(crate) broker: Arc<Broker<R>>,
-    pub(crate) groups: Groups<R>,
+    pub(crate) groups: Coordinators<R, Groups>,
+    pub(crate) transactions: Coordinators<R, Transactions>,
     pub(crate) scratch: ScratchPool,
     pub(crate) buffers: Buffers,
     /// Idempotent batches that were rejected with a retriable error.
@@ -45,8 +49,9 @@ impl<R: Runtime> KafkaFrontend<R> {
     pub fn new(broker: Arc<Broker<R>>) -> Arc<Self> {
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
         Arc::new(Self {
+            groups: Coordinators::new(Arc::clone(&broker), Groups),
+            transactions: Coordinators::new(Arc::clone(&broker), Transactions::default()),
             broker,
-            groups: Groups::default(),
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
             sequence_gaps: SequenceGaps::default(),
@@ -128,15 +133,19 @@ impl<R: Runtime> KafkaFrontend<R> {
 
 impl<R: Runtime> Frontend for KafkaFrontend<R> {
     fn leadership_changed(&self) {
-        self.groups.apply_leadership_changes(&self.broker);
+        self.groups.apply_leadership_changes();
+        self.transactions.apply_leadership_changes();
     }
 
     fn topic_deleted(&self, topic: TopicId) {
-        self.groups.topic_deleted(topic);
+        // A coordinator that is loading misses this. The offsets belong to a topic id that is never
+        // reused, so they are not served, and a later load deletes them.
+        self.groups.broadcast(|| Event::TopicsDeleted(vec![topic]));
     }
 
     fn lease_changed(&self, is_expired: bool) {
         self.groups.set_lease_expired(is_expired);
+        self.transactions.set_lease_expired(is_expired);
     }
 
     fn release_idle(&self) {
@@ -145,9 +154,13 @@ impl<R: Runtime> Frontend for KafkaFrontend<R> {
 
     fn close(&self) {
         self.groups.close();
+        self.transactions.close();
     }
 
     fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
+        if let Call::Transaction(call) = call {
+            return Some(Box::pin(transactions::handle_call(self, call.clone())));
+        }
         let Call::Forward { client, frame } = call else {
             return None;
         };

@@ -1,4 +1,4 @@
-//! The Kafka front end: connections, request handlers and the group coordinator.
+//! The Kafka front end: connections, request handlers and the group and transaction coordinators.
 //!
 //! `connection` reads requests, `dispatch` decodes them and calls a handler in `handlers/`, and
 //! `error_code` maps the errors of the core to Kafka's error codes.
@@ -17,6 +17,7 @@ mod handlers;
 mod leader_hints;
 mod scratch;
 mod sequence_gaps;
+mod transactions;
 mod unsupported;
 
 pub use frontend::KafkaFrontend;

@@ -34,7 +34,6 @@ pub(crate) enum Feature {
     Version(i16),
     /// Message formats v0 and v1.
     MessageFormat,
-    Transactions,
     /// A coordinator for anything but consumer groups and transactions.
     CoordinatorType,
     /// A setting, a value of a setting, or a type of config resource.
@@ -51,7 +50,6 @@ impl Feature {
             Self::Api(_) | Self::UnknownApi => "api",
             Self::Version(_) => "api_version",
             Self::MessageFormat => "message_format",
-            Self::Transactions => "transactions",
             Self::CoordinatorType => "coordinator_type",
             Self::Setting => "setting",
             Self::Tls => "tls",

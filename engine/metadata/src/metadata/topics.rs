@@ -232,7 +232,8 @@ impl<R: Runtime> Metadata<R> {
             drained: &places.drained,
             partitions_default: settings.partitions_default,
             replication_default: settings.default_replication_factor,
-            offsets_topic_partitions: settings.offsets_topic_partitions,
+            offsets_topic_partitions: settings.offsets_topic.partitions,
+            transactions_topic_partitions: settings.transactions.topic.partitions,
             durability_default: settings.durability_default,
         }
     }

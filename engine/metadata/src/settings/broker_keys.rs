@@ -271,6 +271,7 @@ pub static BROKER_KEYS: &[Key] = &[
         Some("3"),
         "The replication factor of `__consumer_offsets`. A smaller cluster starts with the brokers it has and adds replicas as brokers join.",
     ),
+    key("offsets.topic.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__consumer_offsets` is created. The active segment is not compacted, so a small one shortens coordinator failover. Kafka's default is 104857600.").at_start(),
     key(
         "producer.id.expiration.ms",
         int(1),
@@ -289,5 +290,11 @@ pub static BROKER_KEYS: &[Key] = &[
         Some("104857600"),
         "The maximum request size. The broker closes a connection that announces a larger request.",
     ),
+    key("transaction.max.timeout.ms", int(1), Some("900000"), "The largest `transaction.timeout.ms` that a producer may request. An open transaction holds back `read_committed` consumers and MQTT subscribers until it ends or times out."),
+    key("transaction.state.log.min.isr", int(1), Some("2"), "The `min.insync.replicas` with which `__transaction_state` is created.").at_start(),
+    key("transaction.state.log.num.partitions", int(1), Some("4"), "The number of partitions with which `__transaction_state` is created; later changes have no effect. Kafka's default is 50.").at_start(),
+    key("transaction.state.log.replication.factor", int(1), Some("3"), "The replication factor of `__transaction_state`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
+    key("transaction.state.log.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__transaction_state` is created. Kafka's default is 104857600.").at_start(),
+    key("transactional.id.expiration.ms", int(1), Some("604800000"), "How long the coordinator keeps a transactional id that has no open transaction and is not used."),
     key("unclean.leader.election.enable", bool(), Some("false"), "Default of the topic setting `unclean.leader.election.enable`."),
 ];

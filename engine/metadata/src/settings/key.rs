@@ -72,12 +72,10 @@ impl Key {
     /// [`SettingError::BadValue`], whose message lists the allowed values.
     pub fn check(&self, value: &str, limits: SettingsLimits) -> Result<String, SettingError> {
         let kind = match self.kind {
-            Kind::Int { max, .. } if matches!(self.name, "segment.bytes" | "log.segment.bytes") => {
-                Kind::Int {
-                    min: limits.segment_bytes_min,
-                    max,
-                }
-            }
+            Kind::Int { max, .. } if self.name.ends_with("segment.bytes") => Kind::Int {
+                min: limits.segment_bytes_min,
+                max,
+            },
             kind => kind,
         };
         kind.check(value).map_err(|why| SettingError::BadValue {

@@ -1,6 +1,7 @@
 //! The settings registry: the supported keys, their validation, and their effective values.
 
 mod broker_keys;
+mod coordinators;
 mod describe;
 mod documentation;
 mod error;
@@ -19,6 +20,7 @@ mod topic_keys;
 mod view;
 
 pub use broker_keys::BROKER_KEYS;
+pub use coordinators::{InternalTopicSettings, TransactionSettings};
 pub use describe::SettingDescription;
 pub use documentation::configuration_page;
 pub use error::{BadValue, SettingError};

@@ -1,5 +1,6 @@
 //! Typed views of the effective topic and broker settings.
 
+use super::coordinators::{InternalTopicSettings, TransactionSettings};
 use super::layers::Layers;
 use super::listeners::{self, Address, Listener, Protocol};
 use super::nodes::{self, ClusterNode};
@@ -136,10 +137,10 @@ pub struct BrokerSettings {
     pub offset_metadata_bytes_max: u64,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: u64,
-    /// `offsets.topic.num.partitions`.
-    pub offsets_topic_partitions: u32,
-    /// `offsets.topic.replication.factor`.
-    pub offsets_topic_replication: u32,
+    /// The settings of `__consumer_offsets`.
+    pub offsets_topic: InternalTopicSettings,
+    /// The settings of the transaction coordinator.
+    pub transactions: TransactionSettings,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_ms_max: u64,
     /// `producer.id.expiration.ms`.
@@ -262,8 +263,25 @@ impl Layers<'_> {
             partitions_default: narrow(self.number("num.partitions")),
             offset_metadata_bytes_max: count("offset.metadata.max.bytes"),
             offsets_retention_ms: count("offsets.retention.minutes").saturating_mul(60_000),
-            offsets_topic_partitions: narrow(self.number("offsets.topic.num.partitions")),
-            offsets_topic_replication: narrow(self.number("offsets.topic.replication.factor")),
+            offsets_topic: InternalTopicSettings {
+                partitions: narrow(self.number("offsets.topic.num.partitions")),
+                replication: narrow(self.number("offsets.topic.replication.factor")),
+                configs: vec![("segment.bytes", text("offsets.topic.segment.bytes"))],
+            },
+            transactions: TransactionSettings {
+                timeout_ms_max: narrow(self.number("transaction.max.timeout.ms")),
+                id_expiration_ms: count("transactional.id.expiration.ms"),
+                topic: InternalTopicSettings {
+                    partitions: narrow(self.number("transaction.state.log.num.partitions")),
+                    replication: narrow(self.number("transaction.state.log.replication.factor")),
+                    configs: vec![
+                        ("segment.bytes", text("transaction.state.log.segment.bytes")),
+                        ("min.insync.replicas", text("transaction.state.log.min.isr")),
+                        // A transaction that its coordinator forgot would stay open forever.
+                        ("durability", "fsync".to_owned()),
+                    ],
+                },
+            },
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             request_bytes_max: count("socket.request.max.bytes"),

@@ -49,6 +49,8 @@ pub struct PlacementRules<'a> {
     pub replication_default: u32,
     /// The default partition count of the offsets topic.
     pub offsets_topic_partitions: u32,
+    /// `transaction.state.log.num.partitions`.
+    pub transactions_topic_partitions: u32,
     /// The default `durability`.
     pub durability_default: Durability,
 }
@@ -73,6 +75,9 @@ pub struct Assignment {
 
 /// The topic that stores committed offsets. It is always internal and compacted.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The topic that stores the state of transactional ids. It is always internal and compacted.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The topic that stores MQTT's retained messages. It is always internal and compacted.
 pub const RETAINED_TOPIC: &str = "__mqtt_retained";
@@ -137,7 +142,8 @@ impl MetadataState {
             }
         };
         let partition = |replicas| rules.partition(replicas);
-        let internal = [OFFSETS_TOPIC, RETAINED_TOPIC].contains(&new.name.as_str());
+        let internal =
+            [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, RETAINED_TOPIC].contains(&new.name.as_str());
         let ops: Vec<ConfigOp> = new
             .configs
             .iter()
@@ -216,6 +222,7 @@ impl MetadataState {
     ) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {
         let count = match new.partitions {
             -1 if new.name == OFFSETS_TOPIC => rules.offsets_topic_partitions,
+            -1 if new.name == TRANSACTIONS_TOPIC => rules.transactions_topic_partitions,
             -1 if new.name == RETAINED_TOPIC => 1,
             -1 => rules.partitions_default,
             count => u32::try_from(count).unwrap_or(0),

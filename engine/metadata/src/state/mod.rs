@@ -32,7 +32,9 @@ pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
 pub(crate) use capacity::Capacity;
 pub use capacity::CapacityError;
 pub use configs::{ConfigOp, ConfigOpKind};
-pub use create::{Assignment, Limits, NewTopic, OFFSETS_TOPIC, PlacementRules, RETAINED_TOPIC};
+pub use create::{
+    Assignment, Limits, NewTopic, OFFSETS_TOPIC, PlacementRules, RETAINED_TOPIC, TRANSACTIONS_TOPIC,
+};
 pub use elect::{BrokerStatus, ElectError, Election, ElectionContext};
 pub use error::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,

@@ -70,6 +70,7 @@ mod tests {
             partitions_default: 1,
             replication_default: 1,
             offsets_topic_partitions: 1,
+            transactions_topic_partitions: 1,
             durability_default: Durability::Fsync,
         }
     }

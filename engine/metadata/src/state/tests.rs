@@ -20,6 +20,7 @@ fn rules() -> PlacementRules<'static> {
         partitions_default: 2,
         replication_default: 1,
         offsets_topic_partitions: 5,
+        transactions_topic_partitions: 5,
         durability_default: Durability::Fsync,
     }
 }

@@ -5,15 +5,15 @@
 //! does not compile.
 
 use highwater_types::{
-    BrokerId, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport, SegmentNo,
-    TopicId,
+    BrokerId, EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
+    ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo, TopicId, TransactionSequence,
 };
 
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
     AlterIsrErrorCode, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat, MqttCall, NewTopic,
     Notice, PartitionFetchResponse, PeerRejection, Registration, ReplicaFetch, ReplicaPosition,
-    Reply, RetainedQuery, SealedSegment, SegmentBoundary, SegmentFetch,
+    Reply, RetainedQuery, SealedSegment, SegmentBoundary, SegmentFetch, TransactionCall, Verdict,
 };
 
 /// Implements `Field` for a struct: its fields in order.
@@ -93,6 +93,7 @@ tagged!(Call {
     18 Read { partition, from, bytes_max, wait_ms },
     19 CommittedEnd(partition),
     20 Mqtt(call),
+    21 Transaction(call),
 });
 
 tagged!(Reply {
@@ -113,6 +114,34 @@ tagged!(Reply {
     78 Offsets(offsets),
     79 Claimed(outcomes),
     80 Retained { frames, next },
+    81 Verified(verdict),
+});
+
+tagged!(TransactionCall {
+    1 Verify { id, producer, add, partitions },
+    2 WriteMarker { partition, leader_epoch, end },
+});
+
+tagged!(Verdict {
+    1 Current { sequence, missing },
+    2 Fenced,
+    3 UnknownProducer,
+});
+
+fields!(ProducerIdAndEpoch {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+});
+
+fields!(TransactionSequence {
+    coordinator_epoch: i32,
+    number: u64,
+});
+
+fields!(EndTransaction {
+    producer: ProducerIdAndEpoch,
+    commit: bool,
+    sequence: TransactionSequence,
 });
 
 tagged!(MqttCall {

@@ -1,7 +1,9 @@
 //! Field encodings of the peer protocol: integers, strings, lists, and zero-copy byte strings.
 
 use bytes::{Buf, BufMut, Bytes};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId};
+use highwater_types::{
+    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, SegmentNo, TopicId,
+};
 
 use super::BadReason;
 
@@ -158,7 +160,7 @@ macro_rules! numbers {
     )* };
 }
 
-numbers!(u8 u16 u32 u64 i64);
+numbers!(u8 u16 u32 u64 i16 i32 i64);
 
 /// Implements `Field` for integer newtypes, with a range check.
 macro_rules! wrapped {
@@ -173,7 +175,7 @@ macro_rules! wrapped {
             fn take(input: &mut Input) -> Result<Self, BadReason> {
                 let number = $number::take(input)?;
                 if !($range).contains(&number) {
-                    return Err(BadReason::Range(u64::from(number)));
+                    return Err(BadReason::Range(number as u64));
                 }
                 Ok(Self(number))
             }
@@ -187,6 +189,8 @@ wrapped! {
     LeaderEpoch(u32) in 0..=i32::MAX as u32;
     Offset(u64) in 0..=Offset::MAX.0;
     SegmentNo(u64) in 0..=u64::MAX;
+    ProducerId(i64) in 0..=i64::MAX;
+    ProducerEpoch(i16) in i16::MIN..=i16::MAX;
 }
 
 impl Field for TopicId {

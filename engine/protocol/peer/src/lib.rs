@@ -12,6 +12,7 @@ mod mqtt;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use frame::{
     BadFrame, BadReason, Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, peer_frame_len,
@@ -23,3 +24,4 @@ pub use message::{
     SegmentFetch,
 };
 pub use mqtt::{ClaimOutcome, ClientIdClaim, MqttCall, RetainedQuery};
+pub use transaction::{TransactionCall, Verdict};

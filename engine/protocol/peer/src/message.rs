@@ -6,7 +6,7 @@ use highwater_types::{
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
-use crate::{ClaimOutcome, MqttCall};
+use crate::{ClaimOutcome, MqttCall, TransactionCall, Verdict};
 
 /// A request. Each gets one [`Reply`]; replies may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +97,8 @@ pub enum Call {
     CommittedEnd((TopicId, u32)),
     /// A request for the receiver's MQTT front end.
     Mqtt(MqttCall),
+    /// A request between a transaction coordinator and a partition leader.
+    Transaction(TransactionCall),
 }
 
 /// A topic to create, with automatic replica placement.
@@ -164,7 +166,8 @@ pub enum Reply {
     /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline,
     /// or missing records.
     LogEndOffsets(Vec<Option<Offset>>),
-    /// Response to [`Call::CreateTopics`] and [`Call::Append`]: the change is committed.
+    /// Response to [`Call::CreateTopics`] and [`Call::Append`]: the change is committed. Response
+    /// to [`TransactionCall::WriteMarker`]: the marker is durable, or a later one has replaced it.
     Committed,
     /// Response to [`Call::Append`]: the confirmed leader lacks the producer's previous batch.
     SequenceGap,
@@ -187,6 +190,8 @@ pub enum Reply {
         /// The topic name after which the next page starts; `None` on the last page.
         next: Option<String>,
     },
+    /// Response to [`TransactionCall::Verify`].
+    Verified(Verdict),
     /// Response to any call: the request was rejected.
     Rejected(PeerRejection),
 }

@@ -14,4 +14,5 @@ pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod replicas;
 pub(crate) mod topics;
+pub(crate) mod transactions;
 pub(crate) mod versions;

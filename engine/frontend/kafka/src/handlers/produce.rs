@@ -3,6 +3,7 @@
 mod await_acks;
 mod batch;
 mod repeated_partition;
+mod transactional;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::{BatchRejection, ResponseError};
+use crate::transactions::Unverified;
 use await_acks::{PendingAck, PendingResponses, UnconfirmedError, await_acks};
 use batch::Shared;
 pub(crate) use repeated_partition::{has_repeated_partition, reject_repeated_partition};
@@ -56,18 +58,25 @@ impl Progress<'_> {
     }
 }
 
-/// Handles Produce. Appends every batch before returning or, if there is a lot to decompress,
-/// before [`Progress::appended`] completes.
+/// Handles Produce. Appends every batch before returning or, if there is a lot to decompress or
+/// the transaction coordinator must be asked first, before [`Progress::appended`] completes.
 pub(crate) fn handle<'a, R: Runtime>(
     frontend: &'a Arc<KafkaFrontend<R>>,
     context: &'a Context<'a>,
     request: ProduceRequest,
 ) -> Progress<'a> {
     let mut produce = Produce::new(frontend, context, request);
-    if produce.append_some() {
+    let pending = produce.shared.begin_verification(&produce.request);
+    if pending.is_none() && produce.append_some() {
         return Progress::Appended(produce.into_reply());
     }
     Progress::Appending(Box::pin(async move {
+        if let Some(pending) = pending {
+            produce.shared.verify(&produce.request, pending).await;
+            if produce.append_some() {
+                return produce.into_reply();
+            }
+        }
         loop {
             yield_now().await;
             if produce.append_some() {
@@ -109,7 +118,8 @@ impl<'a, R: Runtime> Produce<'a, R> {
                 -1 => Ok(Acks::All),
                 _ => Err(ResponseError::InvalidRequiredAcks),
             },
-            transactional: request.transactional_id.is_some(),
+            producer: None,
+            unverified: Unverified::new(),
             bytes: request
                 .topic_data
                 .iter()

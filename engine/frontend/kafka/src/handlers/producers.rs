@@ -1,17 +1,16 @@
-//! InitProducerId: allocates producer ids for idempotent producers.
+//! InitProducerId: allocates producer ids for idempotent and transactional producers.
 
-use std::sync::Arc;
-
-use highwater_broker::Broker;
 use highwater_broker::access::{self, ProducerIdError};
+use highwater_coordinator::transactions::Request;
 use highwater_protocol_kafka::message::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProducerId,
 };
 use highwater_runtime::Runtime;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
-use crate::handlers::groups::NO_TRANSACTIONS;
+use crate::handlers::transactions::{fenced_since, producer, submit};
 
 /// Kafka's "no producer id".
 const NO_ID: i64 = -1;
@@ -21,9 +20,10 @@ const NO_EPOCH: i16 = -1;
 /// Handles InitProducerId: returns a producer id that was never used before, with epoch 0 (kafka
 /// rule 71).
 ///
-/// A request with a transactional id gets a fatal error, because transactions are not supported.
+/// With a transactional id, its coordinator returns the next epoch of its producer id instead, after
+/// aborting any open transaction (kafka rule 82).
 pub(crate) async fn init<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+    frontend: &KafkaFrontend<R>,
     context: &Context<'_>,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -40,19 +40,29 @@ pub(crate) async fn init<R: Runtime>(
     }
     match &request.transactional_id {
         Some(id) if id.0.is_empty() => return rejected(ResponseError::InvalidRequest),
-        Some(_) => {
-            context.log_no_transactions(broker.runtime());
-            return rejected(NO_TRANSACTIONS);
+        Some(id) => {
+            let current = producer(request.producer_id, request.producer_epoch);
+            let init = Request::Init {
+                timeout_ms: request.transaction_timeout_ms,
+                current: Some(current).filter(|current| current.id.0 != NO_ID),
+                new_id: None,
+            };
+            return match submit(frontend, id, init).await {
+                Ok(granted) => InitProducerIdResponse::default()
+                    .with_producer_id(ProducerId(granted.producer.id.0))
+                    .with_producer_epoch(granted.producer.epoch.0),
+                Err(error) => rejected(fenced_since(4, context, error)),
+            };
         }
         None => {}
     }
-    match access::next_producer_id(broker).await {
+    match access::next_producer_id(&frontend.broker).await {
         Ok(id) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(id.0))
             .with_producer_epoch(0),
         Err(ProducerIdError::Storage) => rejected(ResponseError::KafkaStorageError),
         // A retriable error. COORDINATOR_NOT_AVAILABLE would make Java producers look for a
-        // transaction coordinator, which does not exist.
+        // transaction coordinator, without a transactional id.
         Err(ProducerIdError::NoController) => rejected(ResponseError::CoordinatorLoadInProgress),
     }
 }

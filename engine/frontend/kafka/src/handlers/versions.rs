@@ -3,13 +3,20 @@
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::api::APIS;
-use highwater_protocol_kafka::message::messages::api_versions_response::ApiVersion;
+use highwater_protocol_kafka::message::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use highwater_protocol_kafka::message::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use highwater_runtime::{Runtime, debug};
 
 use crate::context::Context;
 use crate::error_code::ResponseError;
+
+/// The features whose levels clients read (KIP-584). Levels cannot be changed. With
+/// `transaction.version` 2, producers use the protocol of KIP-890 if they know it.
+const FEATURES: [(&str, i16); 1] = [("transaction.version", 2)];
 
 /// Handles ApiVersions: lists every API with its version range. A malformed client software name or
 /// version gets only INVALID_REQUEST (kafka item 42).
@@ -39,7 +46,29 @@ pub(crate) async fn handle<R: Runtime>(
             .with_min_version(api.advertised_min)
             .with_max_version(api.served_max)
     });
-    ApiVersionsResponse::default().with_api_keys(keys.collect())
+    let mut response = ApiVersionsResponse::default().with_api_keys(keys.collect());
+    if context.version() >= 3 {
+        response.finalized_features_epoch = 0;
+        response
+            .finalized_features
+            .extend(FEATURES.map(|(name, level)| {
+                FinalizedFeatureKey::default()
+                    .with_name(StrBytes::from_static_str(name))
+                    .with_min_version_level(level)
+                    .with_max_version_level(level)
+            }));
+    }
+    // Clients of version 3 fail on a feature whose lowest level is 0 (kafka rule 125).
+    if context.version() >= 4 {
+        response
+            .supported_features
+            .extend(FEATURES.map(|(name, level)| {
+                SupportedFeatureKey::default()
+                    .with_name(StrBytes::from_static_str(name))
+                    .with_max_version(level)
+            }));
+    }
+    response
 }
 
 /// Whether `word` is a valid client software name or version: letters and digits, with `-` and `.`

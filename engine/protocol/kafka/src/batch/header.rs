@@ -181,6 +181,13 @@ pub fn producer_sequence(wire: &[u8]) -> Option<Producer> {
     })
 }
 
+/// Like [`producer_sequence`], but `None` unless the batch is part of a transaction.
+#[must_use]
+pub fn transactional_producer(wire: &[u8]) -> Option<Producer> {
+    let header = BatchHeader::fields(&mut &*wire)?;
+    producer_sequence(wire).filter(|_| header.attributes & attribute::TRANSACTIONAL != 0)
+}
+
 /// Writes the header before the records already in `batch`, and sets the length and CRC.
 /// `records_crc` is the CRC-32C of the records.
 pub(super) fn seal(header: &BatchHeader, records_crc: u32, batch: &mut [u8]) {

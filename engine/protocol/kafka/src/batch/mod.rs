@@ -33,7 +33,7 @@ pub use codec::Codec;
 pub use decode::{Decoded, Limits, Timestamps, decode};
 pub use encode::{Encoded, PIECE_BYTES_MAX, encode};
 pub use error::{BatchError, InflateError, RecordError, RecordReason};
-pub use header::{BatchHeader, HEADER_BYTES, producer_sequence};
+pub use header::{BatchHeader, HEADER_BYTES, producer_sequence, transactional_producer};
 pub use inflate::Scratch;
 pub use read::{WireBatch, WireHeader, WireRecord, read};
 pub use write::write;

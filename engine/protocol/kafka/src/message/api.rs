@@ -60,7 +60,7 @@ const NEVER: i16 = i16::MAX;
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
 /// compress only if the lowest advertised version is not above the one that the codec needs (kafka
 /// rule 127).
-pub static APIS: [Api; 35] = [
+pub static APIS: [Api; 43] = [
     Api {
         advertised_min: 0,
         ..api(ApiKey::Produce, 3, 13, 9)
@@ -83,6 +83,11 @@ pub static APIS: [Api; 35] = [
     api(ApiKey::DeleteRecords, 0, 2, 2),
     api(ApiKey::InitProducerId, 0, 5, 2),
     api(ApiKey::OffsetForLeaderEpoch, 2, 4, 4),
+    api(ApiKey::AddPartitionsToTxn, 0, 5, 3),
+    api(ApiKey::AddOffsetsToTxn, 0, 4, 3),
+    api(ApiKey::EndTxn, 0, 5, 3),
+    api(ApiKey::WriteTxnMarkers, 1, 2, 1),
+    api(ApiKey::TxnOffsetCommit, 0, 5, 3),
     api(ApiKey::DescribeConfigs, 1, 4, 4),
     api(ApiKey::AlterConfigs, 0, 2, 2),
     api(ApiKey::DescribeLogDirs, 1, 4, 2),
@@ -95,7 +100,10 @@ pub static APIS: [Api; 35] = [
     api(ApiKey::OffsetDelete, 0, 0, NEVER),
     api(ApiKey::DescribeQuorum, 0, 2, 0),
     api(ApiKey::DescribeCluster, 0, 2, 0),
+    api(ApiKey::DescribeProducers, 0, 0, 0),
     api(ApiKey::UnregisterBroker, 0, 0, 0),
+    api(ApiKey::DescribeTransactions, 0, 0, 0),
+    api(ApiKey::ListTransactions, 0, 2, 0),
     api(ApiKey::DescribeTopicPartitions, 0, 0, 0),
     api(ApiKey::AddRaftVoter, 0, 0, 0),
     api(ApiKey::RemoveRaftVoter, 0, 0, 0),

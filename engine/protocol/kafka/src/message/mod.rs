@@ -13,6 +13,7 @@ pub mod fetch;
 mod frame;
 pub mod guard;
 mod header;
+mod markers;
 mod offsets;
 mod produce;
 mod reader;

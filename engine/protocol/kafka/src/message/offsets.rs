@@ -74,7 +74,7 @@ pub(super) fn decode_fetch_v10(body: &Bytes) -> Result<OffsetFetchRequest, Malfo
 }
 
 /// Reads a compact array. The guard has already bounded its count.
-fn array<'a, T>(
+pub(super) fn array<'a, T>(
     reader: &mut Reader<'a>,
     mut element: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<Option<Vec<T>>, Malformed> {

@@ -6,7 +6,7 @@ use kafka_protocol::protocol::Decodable;
 
 use super::api::ApiKey;
 use super::error::{Malformed, MalformedReason, MessageError};
-use super::{RequestHeader, guard, offsets, produce};
+use super::{RequestHeader, guard, markers, offsets, produce};
 
 macro_rules! requests {
     ($($name:ident($body:ident)),* $(,)?) => {
@@ -58,6 +58,14 @@ requests! {
     DeleteTopics(DeleteTopicsRequest),
     DeleteRecords(DeleteRecordsRequest),
     InitProducerId(InitProducerIdRequest),
+    AddPartitionsToTxn(AddPartitionsToTxnRequest),
+    AddOffsetsToTxn(AddOffsetsToTxnRequest),
+    EndTxn(EndTxnRequest),
+    WriteTxnMarkers(WriteTxnMarkersRequest),
+    TxnOffsetCommit(TxnOffsetCommitRequest),
+    DescribeProducers(DescribeProducersRequest),
+    DescribeTransactions(DescribeTransactionsRequest),
+    ListTransactions(ListTransactionsRequest),
     OffsetForLeaderEpoch(OffsetForLeaderEpochRequest),
     DescribeConfigs(DescribeConfigsRequest),
     AlterConfigs(AlterConfigsRequest),
@@ -104,6 +112,9 @@ fn decode_body(key: ApiKey, version: i16, body: Bytes) -> Result<Request, Malfor
         }
         (ApiKey::OffsetFetch, 10) => {
             return offsets::decode_fetch_v10(&body).map(Request::OffsetFetch);
+        }
+        (ApiKey::WriteTxnMarkers, 2) => {
+            return markers::decode_v2(&body).map(Request::WriteTxnMarkers);
         }
         _ => {}
     }

@@ -41,6 +41,8 @@ macro_rules! responses {
 
 responses! {
     ProduceResponse, FetchResponse, MetadataResponse, OffsetCommitResponse,
+    AddPartitionsToTxnResponse, AddOffsetsToTxnResponse, EndTxnResponse, TxnOffsetCommitResponse,
+    DescribeProducersResponse, DescribeTransactionsResponse, ListTransactionsResponse,
     OffsetFetchResponse, FindCoordinatorResponse,
     JoinGroupResponse, HeartbeatResponse, LeaveGroupResponse, SyncGroupResponse,
     DescribeGroupsResponse, ListGroupsResponse, ApiVersionsResponse, CreateTopicsResponse,

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport, SegmentNo,
-    TopicId,
+    BrokerId, EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
+    ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo, TopicId, TransactionSequence,
 };
 
 use super::super::*;
@@ -272,6 +272,30 @@ fn front_end_samples() -> [(&'static str, Frame); 13] {
         frames: bytes(),
         next: Some("a/c".to_owned()),
     };
+    let producer = ProducerIdAndEpoch {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(2),
+    };
+    let sequence = TransactionSequence {
+        coordinator_epoch: 3,
+        number: 4,
+    };
+    let verify = TransactionCall::Verify {
+        id: "t".to_owned(),
+        producer,
+        add: true,
+        partitions: vec![partition],
+    };
+    let marker = TransactionCall::WriteMarker {
+        partition,
+        leader_epoch: LeaderEpoch(5),
+        end: EndTransaction {
+            producer,
+            commit: true,
+            sequence,
+        },
+    };
+    let missing = vec![partition];
     let mqtt = |request| call(Call::Mqtt(request));
     [
         ("create_topics", call(Call::CreateTopics(vec![topic]))),
@@ -287,6 +311,12 @@ fn front_end_samples() -> [(&'static str, Frame); 13] {
         ("offsets", reply(Reply::Offsets(vec![start, end]))),
         ("claimed", reply(Reply::Claimed(outcomes))),
         ("retained_page", reply(page)),
+        ("verify", call(Call::Transaction(verify))),
+        ("write_marker", call(Call::Transaction(marker))),
+        (
+            "verified",
+            reply(Reply::Verified(Verdict::Current { sequence, missing })),
+        ),
     ]
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_coordinator::{Description, Event, GroupState, Response};
+use highwater_coordinator::groups::{Description, Event, GroupState, Response};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::delete_groups_response::DeletableGroupResult;
 use highwater_protocol_kafka::message::messages::describe_groups_response::{
@@ -31,7 +31,6 @@ pub(crate) async fn list<R: Runtime>(
     context: &Context<'_>,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
-    let broker = &frontend.broker;
     let version = context.version();
     let fits = |filter: &[StrBytes], word: &str| {
         filter.is_empty()
@@ -46,7 +45,7 @@ pub(crate) async fn list<R: Runtime>(
         .filter(|state| has_type && fits(&request.states_filter, state.name()))
         .collect();
     let mut groups = Vec::new();
-    let shards = match frontend.groups.shards(broker) {
+    let shards = match frontend.groups.shards() {
         Ok(shards) => shards,
         Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
     };
@@ -81,13 +80,12 @@ pub(crate) async fn describe<R: Runtime>(
     context: &Context<'_>,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let broker = &frontend.broker;
     let version = context.version();
     // Deduplicate groups, so that a small, repetitive request cannot produce a large response.
     let mut seen = BTreeSet::new();
     let groups = request.groups.into_iter();
     let groups = groups.filter(|id| seen.insert(id.clone())).map(|id| {
-        let found = match frontend.groups.shard(broker, &id.0) {
+        let found = match frontend.groups.shard(&id.0) {
             Ok(Some(shard)) => shard.read(|coordinator| coordinator.describe(&id.0)),
             Ok(None) => Ok(None),
             Err(error) => Err(error),
@@ -164,13 +162,12 @@ async fn delete_one<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     id: &GroupId,
 ) -> Result<(), ResponseError> {
-    let broker = &frontend.broker;
     let shard = frontend
         .groups
-        .shard(broker, &id.0)?
+        .shard(&id.0)?
         .ok_or(ResponseError::GroupIdNotFound)?;
     match shard
-        .submit_write(broker, |token| Event::DeleteGroup(token, to_arc_str(&id.0)))
+        .submit_write(|token| Event::DeleteGroup(token, to_arc_str(&id.0)))
         .await?
     {
         Response::DeleteGroup(result) => result.map_err(|error| error.wire()),

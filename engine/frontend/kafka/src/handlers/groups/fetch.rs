@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_coordinator::Coordinator;
+use highwater_coordinator::groups::Coordinator;
 use highwater_metadata::state::{MetadataState, Topic};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::offset_fetch_request::{
@@ -39,7 +39,7 @@ pub(crate) async fn fetch<R: Runtime>(
         let groups = request.groups.into_iter();
         let groups = groups
             .filter(|group| seen.insert(group.group_id.clone()))
-            .map(|group| fetch_group(frontend, version, group));
+            .map(|group| fetch_group(frontend, version, request.require_stable, group));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
     // Versions before 8 carry a single group.
@@ -54,7 +54,7 @@ pub(crate) async fn fetch<R: Runtime>(
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(request.group_id)
         .with_topics(topics);
-    let found = fetch_group(frontend, version, group);
+    let found = fetch_group(frontend, version, request.require_stable, group);
     let code = found.error_code;
     let topics = found.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
@@ -88,6 +88,7 @@ pub(crate) async fn fetch<R: Runtime>(
 fn fetch_group<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     version: i16,
+    require_stable: bool,
     request: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
     let broker = &frontend.broker;
@@ -97,13 +98,15 @@ fn fetch_group<R: Runtime>(
     let view = View {
         state: &state,
         version,
+        require_stable: require_stable
+            && !broker.runtime().planted_bug("bug.unstable-offset-served"),
         group: &group.0,
     };
     let look = |coordinator: Option<&Coordinator>| match &request.topics {
         Some(topics) => view.requested(coordinator, topics),
         None => view.all(coordinator),
     };
-    let found = match frontend.groups.shard(broker, &group.0) {
+    let found = match frontend.groups.shard(&group.0) {
         Ok(Some(shard)) => shard.read(|coordinator| look(Some(coordinator))),
         Ok(None) => Ok(look(None)),
         Err(error) => Err(error),
@@ -131,6 +134,8 @@ fn fetch_group<R: Runtime>(
 struct View<'a> {
     state: &'a MetadataState,
     version: i16,
+    /// Whether an offset that an open transaction may change is an error (KIP-447).
+    require_stable: bool,
     group: &'a str,
 }
 
@@ -155,6 +160,10 @@ impl View<'_> {
             let partitions = indexes.map(|index| {
                 if by_id && entry.is_none() {
                     PartitionOffset::missing(*index, ResponseError::UnknownTopicId.code())
+                } else if let Some((coordinator, entry)) = coordinator.zip(entry)
+                    && let Some(unstable) = self.unstable(coordinator, &entry.name, *index)
+                {
+                    unstable
                 } else {
                     PartitionOffset::find(coordinator, self.group, entry, *index)
                 }
@@ -179,7 +188,9 @@ impl View<'_> {
                 topics.push((entry, Vec::new()));
             }
             let (_, shown) = topics.last_mut().expect("one was just pushed");
-            shown.push(PartitionOffset::of(partition.cast_signed(), committed));
+            let index = partition.cast_signed();
+            let unstable = self.unstable(coordinator, name, index);
+            shown.push(unstable.unwrap_or_else(|| PartitionOffset::of(index, committed)));
         }
         let topics = topics.into_iter().map(|(entry, shown)| {
             let name = if self.version >= 10 {
@@ -190,6 +201,19 @@ impl View<'_> {
             self.topic(TopicName(name), entry.id.uuid(), shown)
         });
         topics.collect()
+    }
+
+    /// The entry that makes the client retry, if it must wait for a transaction to end.
+    fn unstable(
+        &self,
+        coordinator: &Coordinator,
+        topic: &Arc<str>,
+        index: i32,
+    ) -> Option<PartitionOffset> {
+        let is_unstable = self.require_stable
+            && coordinator.is_unstable(self.group, topic, index.cast_unsigned());
+        is_unstable
+            .then(|| PartitionOffset::missing(index, ResponseError::UnstableOffsetCommit.code()))
     }
 
     fn topic(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordinator::{
+use highwater_coordinator::groups::{
     Event, GroupError, Heartbeat, Identity, Join, JoinResponse, Leave, Protocol, Response, Sync,
 };
 use highwater_protocol_kafka::message::StrBytes;
@@ -56,16 +56,16 @@ pub(crate) async fn join<R: Runtime>(
     // separately.
     let unseen = JoinResponse::rejected(GroupError::NotCoordinator, to_arc_str(&request.member_id));
     let rejected = |error: ResponseError| join_response(version, error.code(), &unseen);
-    let shard = match frontend
-        .groups
-        .shard_for_write(broker, &request.group_id.0)
-        .await
-    {
+    let shard = match frontend.groups.shard_for_write(&request.group_id.0).await {
         Ok(shard) => shard,
         Err(error) => return rejected(error),
     };
-    match shard.submit(broker, |token| Event::Join(token, join)).await {
+    match shard.submit(|token| Event::Join(token, join)).await {
         Ok(Response::Join(response)) => {
+            // The first generation does not count as a rebalance.
+            if response.generation > 1 {
+                broker.runtime().mark("group.rebalanced");
+            }
             let code = response.error.map_or(0, |error| error.code());
             join_response(version, code, &response)
         }
@@ -106,7 +106,6 @@ pub(crate) async fn sync<R: Runtime>(
     _context: &Context<'_>,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
-    let broker = &frontend.broker;
     let assignments = request.assignments.iter().map(|share| {
         (
             to_arc_str(&share.member_id),
@@ -122,11 +121,7 @@ pub(crate) async fn sync<R: Runtime>(
         assignments: assignments.collect(),
     };
     let rejected = |code: i16| SyncGroupResponse::default().with_error_code(code);
-    let shard = match frontend
-        .groups
-        .shard_for_write(broker, &request.group_id.0)
-        .await
-    {
+    let shard = match frontend.groups.shard_for_write(&request.group_id.0).await {
         Ok(shard) => shard,
         Err(error) => {
             return rejected(while_loading(
@@ -135,7 +130,7 @@ pub(crate) async fn sync<R: Runtime>(
             ));
         }
     };
-    match shard.submit(broker, |token| Event::Sync(token, sync)).await {
+    match shard.submit(|token| Event::Sync(token, sync)).await {
         Ok(Response::Sync(Ok(response))) => SyncGroupResponse::default()
             .with_protocol_type(response.protocol_type.as_ref().map(to_str_bytes))
             .with_protocol_name(response.protocol_name.as_ref().map(to_str_bytes))
@@ -165,25 +160,17 @@ pub(crate) async fn heartbeat<R: Runtime>(
     _context: &Context<'_>,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
-    let broker = &frontend.broker;
     let beat = Heartbeat {
         group: to_arc_str(&request.group_id.0),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
     };
     let response = HeartbeatResponse::default();
-    let shard = match frontend
-        .groups
-        .shard_for_write(broker, &request.group_id.0)
-        .await
-    {
+    let shard = match frontend.groups.shard_for_write(&request.group_id.0).await {
         Ok(shard) => shard,
         Err(error) => return response.with_error_code(while_loading(error, 0)),
     };
-    match shard
-        .submit(broker, |token| Event::Heartbeat(token, beat))
-        .await
-    {
+    match shard.submit(|token| Event::Heartbeat(token, beat)).await {
         Ok(Response::Heartbeat(result)) => {
             response.with_error_code(result.err().map_or(0, |error| error.code()))
         }
@@ -198,7 +185,6 @@ pub(crate) async fn leave<R: Runtime>(
     context: &Context<'_>,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
-    let broker = &frontend.broker;
     let is_batch = context.version() >= 3;
     let members: Vec<Identity> = if is_batch {
         let of = request.members.iter();
@@ -217,18 +203,11 @@ pub(crate) async fn leave<R: Runtime>(
     };
     let rejected =
         |error: ResponseError| LeaveGroupResponse::default().with_error_code(error.code());
-    let shard = match frontend
-        .groups
-        .shard_for_write(broker, &request.group_id.0)
-        .await
-    {
+    let shard = match frontend.groups.shard_for_write(&request.group_id.0).await {
         Ok(shard) => shard,
         Err(error) => return rejected(error),
     };
-    let results = match shard
-        .submit(broker, |token| Event::Leave(token, leave))
-        .await
-    {
+    let results = match shard.submit(|token| Event::Leave(token, leave)).await {
         Ok(Response::Leave(results)) => results,
         Ok(other) => unexpected_response(&other),
         Err(error) => return rejected(error),

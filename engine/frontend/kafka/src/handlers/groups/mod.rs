@@ -9,8 +9,7 @@ pub(crate) mod offsets;
 
 use std::sync::Arc;
 
-use highwater_broker::Broker;
-use highwater_coordinator::{Identity, Response};
+use highwater_coordinator::groups::{Identity, Response};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::find_coordinator_response::Coordinator;
 use highwater_protocol_kafka::message::messages::{
@@ -18,9 +17,9 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::Runtime;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
-use crate::groups::coordinator_of;
 use crate::unsupported::Feature;
 
 /// FindCoordinator key type: the key is a group id.
@@ -28,17 +27,17 @@ const GROUP: i8 = 0;
 /// FindCoordinator key type: the key is a transactional id.
 const TRANSACTION: i8 = 1;
 
-/// Handles FindCoordinator. A group's coordinator is the leader of its `__consumer_offsets`
-/// partition.
+/// Handles FindCoordinator. The coordinator of a group or a transactional id is the leader of its
+/// partition of `__consumer_offsets` or `__transaction_state`.
 pub(crate) async fn find<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+    frontend: &KafkaFrontend<R>,
     context: &Context<'_>,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            let found = coordinator(broker, context, request.key_type, &key).await;
+            let found = coordinator(frontend, context, request.key_type, &key).await;
             let response = Coordinator::default()
                 .with_key(key)
                 .with_error_message(None);
@@ -56,7 +55,7 @@ pub(crate) async fn find<R: Runtime>(
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, context, request.key_type, &request.key).await;
+    let found = coordinator(frontend, context, request.key_type, &request.key).await;
     let response = FindCoordinatorResponse::default().with_error_message(None);
     match found {
         Ok((id, host, port)) => response
@@ -71,33 +70,32 @@ pub(crate) async fn find<R: Runtime>(
     }
 }
 
-/// The error for a producer with a transactional id. It is the only error that stops every client
-/// from retrying FindCoordinator; after any other, librdkafka retries until it times out.
-pub(crate) const NO_TRANSACTIONS: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
-
 /// Returns the id, host and port of the coordinator for `key`.
 async fn coordinator<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+    frontend: &KafkaFrontend<R>,
     context: &Context<'_>,
     key_type: i8,
     key: &str,
 ) -> Result<(BrokerId, String, i32), (ResponseError, &'static str)> {
-    match key_type {
-        GROUP => {}
-        TRANSACTION => {
-            context.log_no_transactions(broker.runtime());
-            return Err((NO_TRANSACTIONS, "this broker does not support transactions"));
-        }
+    let broker = &frontend.broker;
+    // This creates the topic if it is missing, so that the client's next request succeeds without a
+    // retry.
+    let (found, not_served) = match key_type {
+        GROUP => (
+            frontend.groups.find(key).await,
+            "the __consumer_offsets topic is not available; retry later",
+        ),
+        TRANSACTION => (
+            frontend.transactions.find(key).await,
+            "the __transaction_state topic is not available; retry later",
+        ),
         _ => {
-            let why = "unsupported key type: this broker only coordinates consumer groups";
+            let why = "unsupported key type: this broker coordinates groups and transactions";
             context.log_unsupported(broker.runtime(), Feature::CoordinatorType, why);
             return Err((ResponseError::InvalidRequest, why));
         }
-    }
-    let not_served = "the __consumer_offsets topic is not available; retry later";
-    // This creates `__consumer_offsets` if it is missing, so that the member's next request
-    // succeeds without a retry.
-    match coordinator_of(broker, key).await {
+    };
+    match found {
         Ok(id) => {
             let endpoint = broker.endpoint(id);
             let (host, port) =
@@ -119,7 +117,7 @@ pub(crate) fn to_arc_str(text: &StrBytes) -> Arc<str> {
 }
 
 /// Builds a member's identity from the ids in its request.
-fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
+pub(crate) fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
     Identity {
         member_id: to_arc_str(member_id),
         instance_id: instance_id.map(to_arc_str),
@@ -128,6 +126,6 @@ fn identity(member_id: &StrBytes, instance_id: Option<&StrBytes>) -> Identity {
 
 /// Panics on a response of the wrong type for its request, which is a bug in the coordinator.
 #[track_caller]
-fn unexpected_response(response: &Response) -> ! {
+pub(crate) fn unexpected_response(response: &Response) -> ! {
     panic!("the coordinator returned a response of the wrong type: {response:?}")
 }

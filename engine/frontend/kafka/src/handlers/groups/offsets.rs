@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordinator::{
+use highwater_coordinator::groups::{
     Commit, CommitOffset, Committed, Coordinator, DeleteOffsets, Event, Response,
 };
 use highwater_metadata::state::{MetadataState, Topic};
@@ -48,7 +48,15 @@ pub(crate) async fn commit<R: Runtime>(
     let results = if offsets.is_empty() {
         Ok(Vec::new())
     } else {
-        commit_offsets(frontend, &request, offsets).await
+        let commit = Commit {
+            group: to_arc_str(&request.group_id.0),
+            member: identity(&request.member_id, request.group_instance_id.as_ref()),
+            generation: request.generation_id_or_member_epoch,
+            retention_ms: u64::try_from(request.retention_time_ms).ok(),
+            transaction: None,
+            offsets,
+        };
+        commit_offsets(frontend, commit).await
     };
     let mut next = 0;
     let topics = request
@@ -121,29 +129,18 @@ fn validate_topic(
 }
 
 /// Commits the offsets through the coordinator. Returns one error code per offset.
-async fn commit_offsets<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
-    request: &OffsetCommitRequest,
-    offsets: Vec<CommitOffset>,
+pub(crate) async fn commit_offsets<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    commit: Commit,
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
     if broker.disk_space().is_critical() {
         // Retriable: the client's next commit succeeds once disk space has been freed.
         return Err(ResponseError::CoordinatorNotAvailable);
     }
-    let shard = frontend
-        .groups
-        .shard_for_write(broker, &request.group_id.0)
-        .await?;
-    let commit = Commit {
-        group: to_arc_str(&request.group_id.0),
-        member: identity(&request.member_id, request.group_instance_id.as_ref()),
-        generation: request.generation_id_or_member_epoch,
-        retention_ms: u64::try_from(request.retention_time_ms).ok(),
-        offsets,
-    };
+    let shard = frontend.groups.shard_for_write(&commit.group).await?;
     match shard
-        .submit_write(broker, |token| Event::Commit(token, commit))
+        .submit_write(|token| Event::Commit(token, commit))
         .await?
     {
         Response::Commit(results) => {
@@ -206,15 +203,14 @@ async fn delete_offsets<R: Runtime>(
     request: &OffsetDeleteRequest,
     partitions: Vec<(Arc<str>, u32)>,
 ) -> Result<Vec<i16>, ResponseError> {
-    let broker = &frontend.broker;
-    let shard = frontend.groups.shard(broker, &request.group_id.0)?;
+    let shard = frontend.groups.shard(&request.group_id.0)?;
     let shard = shard.ok_or(ResponseError::GroupIdNotFound)?;
     let delete = DeleteOffsets {
         group: to_arc_str(&request.group_id.0),
         partitions,
     };
     match shard
-        .submit_write(broker, |token| Event::DeleteOffsets(token, delete))
+        .submit_write(|token| Event::DeleteOffsets(token, delete))
         .await?
     {
         Response::DeleteOffsets(Ok(results)) => {

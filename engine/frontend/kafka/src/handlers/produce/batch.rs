@@ -10,11 +10,12 @@ use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
 use highwater_runtime::Runtime;
+use highwater_types::ProducerIdAndEpoch;
 
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{BatchRejection, ResponseError, WireCode};
-use crate::handlers::groups::NO_TRANSACTIONS;
+use crate::transactions::Unverified;
 use crate::unsupported::Feature;
 
 /// A batch is copied for the tail cache if it is at most this size, or less than half of its
@@ -29,7 +30,10 @@ pub(super) struct Shared<'a, R: Runtime> {
     pub(super) catalog: Arc<Catalog<R>>,
     pub(super) version: i16,
     pub(super) acks: Result<Acks, ResponseError>,
-    pub(super) transactional: bool,
+    /// The producer of the first transactional batch, if the request has a transactional id.
+    pub(super) producer: Option<ProducerIdAndEpoch>,
+    /// The partitions for which the transaction coordinator did not confirm `producer`.
+    pub(super) unverified: Unverified,
     /// Total size of the request's batches, in bytes.
     pub(super) bytes: usize,
 }
@@ -65,10 +69,6 @@ impl<R: Runtime> Shared<'_, R> {
         work: &mut usize,
     ) -> Result<Appended, BatchRejection> {
         let acks = self.acks?;
-        if self.transactional {
-            self.context.log_no_transactions(self.broker.runtime());
-            return Err(NO_TRANSACTIONS.into());
-        }
         if topic.internal {
             return Err(ResponseError::InvalidTopicException.into());
         }
@@ -120,10 +120,7 @@ impl<R: Runtime> Shared<'_, R> {
         }
         let mut decoded = decoded?;
         if decoded.is_transactional() {
-            // Consumers would see the batch as committed, although its transaction never completes
-            // (kafka item 12).
-            self.context.log_no_transactions(self.broker.runtime());
-            return Err(NO_TRANSACTIONS.into());
+            self.check_transactional(partition, decoded.batch.facts())?;
         }
         let (bytes, segment_bytes) = (decoded.wire_len, topic.settings.segment_bytes);
         if bytes as u64 > segment_bytes {

@@ -41,6 +41,9 @@ fn the_guard_and_the_decoder_end_at_the_same_byte() {
             if version == 10 && matches!(key, ApiKey::OffsetCommit | ApiKey::OffsetFetch) {
                 continue;
             }
+            if (key, version) == (ApiKey::WriteTxnMarkers, 2) {
+                continue;
+            }
             let layout = if key == ApiKey::ListOffsets {
                 version.min(10)
             } else {

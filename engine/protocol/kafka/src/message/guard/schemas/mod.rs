@@ -7,6 +7,7 @@ mod admin;
 mod cluster;
 mod data;
 mod groups;
+mod transactions;
 
 use super::schema::Struct;
 use crate::message::api::ApiKey;
@@ -36,6 +37,14 @@ pub(super) fn of(key: ApiKey) -> &'static Struct {
         ApiKey::DescribeGroups => &groups::DESCRIBE_GROUPS,
         ApiKey::ListGroups => &groups::LIST_GROUPS,
         ApiKey::DeleteGroups => &groups::DELETE_GROUPS,
+        ApiKey::AddPartitionsToTxn => &transactions::ADD_PARTITIONS_TO_TXN,
+        ApiKey::AddOffsetsToTxn => &transactions::ADD_OFFSETS_TO_TXN,
+        ApiKey::EndTxn => &transactions::END_TXN,
+        ApiKey::WriteTxnMarkers => &transactions::WRITE_TXN_MARKERS,
+        ApiKey::TxnOffsetCommit => &transactions::TXN_OFFSET_COMMIT,
+        ApiKey::DescribeProducers => &transactions::DESCRIBE_PRODUCERS,
+        ApiKey::DescribeTransactions => &transactions::DESCRIBE_TRANSACTIONS,
+        ApiKey::ListTransactions => &transactions::LIST_TRANSACTIONS,
         ApiKey::CreateTopics => &admin::CREATE_TOPICS,
         ApiKey::DeleteTopics => &admin::DELETE_TOPICS,
         ApiKey::CreatePartitions => &admin::CREATE_PARTITIONS,

@@ -1,0 +1,73 @@
+//! The coordinator runtime: runs one [`Machine`] on each partition of an internal topic that this
+//! broker leads. Kafka: `CoordinatorRuntime`.
+//!
+//! A key, such as a group id, belongs to the partition that it hashes to. Machines are pure; this
+//! module loads them, appends their records, waits for durability, runs their timers, makes their
+//! calls and delivers their responses. A front end supplies the rest as a [`Service`].
+
+mod coordinators;
+mod shard;
+
+use std::sync::Arc;
+
+use highwater_coordinator::machine::Machine;
+use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
+use highwater_runtime::Runtime;
+use highwater_types::LeaderEpoch;
+
+pub use coordinators::Coordinators;
+pub use shard::Shard;
+
+use crate::Broker;
+
+/// The events of the machine of the service `S`.
+pub type EventOf<S> = <<S as Service>::Machine as Machine>::Event;
+
+/// One kind of coordinator: its machine, its topic, and how its calls are made.
+pub trait Service: Send + Sync + 'static {
+    /// The state machine for one partition.
+    type Machine: Machine;
+    /// The front end's error for requests that do not reach the machine.
+    type Error;
+
+    /// The internal topic that stores the state.
+    const TOPIC: &'static str;
+
+    /// The settings with which the topic is created.
+    fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings;
+
+    /// The configuration of the machine.
+    fn config(settings: &BrokerSettings) -> <Self::Machine as Machine>::Config;
+
+    /// Converts `error` for the front end.
+    fn error(error: CoordinatorError) -> Self::Error;
+
+    /// The event that a machine gets after it was loaded, before any request.
+    fn on_load<R: Runtime>(_: &Broker<R>, _: &Self::Machine) -> Option<EventOf<Self>> {
+        None
+    }
+
+    /// Makes one attempt at `call` for the coordinator of `epoch`, in bounded time. Returns its
+    /// result as an event; after `None` the runtime retries with a backoff.
+    fn call<R: Runtime>(
+        &self,
+        broker: &Arc<Broker<R>>,
+        epoch: LeaderEpoch,
+        call: &<Self::Machine as Machine>::Call,
+    ) -> impl Future<Output = Option<EventOf<Self>>>;
+}
+
+/// Why a request did not reach its coordinator, or got no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CoordinatorError {
+    /// Another broker is the coordinator: look it up again.
+    #[error("this broker is not the coordinator")]
+    NotCoordinator,
+    /// The coordinator is replaying its partition: retry.
+    #[error("the coordinator is loading")]
+    Loading,
+    /// The partition has no leader, its log is unreadable, the lease has expired, or a write timed
+    /// out and may still take effect. Look up the coordinator again and retry.
+    #[error("the coordinator is not available")]
+    Unavailable,
+}

@@ -1,0 +1,299 @@
+//! Drives the machine of one partition: passes it events under a lock and executes its effects in
+//! order.
+//!
+//! ```text
+//!  Loading --replayed--> Ready --an acknowledgement failed--> Loading
+//!     '--unreadable--> Failed        any phase --leadership lost--> Closed
+//! ```
+
+mod journal;
+mod load;
+mod time;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use highwater_coordinator::machine::{AppendId, Effect, Loader, Machine, Now, Signal, Token};
+use highwater_partition::{Ack, Partition};
+use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::{LogLimiter, Runtime, error};
+use highwater_types::LeaderEpoch;
+
+use super::{CoordinatorError, EventOf, Service};
+use crate::Broker;
+
+/// How long a request waits for its change to become durable. Kafka: `offsets.commit.timeout.ms`.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The backoff after a call failed. It doubles up to the maximum.
+const CALL_BACKOFF_MIN: Duration = Duration::from_millis(10);
+const CALL_BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+type ResponseOf<S> = <<S as Service>::Machine as Machine>::Response;
+type CallOf<S> = <<S as Service>::Machine as Machine>::Call;
+type LoaderOf<S> = <<S as Service>::Machine as Machine>::Loader;
+
+/// A machine and its partition, for one leader epoch.
+pub struct Shard<R: Runtime, S: Service> {
+    runtime: R,
+    /// Weak, so that a task that is still sleeping does not keep a stopped broker alive.
+    broker: Weak<Broker<R>>,
+    service: Arc<S>,
+    partition: Arc<Partition<R>>,
+    epoch: LeaderEpoch,
+    append_log: LogLimiter,
+    state: Mutex<State<S>>,
+}
+
+enum Phase<M> {
+    /// The log is being replayed. No request is served until the replay completes.
+    Loading,
+    Ready(M),
+    /// The log cannot be loaded; the error has been logged.
+    Failed,
+    /// This broker no longer serves the partition.
+    Closed,
+}
+
+struct State<S: Service> {
+    phase: Phase<S::Machine>,
+    /// The number of machines that were unloaded. Results for an earlier one are dropped.
+    generation: u64,
+    tokens: u64,
+    waiting: BTreeMap<Token, oneshot::Sender<ResponseOf<S>>>,
+    /// Appends that are waiting to become durable, in log order.
+    acks: VecDeque<(AppendId, Ack)>,
+    /// Whether a task is awaiting an append, and will then await `acks`.
+    acking: bool,
+    /// Whether the broker's lease has expired. If so, no request reaches this shard and no timer
+    /// fires.
+    is_lease_expired: bool,
+    /// When the timer task next wakes, in monotonic milliseconds, and a sender to wake it earlier.
+    sleeps_until_ms: u64,
+    wake: Option<oneshot::Sender<()>>,
+    is_timer_running: bool,
+}
+
+impl<R: Runtime, S: Service> Shard<R, S> {
+    /// Starts a shard for `partition`, which this broker leads in `epoch`. It serves requests once
+    /// it has loaded the partition's records.
+    pub(super) fn open(
+        broker: &Arc<Broker<R>>,
+        service: &Arc<S>,
+        partition: &Arc<Partition<R>>,
+        epoch: LeaderEpoch,
+    ) -> Arc<Self> {
+        let shard = Arc::new(Self {
+            runtime: broker.runtime().clone(),
+            broker: Arc::downgrade(broker),
+            service: Arc::clone(service),
+            partition: Arc::clone(partition),
+            epoch,
+            append_log: LogLimiter::default(),
+            state: Mutex::new(State {
+                phase: Phase::Loading,
+                generation: 0,
+                tokens: 0,
+                waiting: BTreeMap::new(),
+                acks: VecDeque::new(),
+                acking: false,
+                is_lease_expired: false,
+                sleeps_until_ms: 0,
+                wake: None,
+                is_timer_running: false,
+            }),
+        });
+        let offsets = partition.offsets();
+        if offsets.start == offsets.end {
+            // Nothing to load, so the first client of a new cluster does not have to retry.
+            shard.activate(LoaderOf::<S>::default());
+        } else {
+            shard.load();
+        }
+        shard
+    }
+
+    /// The leader epoch of the partition, which is the coordinator epoch.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
+    /// The partition that stores the machine's records.
+    pub fn partition(&self) -> &Arc<Partition<R>> {
+        &self.partition
+    }
+
+    /// Submits a request to the machine and waits for its response.
+    ///
+    /// # Errors
+    /// A [`CoordinatorError`], converted by [`Service::error`].
+    pub async fn submit(
+        self: &Arc<Self>,
+        request: impl FnOnce(Token) -> EventOf<S>,
+    ) -> Result<ResponseOf<S>, S::Error> {
+        let (sender, response) = oneshot::channel();
+        if let Some(config) = self
+            .broker
+            .upgrade()
+            .map(|broker| S::config(&broker.settings()))
+        {
+            let mut state = self.lock();
+            state.machine().map_err(S::error)?.configure(config);
+            state.tokens += 1;
+            let token = Token(state.tokens);
+            state.waiting.insert(token, sender);
+            self.run(&mut state, request(token));
+        } else {
+            drop(sender);
+        }
+        response
+            .await
+            .map_err(|oneshot::Canceled| S::error(CoordinatorError::NotCoordinator))
+    }
+
+    /// Like [`Shard::submit`], for a write that completes once it is durable. Times out after five
+    /// seconds: with too few in-sync replicas the write may never complete, and a waiting client
+    /// cannot send heartbeats.
+    ///
+    /// # Errors
+    /// As [`Shard::submit`]. The write may still take effect.
+    pub async fn submit_write(
+        self: &Arc<Self>,
+        request: impl FnOnce(Token) -> EventOf<S>,
+    ) -> Result<ResponseOf<S>, S::Error> {
+        let response = timeout(&self.runtime, WRITE_TIMEOUT, self.submit(request)).await;
+        response.unwrap_or(Err(S::error(CoordinatorError::Unavailable)))
+    }
+
+    /// Reads the machine's state.
+    ///
+    /// # Errors
+    /// As [`Shard::submit`].
+    pub fn read<T>(&self, look: impl FnOnce(&S::Machine) -> T) -> Result<T, S::Error> {
+        Ok(look(self.lock().machine().map_err(S::error)?))
+    }
+
+    /// Closes the shard, because this broker no longer serves the partition.
+    pub(super) fn close(self: &Arc<Self>) {
+        let mut state = self.lock();
+        self.unload(&mut state, Phase::Closed);
+        state.wake = None;
+    }
+
+    /// Passes the machine an event that has no response. Ignored unless the machine is loaded.
+    pub(super) fn event(self: &Arc<Self>, event: EventOf<S>) {
+        self.run(&mut self.lock(), event);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<S>> {
+        self.state.lock().expect("the lock is not poisoned")
+    }
+
+    /// Drops the machine and fails its requests.
+    fn unload(self: &Arc<Self>, state: &mut State<S>, next: Phase<S::Machine>) {
+        self.run(state, Signal::Unload.into());
+        state.phase = next;
+        state.generation += 1;
+        state.waiting.clear();
+        state.acks.clear();
+    }
+
+    /// Starts serving requests after loading, unless the shard was closed meanwhile.
+    fn activate(self: &Arc<Self>, loader: LoaderOf<S>) {
+        let Some(broker) = self.broker.upgrade() else {
+            return;
+        };
+        let mut state = self.lock();
+        if !matches!(state.phase, Phase::Loading) {
+            return;
+        }
+        let machine = loader.finish(S::config(&broker.settings()), self.now());
+        let first = S::on_load(&broker, &machine);
+        state.phase = Phase::Ready(machine);
+        if let Some(event) = first {
+            self.run(&mut state, event);
+        }
+        if !std::mem::replace(&mut state.is_timer_running, true) {
+            self.runtime
+                .spawn("coordinator-timers", Arc::clone(self).run_timers());
+        }
+        state.wake_timers();
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            mono_ms: u64::try_from(self.runtime.mono().as_millis()).unwrap_or(u64::MAX),
+            wall_ms: self.runtime.wall_ms(),
+        }
+    }
+
+    /// Handles `event`, executes its effects, and handles any resulting signals.
+    fn run(self: &Arc<Self>, state: &mut State<S>, event: EventOf<S>) {
+        let (mut next, mut signals, mut effects) = (Some(event), VecDeque::new(), Vec::new());
+        while let Some(event) = next
+            && let Phase::Ready(machine) = &mut state.phase
+        {
+            machine.handle(self.now(), event, &mut effects);
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::Respond(token, response) => {
+                        if let Some(sender) = state.waiting.remove(&token) {
+                            // The client may have disconnected.
+                            let _ = sender.send(response);
+                        }
+                    }
+                    Effect::Append(id, append) => self.append(state, id, &append, &mut signals),
+                    Effect::Call(call) => {
+                        let task = Arc::clone(self).call(state.generation, call);
+                        self.runtime.spawn("coordinator-call", task);
+                    }
+                }
+            }
+            next = signals.pop_front().map(Into::into);
+        }
+        state.wake_timers();
+        if !state.acking && !state.acks.is_empty() {
+            state.acking = true;
+            self.runtime
+                .spawn("coordinator-acks", Arc::clone(self).await_acks());
+        }
+    }
+
+    /// Makes `call` until it has a result, or the machine of `generation` is unloaded.
+    async fn call(self: Arc<Self>, generation: u64, call: CallOf<S>) {
+        let mut backoff = CALL_BACKOFF_MIN;
+        while self.lock().generation == generation
+            && let Some(broker) = self.broker.upgrade()
+        {
+            if let Some(event) = self.service.call(&broker, self.epoch, &call).await {
+                let mut state = self.lock();
+                if state.generation == generation {
+                    self.run(&mut state, event);
+                }
+                return;
+            }
+            drop(broker);
+            self.runtime.mark("coordinator.call-retried");
+            self.runtime.sleep(backoff).await;
+            backoff = CALL_BACKOFF_MAX.min(2 * backoff);
+        }
+    }
+
+    /// Logs a failure of this shard.
+    fn log_error(&self, what: std::fmt::Arguments<'_>) {
+        let name = self.partition.name();
+        error!(self.runtime, topic = %name.topic, partition = name.partition, "{name}: {what}");
+    }
+}
+
+impl<S: Service> State<S> {
+    fn machine(&mut self) -> Result<&mut S::Machine, CoordinatorError> {
+        match &mut self.phase {
+            Phase::Ready(machine) => Ok(machine),
+            Phase::Loading => Err(CoordinatorError::Loading),
+            Phase::Failed => Err(CoordinatorError::Unavailable),
+            Phase::Closed => Err(CoordinatorError::NotCoordinator),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Appends a machine's records, processes acknowledgements in log order, and reloads after a log
+//! failure.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use highwater_coordinator::machine::{Append, AppendFailure, AppendId, Record, Signal};
+use highwater_log::{AppendError, ProducerRejection};
+use highwater_partition::{Ack, ProduceError, Status};
+use highwater_record::{BatchBuilder, BatchFacts, Flags, NewRecord, Producer, StagedBatch};
+use highwater_runtime::Runtime;
+use highwater_types::ProducerIdAndEpoch;
+
+use super::{Phase, Service, Shard, State};
+
+/// An append is one batch, and so atomic, up to about this size. A larger one is split, so that
+/// followers can fetch it. Only offset commits get that large, and each of their records stands
+/// alone.
+const BATCH_BYTES: usize = 8 << 20;
+
+impl<R: Runtime, S: Service> Shard<R, S> {
+    /// Executes `append`. If its outcome is known immediately, adds that to `signals`.
+    pub(super) fn append(
+        self: &Arc<Self>,
+        state: &mut State<S>,
+        id: AppendId,
+        append: &Append,
+        signals: &mut VecDeque<Signal>,
+    ) {
+        let (partition, now_ms) = (&self.partition, self.runtime.wall_ms());
+        let append_all = |records, producer| {
+            let appended = partition.append_all(&mut batches(records, producer, now_ms), now_ms);
+            appended.map(|(_, ack)| ack)
+        };
+        let appended = match append {
+            Append::Records(records) => append_all(records, None),
+            Append::Transactional(producer, records) => append_all(records, Some(*producer)),
+            Append::Marker(end) => partition.append_marker(end, Some(self.epoch), None, now_ms),
+        };
+        match appended {
+            // An earlier marker may still wait for its fsync.
+            Ok(Ack::Done) if !state.acking && state.acks.is_empty() => {
+                signals.push_back(Signal::Durable(id));
+            }
+            Ok(ack) => state.acks.push_back((id, ack)),
+            Err(error) => {
+                let failure = self.on_append_error(state.generation, &error);
+                signals.push_front(Signal::AppendFailed(id, failure));
+            }
+        }
+    }
+
+    fn on_append_error(self: &Arc<Self>, generation: u64, error: &ProduceError) -> AppendFailure {
+        match error {
+            ProduceError::Log(AppendError::Producer(ProducerRejection::OldEpoch { .. })) => {
+                return AppendFailure::ProducerFenced;
+            }
+            ProduceError::Log(AppendError::Producer(_)) | ProduceError::LateMarker => {
+                return AppendFailure::MarkerFenced;
+            }
+            ProduceError::Unverified => return AppendFailure::Unavailable,
+            _ => {}
+        }
+        if self.append_log.allows(self.runtime.mono()) {
+            self.log_error(format_args!(
+                "cannot append the coordinator's records: {error}"
+            ));
+        }
+        let was_offline = matches!(error, ProduceError::Offline(_));
+        if !was_offline && self.partition.status() != Status::Online {
+            // The log may contain some of these records after recovery, so reload it.
+            let shard = Arc::clone(self);
+            self.runtime.spawn(
+                "coordinator-reload",
+                async move { shard.reload(generation) },
+            );
+        }
+        AppendFailure::Unavailable
+    }
+
+    /// Awaits append acknowledgements in log order: after one append fails, later ones must not
+    /// count as durable.
+    pub(super) async fn await_acks(self: Arc<Self>) {
+        loop {
+            let (next, generation) = {
+                let mut state = self.lock();
+                let next = state.acks.pop_front();
+                state.acking = next.is_some();
+                (next, state.generation)
+            };
+            let Some((id, ack)) = next else { return };
+            if let Ack::Wait(ack) = ack
+                && ack.await != Ok(Ok(()))
+            {
+                self.reload(generation);
+                continue;
+            }
+            let mut state = self.lock();
+            if state.generation == generation {
+                self.run(&mut state, Signal::Durable(id).into());
+            }
+        }
+    }
+
+    /// Drops the machine of `generation`, because it is unknown which of its records are in the
+    /// log, and loads a new one once the log has recovered.
+    fn reload(self: &Arc<Self>, generation: u64) {
+        let mut state = self.lock();
+        if state.generation == generation {
+            self.unload(&mut state, Phase::Loading);
+            self.load();
+        }
+    }
+}
+
+/// Builds the batches for `records`, in the transaction of `producer` if there is one.
+fn batches(
+    records: &[Record],
+    producer: Option<ProducerIdAndEpoch>,
+    now_ms: i64,
+) -> Vec<StagedBatch> {
+    // Without a sequence number, the log checks only the epoch (kafka rule 80).
+    let producer = producer.map(|ProducerIdAndEpoch { id, epoch }| Producer {
+        id,
+        epoch,
+        base_sequence: -1,
+    });
+    let (flags, attributes) = match producer {
+        Some(_) => (Flags(Flags::TRANSACTIONAL), BatchFacts::TRANSACTIONAL),
+        None => (Flags(0), 0),
+    };
+    let (mut batches, mut records) = (Vec::new(), records.iter().peekable());
+    while records.peek().is_some() {
+        let mut builder = BatchBuilder::new(flags, attributes, producer, 0);
+        while let Some(record) = records.next_if(|_| builder.len() < BATCH_BYTES) {
+            builder.push(&NewRecord {
+                timestamp: now_ms,
+                key: Some(&record.key),
+                value: record.value.as_deref(),
+                headers: &[],
+            });
+        }
+        batches.push(builder.finish());
+    }
+    batches
+}

@@ -1,0 +1,124 @@
+//! Read-only queries: ListGroups, DescribeGroups and OffsetFetch.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_types::TopicId;
+
+use crate::groups::{Committed, Coordinator, GroupState};
+
+/// One group in a ListGroups response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The group's id.
+    pub group: Arc<str>,
+    /// The protocol type, such as `consumer`; empty if the group never had a member.
+    pub protocol_type: Arc<str>,
+    /// The group's state.
+    pub state: GroupState,
+}
+
+/// One group in a DescribeGroups response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Description {
+    /// The group's state.
+    pub state: GroupState,
+    /// The protocol type, such as `consumer`; empty if the group never had a member.
+    pub protocol_type: Arc<str>,
+    /// The selected protocol (assignor); empty unless the group is stable.
+    pub protocol_name: Arc<str>,
+    /// The members.
+    pub members: Vec<DescribedMember>,
+}
+
+/// One member in a DescribeGroups response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedMember {
+    /// The member's id.
+    pub id: Arc<str>,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<Arc<str>>,
+    /// The member's `client.id`.
+    pub client_id: Arc<str>,
+    /// The host that the client connected from.
+    pub client_host: Arc<str>,
+    /// The member's metadata for the selected protocol; empty unless the group is stable.
+    pub metadata: Bytes,
+    /// The member's latest assignment.
+    pub assignment: Bytes,
+}
+
+impl Coordinator {
+    /// Returns the durable committed offset of `group` for a partition.
+    #[must_use]
+    pub fn offset(&self, group: &str, topic: &str, partition: u32) -> Option<&Committed> {
+        self.groups.get(group)?.offsets.get(topic)?.get(&partition)
+    }
+
+    /// Whether an open transaction has committed an offset of `group` for a partition (KIP-447).
+    #[must_use]
+    pub fn is_unstable(&self, group: &str, topic: &Arc<str>, partition: u32) -> bool {
+        let group = self.groups.get(group);
+        group.is_some_and(|group| group.staged.contains(&(Arc::clone(topic), partition)))
+    }
+
+    /// Returns all durable committed offsets of `group`, ordered by topic and partition.
+    pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&Arc<str>, u32, &Committed)> {
+        let topics = self
+            .groups
+            .get(group)
+            .into_iter()
+            .flat_map(|group| &group.offsets);
+        topics.flat_map(|(topic, partitions)| {
+            partitions
+                .iter()
+                .map(move |(partition, committed)| (topic, *partition, committed))
+        })
+    }
+
+    /// Returns the distinct ids of all topics for which any group has offsets.
+    #[must_use]
+    pub fn topics(&self) -> Vec<TopicId> {
+        let mut topics: Vec<TopicId> = self
+            .groups
+            .values()
+            .flat_map(|group| group.offsets.values())
+            .flat_map(|partitions| partitions.values().map(|committed| committed.topic_id))
+            .collect();
+        topics.sort_unstable();
+        topics.dedup();
+        topics
+    }
+
+    /// Lists all groups.
+    pub fn list(&self) -> impl Iterator<Item = Listed> {
+        self.groups.values().map(|group| Listed {
+            group: Arc::clone(&group.id),
+            protocol_type: group.protocol_type.clone().unwrap_or_else(|| Arc::from("")),
+            state: group.state,
+        })
+    }
+
+    /// Describes the group `id`; returns `None` if it does not exist.
+    #[must_use]
+    pub fn describe(&self, id: &str) -> Option<Description> {
+        let group = self.groups.get(id)?;
+        let is_stable = group.state == GroupState::Stable;
+        let protocol_name = group.protocol_name.clone().filter(|_| is_stable);
+        let protocol_name = protocol_name.unwrap_or_else(|| Arc::from(""));
+        let members = group.members.values().map(|member| DescribedMember {
+            id: Arc::clone(&member.id),
+            instance_id: member.instance_id.clone(),
+            client_id: Arc::clone(&member.client_id),
+            client_host: Arc::clone(&member.client_host),
+            metadata: member.metadata_for(&protocol_name),
+            assignment: member.assignment.clone(),
+        });
+        Some(Description {
+            state: group.state,
+            protocol_type: group.protocol_type.clone().unwrap_or_else(|| Arc::from("")),
+            members: members.collect(),
+            protocol_name,
+        })
+    }
+}

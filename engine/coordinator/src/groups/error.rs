@@ -1,0 +1,58 @@
+//! Group coordinator errors, and how clients should react to them.
+
+/// The reason why a request was rejected. The broker maps each variant to a Kafka error code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GroupError {
+    /// The group id is empty or missing. The client's configuration must be fixed.
+    #[error("the group id is not valid")]
+    InvalidGroupId,
+    /// The session timeout is outside the allowed range. The client's configuration must be fixed.
+    #[error("the session timeout is outside the allowed range")]
+    InvalidSessionTimeout,
+    /// No protocol is supported by every member. The client's configuration must be fixed.
+    #[error("no protocol is supported by every member")]
+    InconsistentProtocol,
+    /// The member's metadata exceeds the size limit. The client's configuration must be fixed.
+    #[error("the member's metadata is too long")]
+    MemberTooLarge,
+    /// The group has reached its member limit, or the coordinator its limit on new groups or member
+    /// metadata.
+    #[error("the group is full")]
+    GroupFull,
+    /// The first JoinGroup had no member id: rejoin with the id in the response (KIP-394).
+    #[error("join again with the given member id")]
+    MemberIdRequired,
+    /// The group has no such member: rejoin as a new member.
+    #[error("the group has no such member")]
+    UnknownMember,
+    /// The member's generation is not the current one: rejoin.
+    #[error("the generation is not the current one")]
+    IllegalGeneration,
+    /// The group is rebalancing: rejoin.
+    #[error("the group is rebalancing")]
+    RebalanceInProgress,
+    /// Another process has joined with this `group.instance.id`: the client must stop.
+    #[error("another member has taken over the instance id")]
+    FencedInstance,
+    /// The metadata stored with a committed offset is too long.
+    #[error("the metadata of the offset is too long")]
+    MetadataTooLarge,
+    /// The group does not exist.
+    #[error("there is no such group")]
+    GroupNotFound,
+    /// The group cannot be deleted because it has members.
+    #[error("the group is not empty")]
+    GroupNotEmpty,
+    /// The offsets cannot be deleted because the group is subscribed to the topic.
+    #[error("the group is subscribed to the topic")]
+    SubscribedToTopic,
+    /// A newer epoch of the transactional producer exists: the producer must abort or stop.
+    #[error("the producer's epoch is not the current one")]
+    ProducerFenced,
+    /// The record for this change could not be written: retry.
+    #[error("the change could not be written")]
+    NotWritten,
+    /// This broker is no longer the group's coordinator: rediscover it with FindCoordinator.
+    #[error("this broker is not the group's coordinator")]
+    NotCoordinator,
+}

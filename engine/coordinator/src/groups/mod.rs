@@ -1,0 +1,40 @@
+//! The group coordinator: consumer groups (classic protocol) and their committed offsets.
+//!
+//! A [`Coordinator`] is a pure state machine for one partition of `__consumer_offsets`. Requests,
+//! completed appends and time go in as [`Event`]s; responses and records come out as [`Effect`]s.
+//! Recovery is a [`Replay`] of the partition's records.
+
+mod config;
+mod coordinator;
+mod describe;
+mod effect;
+mod error;
+mod event;
+mod group;
+mod join;
+mod member;
+mod membership;
+mod offsets;
+mod pending;
+mod record;
+mod replay;
+mod staged_offsets;
+mod step;
+mod subscription;
+#[cfg(test)]
+mod tests;
+mod timers;
+
+pub use config::Config;
+pub use coordinator::Coordinator;
+pub use describe::{DescribedMember, Description, Listed};
+pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};
+pub use error::GroupError;
+pub use event::{
+    Commit, CommitOffset, DeleteOffsets, Event, Heartbeat, Identity, Join, Leave, Protocol, Sync,
+};
+pub use group::GroupState;
+pub use record::{Committed, GroupValue, Key, MemberValue};
+pub use replay::Replay;
+
+use crate::machine::{Append, AppendFailure, AppendId, Now, Record, RecordError, Signal, Token};

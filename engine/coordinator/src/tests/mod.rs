@@ -1,7 +1,0 @@
-//! Tests that drive a coordinator against an in-memory log.
-
-mod joins;
-mod limits;
-mod persistence;
-mod random;
-mod world;

@@ -1,0 +1,385 @@
+//! The transaction coordinator state machine for one partition of `__transaction_state`.
+//!
+//! Each transactional id has at most one change in flight, which takes effect once it is durable.
+//! Requests that arrive meanwhile, or while markers are being written, wait in a queue. Kafka
+//! rejects them with CONCURRENT_TRANSACTIONS instead, which costs the client a backoff.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use highwater_types::{ProducerId, ProducerIdAndEpoch};
+
+use super::decision::{Decision, decide};
+use super::{
+    Granted, PartitionKey, Request, TransactionError, TransactionMetadata, TransactionState,
+    metadata,
+};
+use crate::machine::{Append, AppendId, Loader, Machine, Now, Record, RecordError, Signal, Token};
+
+/// How long a request may wait in the queue, and how many requests may wait per transactional id.
+const WAIT_MS_MAX: u64 = 1_000;
+const WAITING_MAX: usize = 64;
+
+/// The backoff after the record for a timeout or an expiry could not be written.
+const RETRY_MS: u64 = 1_000;
+
+/// The limits of a transaction coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// The longest timeout that a producer may request (`transaction.max.timeout.ms`).
+    pub timeout_ms_max: u32,
+    /// How long an idle transactional id is kept (`transactional.id.expiration.ms`).
+    pub id_expiration_ms: u64,
+}
+
+/// An input to the transaction coordinator.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// A request for a transactional id, which is not empty.
+    Request(Token, Arc<str>, Request),
+    /// The marker is durable, or is no longer needed.
+    MarkerWritten(WriteMarker),
+    /// An event that every coordinator receives.
+    Signal(Signal),
+}
+
+impl From<Signal> for Event {
+    fn from(signal: Signal) -> Self {
+        Self::Signal(signal)
+    }
+}
+
+/// A marker that the leader of a partition must write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriteMarker {
+    /// The transactional id.
+    pub id: Arc<str>,
+    /// The partition.
+    pub partition: PartitionKey,
+    /// The producer id and epoch of the marker.
+    pub producer: ProducerIdAndEpoch,
+    /// Whether the transaction is committed.
+    pub commit: bool,
+    /// The number of the transaction.
+    pub number: u64,
+}
+
+/// An action that the transaction coordinator asks the broker to perform.
+pub type Effect = crate::machine::Effect<Result<Granted, TransactionError>, WriteMarker>;
+
+/// The transaction coordinator for one partition. Kafka: `TransactionCoordinator`.
+#[derive(Debug)]
+pub struct TransactionCoordinator {
+    config: Config,
+    entries: BTreeMap<Arc<str>, Entry>,
+    /// The `timer_ms` of each entry that has one.
+    timers: BTreeSet<(u64, Arc<str>)>,
+    /// The changes in flight, in log order.
+    writes: BTreeMap<AppendId, Write>,
+    next_append: u64,
+}
+
+/// One transactional id.
+#[derive(Debug, Default)]
+struct Entry {
+    /// The durable state; `None` until the first record is. A complete state is an exception: see
+    /// [`TransactionCoordinator::marker_written`].
+    state: Option<TransactionMetadata>,
+    is_writing: bool,
+    /// The undecided requests in arrival order, each with its deadline.
+    waiting: VecDeque<(Token, Request, u64)>,
+    /// When the state needs action: a timeout, an expiry, or sending the markers.
+    due_ms: Option<u64>,
+    timer_ms: Option<u64>,
+}
+
+/// A change that is not durable yet.
+#[derive(Debug)]
+struct Write {
+    id: Arc<str>,
+    /// The new state; `None` if the id expires.
+    next: Option<TransactionMetadata>,
+    /// The request that is granted once the change is durable.
+    grants: Option<Token>,
+}
+
+impl Machine for TransactionCoordinator {
+    type Config = Config;
+    type Event = Event;
+    type Response = Result<Granted, TransactionError>;
+    type Call = WriteMarker;
+    type Loader = Replay;
+
+    fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        match event {
+            Event::Request(token, id, request) => {
+                let waiting = &mut self.entries.entry(Arc::clone(&id)).or_default().waiting;
+                if waiting.len() >= WAITING_MAX {
+                    return effects.push(Effect::Respond(token, Err(TransactionError::Concurrent)));
+                }
+                waiting.push_back((token, request, now.mono_ms + WAIT_MS_MAX));
+                self.advance(now, &id, effects);
+            }
+            Event::MarkerWritten(marker) => self.marker_written(now, &marker, effects),
+            Event::Signal(Signal::Durable(up_to)) => {
+                while let Some(write) = self.writes.first_entry().filter(|it| *it.key() <= up_to) {
+                    let write = write.remove();
+                    self.durable(now, write, effects);
+                }
+            }
+            Event::Signal(Signal::AppendFailed(id, _)) => self.append_failed(now, id, effects),
+            Event::Signal(Signal::Tick) => {
+                while let Some((_, id)) = self.timers.first().filter(|it| it.0 <= now.mono_ms) {
+                    self.advance(now, &Arc::clone(id), effects);
+                }
+            }
+            Event::Signal(Signal::Reachable | Signal::Unload) => {}
+        }
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.timers.first().map(|(at_ms, _)| *at_ms)
+    }
+
+    fn configure(&mut self, config: Config) {
+        self.config = config;
+    }
+}
+
+impl TransactionCoordinator {
+    /// Returns the state of the transactional id `id`.
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<&TransactionMetadata> {
+        self.entries.get(id)?.state.as_ref()
+    }
+
+    /// Returns all transactional ids with their states, ordered by id.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &TransactionMetadata)> {
+        let entries = self.entries.iter();
+        entries.filter_map(|(id, entry)| Some((id, entry.state.as_ref()?)))
+    }
+
+    /// Does whatever `id` can do now: acts on its deadline, decides its waiting requests in order,
+    /// and rejects those that have waited too long. Then sets its timer to a later time.
+    fn advance(&mut self, now: Now, id: &Arc<str>, effects: &mut Vec<Effect>) {
+        let mut entry = self.entries.remove(id).expect("the id has an entry");
+        if !entry.is_writing
+            && entry
+                .due_ms
+                .take_if(|at_ms| *at_ms <= now.mono_ms)
+                .is_some()
+        {
+            self.act_on_deadline(now, id, &mut entry, effects);
+        }
+        while !entry.is_writing
+            && let Some((token, request, _)) = entry.waiting.front()
+        {
+            let (token, state) = (*token, entry.state.as_ref());
+            match decide(state, request, self.config.timeout_ms_max, now.wall_ms) {
+                Ok(Decision::Wait) => break,
+                Ok(Decision::WriteFirst(next)) => {
+                    self.write(now, id, &mut entry, (Some(next), None), effects);
+                    break;
+                }
+                Ok(Decision::Write(next)) => {
+                    self.write(now, id, &mut entry, (Some(next), Some(token)), effects);
+                }
+                Ok(Decision::Grant(granted)) => effects.push(Effect::Respond(token, Ok(granted))),
+                Err(error) => effects.push(Effect::Respond(token, Err(error))),
+            }
+            entry.waiting.pop_front();
+        }
+        while let Some((token, ..)) = entry.waiting.pop_front_if(|it| it.2 <= now.mono_ms) {
+            effects.push(Effect::Respond(token, Err(TransactionError::Concurrent)));
+        }
+        let due_ms = entry.due_ms.filter(|_| !entry.is_writing);
+        let timer_ms = due_ms
+            .into_iter()
+            .chain(entry.waiting.front().map(|it| it.2))
+            .min();
+        if let Some(old_ms) = std::mem::replace(&mut entry.timer_ms, timer_ms) {
+            self.timers.remove(&(old_ms, Arc::clone(id)));
+        }
+        self.timers
+            .extend(timer_ms.map(|at_ms| (at_ms, Arc::clone(id))));
+        if entry.state.is_some() || entry.is_writing {
+            self.entries.insert(Arc::clone(id), entry);
+        }
+    }
+
+    fn act_on_deadline(
+        &mut self,
+        now: Now,
+        id: &Arc<str>,
+        entry: &mut Entry,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(state) = &entry.state else { return };
+        if state.state.is_prepared() {
+            return effects.extend(state.partitions.iter().map(|partition| {
+                Effect::Call(WriteMarker {
+                    id: Arc::clone(id),
+                    partition: *partition,
+                    producer: state.producer,
+                    commit: state.state == TransactionState::PrepareCommit,
+                    number: state.number,
+                })
+            }));
+        }
+        // An open transaction times out (kafka rule 87); in any other state the id expires.
+        let is_open = state.state == TransactionState::Ongoing;
+        let next = is_open.then(|| state.fenced(Some(state.producer)));
+        entry.due_ms = Some(now.mono_ms + RETRY_MS);
+        self.write(now, id, entry, (next, None), effects);
+    }
+
+    /// Appends the state `next`, which `grants` a request once it is durable.
+    fn write(
+        &mut self,
+        now: Now,
+        id: &Arc<str>,
+        entry: &mut Entry,
+        (mut next, grants): (Option<TransactionMetadata>, Option<Token>),
+        effects: &mut Vec<Effect>,
+    ) {
+        next.iter_mut()
+            .for_each(|next| next.updated_ms = now.wall_ms);
+        let append = self.append(metadata::record(id, next.as_ref()), effects);
+        let id = Arc::clone(id);
+        self.writes.insert(append, Write { id, next, grants });
+        entry.is_writing = true;
+    }
+
+    fn append(&mut self, record: Record, effects: &mut Vec<Effect>) -> AppendId {
+        let id = AppendId(self.next_append);
+        self.next_append += 1;
+        effects.push(Effect::Append(id, Append::Records(vec![record])));
+        id
+    }
+
+    fn durable(&mut self, now: Now, write: Write, effects: &mut Vec<Effect>) {
+        let Write { id, next, grants } = write;
+        let entry = self
+            .entries
+            .get_mut(&id)
+            .expect("an id with a write is kept");
+        if let (Some(token), Some(next)) = (grants, &next) {
+            effects.push(Effect::Respond(token, Ok(next.granted())));
+        }
+        let is_open = |state: &Option<TransactionMetadata>| {
+            state
+                .as_ref()
+                .is_some_and(|it| it.state == TransactionState::Ongoing)
+        };
+        // More partitions do not extend the timeout.
+        if !(is_open(&entry.state) && is_open(&next)) {
+            entry.due_ms = next.as_ref().map(|next| due_ms(next, &self.config, now, 0));
+        }
+        (entry.state, entry.is_writing) = (next, false);
+        self.advance(now, &id, effects);
+    }
+
+    fn append_failed(&mut self, now: Now, append: AppendId, effects: &mut Vec<Effect>) {
+        let Some(Write { id, grants, .. }) = self.writes.remove(&append) else {
+            return;
+        };
+        let entry = self
+            .entries
+            .get_mut(&id)
+            .expect("an id with a write is kept");
+        entry.is_writing = false;
+        // The waiting requests would fail the same way.
+        let tokens = grants
+            .into_iter()
+            .chain(entry.waiting.drain(..).map(|it| it.0));
+        effects
+            .extend(tokens.map(|token| Effect::Respond(token, Err(TransactionError::NotWritten))));
+        self.advance(now, &id, effects);
+    }
+
+    /// After the last marker, the transaction is complete without waiting for that record. If the
+    /// record is lost, so is every later one, and the next coordinator only repeats the markers.
+    fn marker_written(&mut self, now: Now, marker: &WriteMarker, effects: &mut Vec<Effect>) {
+        let id = &marker.id;
+        let Some(Entry {
+            state: Some(state),
+            due_ms: due,
+            ..
+        }) = self.entries.get_mut(id)
+        else {
+            return;
+        };
+        if !state.state.is_prepared() || state.number != marker.number {
+            return;
+        }
+        state.partitions.remove(&marker.partition);
+        if !state.partitions.is_empty() {
+            return;
+        }
+        state.state = match marker.commit {
+            true => TransactionState::CompleteCommit,
+            false => TransactionState::CompleteAbort,
+        };
+        state.updated_ms = now.wall_ms;
+        *due = Some(due_ms(state, &self.config, now, 0));
+        let complete = metadata::record(id, Some(state));
+        self.advance(now, id, effects);
+        // The record of the next transaction replaces this one.
+        if !self.entries[id].is_writing {
+            self.append(complete, effects);
+        }
+    }
+}
+
+/// When `state`, which was entered `elapsed_ms` ago, needs action, in monotonic milliseconds.
+fn due_ms(state: &TransactionMetadata, config: &Config, now: Now, elapsed_ms: u64) -> u64 {
+    let after_ms = match state.state {
+        TransactionState::Ongoing => u64::from(state.timeout_ms),
+        TransactionState::PrepareCommit | TransactionState::PrepareAbort => 0,
+        _ => config.id_expiration_ms,
+    };
+    now.mono_ms
+        .saturating_add(after_ms.saturating_sub(elapsed_ms))
+}
+
+/// The state built from the records replayed so far.
+#[derive(Debug, Default)]
+pub struct Replay(BTreeMap<Arc<str>, TransactionMetadata>);
+
+impl Loader<TransactionCoordinator> for Replay {
+    fn record(&mut self, record: &Record, _: Option<ProducerId>) -> Result<(), RecordError> {
+        match metadata::decode(record)? {
+            (id, Some(state)) => self.0.insert(id, state),
+            (id, None) => self.0.remove(&id),
+        };
+        Ok(())
+    }
+
+    /// The first tick sends the markers of prepared transactions.
+    fn finish(self, config: Config, now: Now) -> TransactionCoordinator {
+        let (mut entries, mut timers) = (BTreeMap::new(), BTreeSet::new());
+        for (id, state) in self.0 {
+            let since_ms = match state.state {
+                TransactionState::Ongoing => state.started_ms,
+                _ => state.updated_ms,
+            };
+            let elapsed_ms = u64::try_from(now.wall_ms.saturating_sub(since_ms)).unwrap_or(0);
+            let at_ms = due_ms(&state, &config, now, elapsed_ms);
+            timers.insert((at_ms, Arc::clone(&id)));
+            let entry = Entry {
+                state: Some(state),
+                due_ms: Some(at_ms),
+                timer_ms: Some(at_ms),
+                ..Entry::default()
+            };
+            entries.insert(id, entry);
+        }
+        TransactionCoordinator {
+            config,
+            entries,
+            timers,
+            writes: BTreeMap::new(),
+            next_append: 0,
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The state of one transactional id, and its record in `__transaction_state`.
+//!
+//! ```text
+//! key:    type u16 = 0x4858 | transactional_id str
+//! value:  version u16 = 1 | producer_id i64 | epoch i16 | previous_id i64 | previous_epoch i16
+//!         | timeout_ms u32 | state u8 | number u64 | started_ms i64 | updated_ms i64
+//!         | partition_count u32 | (topic_id 16 bytes | partition u32)*
+//! ```
+//! Specified in `docs/format/transactions.md`; a change here must update that page and the version.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
+
+use crate::coding::{Input, put_str};
+use crate::machine::{Record, RecordError};
+
+/// A record type that Kafka's readers skip as unknown.
+const TYPE: u16 = 0x4858;
+const VERSION: u16 = 1;
+
+const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
+    id: ProducerId(-1),
+    epoch: ProducerEpoch(-1),
+};
+
+/// A topic id and a partition index.
+pub type PartitionKey = (TopicId, u32);
+
+/// The state of a transactional id. The values are the stored codes.
+///
+/// ```text
+///           add            commit                  markers written
+///  Empty --------> Ongoing ------> PrepareCommit ------------------> CompleteCommit
+///                   ^   '--------> PrepareAbort -------------------> CompleteAbort
+///                   |    abort, timeout, InitProducerId                   |
+///                   '--------------------------- add ---------------------'
+/// ```
+/// InitProducerId returns either complete state to `Empty`. The decision is final once the prepare
+/// record is durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionState {
+    /// The producer has not begun a transaction.
+    Empty = 0,
+    /// A transaction is open.
+    Ongoing = 1,
+    /// The transaction is committed, and its markers are being written.
+    PrepareCommit = 2,
+    /// The transaction is aborted, and its markers are being written.
+    PrepareAbort = 3,
+    /// The last transaction was committed.
+    CompleteCommit = 4,
+    /// The last transaction was aborted.
+    CompleteAbort = 5,
+}
+
+impl TransactionState {
+    /// All states, ordered by their codes.
+    pub const ALL: [Self; 6] = [
+        Self::Empty,
+        Self::Ongoing,
+        Self::PrepareCommit,
+        Self::PrepareAbort,
+        Self::CompleteCommit,
+        Self::CompleteAbort,
+    ];
+
+    /// Returns the state's name as shown by Kafka's tools.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Ongoing => "Ongoing",
+            Self::PrepareCommit => "PrepareCommit",
+            Self::PrepareAbort => "PrepareAbort",
+            Self::CompleteCommit => "CompleteCommit",
+            Self::CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// Whether the last transaction is committed; `None` if it is open, or there was none.
+    pub(super) fn is_commit(self) -> Option<bool> {
+        match self {
+            Self::Empty | Self::Ongoing => None,
+            Self::PrepareCommit | Self::CompleteCommit => Some(true),
+            Self::PrepareAbort | Self::CompleteAbort => Some(false),
+        }
+    }
+
+    pub(super) fn is_prepared(self) -> bool {
+        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
+    }
+}
+
+/// The state of one transactional id. Kafka: `TransactionMetadata`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionMetadata {
+    /// The current producer. The epoch `i16::MAX` is used only for markers: the producer then
+    /// continues with a new id.
+    pub producer: ProducerIdAndEpoch,
+    /// The id and epoch that the same producer instance had before, and may still use if it missed
+    /// the change. `None` after another instance has taken over.
+    pub previous: Option<ProducerIdAndEpoch>,
+    /// How long a transaction may stay open.
+    pub timeout_ms: u32,
+    /// The state.
+    pub state: TransactionState,
+    /// The number of transactions that were begun.
+    pub number: u64,
+    /// When the last transaction began, in wall-clock ms; -1 for none.
+    pub started_ms: i64,
+    /// When the state last changed, in wall-clock ms.
+    pub updated_ms: i64,
+    /// The partitions of the transaction that have no marker yet.
+    pub partitions: BTreeSet<PartitionKey>,
+}
+
+/// Returns the record that sets the state of `id` to `metadata`, or deletes it.
+pub(super) fn record(id: &str, metadata: Option<&TransactionMetadata>) -> Record {
+    let mut key = BytesMut::new();
+    key.put_u16(TYPE);
+    put_str(&mut key, id);
+    Record {
+        key: key.freeze(),
+        value: metadata.map(TransactionMetadata::encode),
+    }
+}
+
+/// The inverse of [`record`].
+pub(super) fn decode(
+    record: &Record,
+) -> Result<(Arc<str>, Option<TransactionMetadata>), RecordError> {
+    let mut key = Input::after(TYPE, &record.key)?;
+    let id = key.str()?;
+    key.end()?;
+    let value = record.value.as_ref().map(TransactionMetadata::decode);
+    Ok((id, value.transpose()?))
+}
+
+impl TransactionMetadata {
+    fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(64 + 20 * self.partitions.len());
+        out.put_u16(VERSION);
+        for producer in [self.producer, self.previous.unwrap_or(NO_PRODUCER)] {
+            out.put_i64(producer.id.0);
+            out.put_i16(producer.epoch.0);
+        }
+        out.put_u32(self.timeout_ms);
+        out.put_u8(self.state as u8);
+        out.put_u64(self.number);
+        out.put_i64(self.started_ms);
+        out.put_i64(self.updated_ms);
+        out.put_u32(u32::try_from(self.partitions.len()).expect("the partitions exist"));
+        for (topic, partition) in &self.partitions {
+            out.put_slice(&topic.0);
+            out.put_u32(*partition);
+        }
+        out.freeze()
+    }
+
+    fn decode(value: &Bytes) -> Result<Self, RecordError> {
+        let mut input = Input::after(VERSION, value)?;
+        let mut producer = || {
+            let (id, epoch) = (
+                ProducerId(input.i64()?),
+                ProducerEpoch(input.u16()?.cast_signed()),
+            );
+            Ok(ProducerIdAndEpoch { id, epoch })
+        };
+        let (producer, previous) = (producer()?, producer()?);
+        let mut metadata = Self {
+            producer,
+            previous: Some(previous).filter(|previous| *previous != NO_PRODUCER),
+            timeout_ms: input.u32()?,
+            state: *TransactionState::ALL
+                .get(usize::from(input.u8()?))
+                .ok_or(RecordError::Corrupt)?,
+            number: input.i64()?.try_into().map_err(|_| RecordError::Corrupt)?,
+            started_ms: input.i64()?,
+            updated_ms: input.i64()?,
+            partitions: BTreeSet::new(),
+        };
+        for _ in 0..input.u32()? {
+            metadata
+                .partitions
+                .insert((TopicId(input.id()?), input.u32()?));
+        }
+        input.end()?;
+        Ok(metadata)
+    }
+}

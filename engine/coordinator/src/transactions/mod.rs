@@ -1,0 +1,18 @@
+//! The transaction coordinator: transactional ids, their producers and their transactions.
+//!
+//! A [`TransactionCoordinator`] is a pure state machine for one partition of `__transaction_state`.
+//! It serves both versions of the protocol: in TV1 the client adds partitions itself, and in TV2
+//! partition leaders add them and every transaction gets a new epoch.
+//!
+//! Source: KIP-98, KIP-360, KIP-890; kafka rules 81 to 91.
+
+mod coordinator;
+mod decision;
+mod metadata;
+mod request;
+#[cfg(test)]
+mod tests;
+
+pub use coordinator::{Config, Effect, Event, Replay, TransactionCoordinator, WriteMarker};
+pub use metadata::{PartitionKey, TransactionMetadata, TransactionState};
+pub use request::{Granted, Request, TransactionError};

@@ -1,0 +1,319 @@
+//! Tests of the transaction coordinator: scripts against an in-memory log.
+
+use std::collections::BTreeMap;
+
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
+
+use super::TransactionError::{Concurrent, Fenced, InvalidState, NeedsProducerId, NotWritten};
+use super::TransactionState::*;
+use super::*;
+use crate::machine::{
+    Append, AppendFailure, Loader, Machine, Now, Record, RecordError, Signal, Token,
+};
+
+const CONFIG: Config = Config {
+    timeout_ms_max: 60_000,
+    id_expiration_ms: 100_000,
+};
+const A: PartitionKey = (TopicId([1; 16]), 0);
+const B: PartitionKey = (TopicId([1; 16]), 1);
+
+/// A coordinator whose appends are durable immediately, and whose markers wait for the test.
+struct World {
+    coordinator: TransactionCoordinator,
+    now: Now,
+    log: Vec<Record>,
+    fails_appends: bool,
+    markers: Vec<WriteMarker>,
+    responses: BTreeMap<Token, Result<Granted, TransactionError>>,
+    tokens: u64,
+}
+
+fn epoch(epoch: i16) -> ProducerIdAndEpoch {
+    let (id, epoch) = (ProducerId(7), ProducerEpoch(epoch));
+    ProducerIdAndEpoch { id, epoch }
+}
+
+fn init(current: Option<ProducerIdAndEpoch>) -> Request {
+    Request::Init {
+        timeout_ms: 10_000,
+        current,
+        new_id: Some(ProducerId(7)),
+    }
+}
+
+fn end(producer: ProducerIdAndEpoch, commit: bool, bumps_epoch: bool) -> Request {
+    Request::End {
+        producer,
+        commit,
+        bumps_epoch,
+        new_id: None,
+    }
+}
+
+impl World {
+    /// A producer of epoch 0 with an open transaction in the partitions `A` and `B`.
+    fn ongoing() -> Self {
+        let now = Now {
+            mono_ms: 0,
+            wall_ms: 1_000_000,
+        };
+        let mut world = Self {
+            coordinator: Replay::default().finish(CONFIG, now),
+            now,
+            log: Vec::new(),
+            fails_appends: false,
+            markers: Vec::new(),
+            responses: BTreeMap::new(),
+            tokens: 0,
+        };
+        assert_eq!(world.call(init(None)), Ok(epoch(0)));
+        assert_eq!(world.call(Request::Add(epoch(0), vec![A, B])), Ok(epoch(0)));
+        world
+    }
+
+    fn handle(&mut self, event: impl Into<Event>) {
+        let mut effects = Vec::new();
+        self.coordinator
+            .handle(self.now, event.into(), &mut effects);
+        let mut signals = Vec::new();
+        for effect in effects {
+            match effect {
+                Effect::Respond(token, response) => {
+                    assert_eq!(self.responses.insert(token, response), None);
+                }
+                Effect::Append(id, _) if self.fails_appends => {
+                    signals.push(Signal::AppendFailed(id, AppendFailure::Unavailable));
+                }
+                Effect::Append(id, Append::Records(records)) => {
+                    self.log.extend(records);
+                    signals.push(Signal::Durable(id));
+                }
+                Effect::Append(_, other) => panic!("unexpected {other:?}"),
+                Effect::Call(marker) => self.markers.push(marker),
+            }
+        }
+        signals.into_iter().for_each(|signal| self.handle(signal));
+    }
+
+    fn send(&mut self, request: Request) -> Token {
+        self.tokens += 1;
+        self.handle(Event::Request(Token(self.tokens), "t".into(), request));
+        Token(self.tokens)
+    }
+
+    fn response(&self, token: Token) -> Option<Result<ProducerIdAndEpoch, TransactionError>> {
+        Some(self.responses.get(&token)?.clone().map(|it| it.producer))
+    }
+
+    fn call(&mut self, request: Request) -> Result<ProducerIdAndEpoch, TransactionError> {
+        let token = self.send(request);
+        self.response(token).expect("the request does not wait")
+    }
+
+    /// Completes all markers, and returns the epoch and the decision of each.
+    fn write_markers(&mut self) -> Vec<(i16, bool)> {
+        let markers = std::mem::take(&mut self.markers);
+        markers
+            .iter()
+            .for_each(|it| self.handle(Event::MarkerWritten(it.clone())));
+        markers
+            .iter()
+            .map(|it| (it.producer.epoch.0, it.commit))
+            .collect()
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.now.mono_ms += ms;
+        self.now.wall_ms += ms.cast_signed();
+        self.handle(Signal::Tick);
+    }
+
+    fn restart(&mut self) {
+        let mut replay = Replay::default();
+        self.log
+            .iter()
+            .for_each(|it| replay.record(it, None).unwrap());
+        self.coordinator = replay.finish(CONFIG, self.now);
+        self.markers.clear();
+        self.pass(0);
+    }
+
+    fn state(&self) -> Option<TransactionState> {
+        self.coordinator.get("t").map(|it| it.state)
+    }
+}
+
+#[test]
+fn a_decision_survives_a_restart_and_its_markers_are_sent_again() {
+    let mut world = World::ongoing();
+    assert_eq!(world.call(end(epoch(0), true, false)), Ok(epoch(0)));
+    world.restart();
+    assert_eq!(world.call(end(epoch(0), false, false)), Err(InvalidState));
+    assert_eq!(world.write_markers(), [(0, true); 2]);
+    world.restart();
+    assert_eq!(
+        (world.state(), world.markers.len()),
+        (Some(CompleteCommit), 0)
+    );
+}
+
+#[test]
+fn the_next_transaction_waits_for_all_markers() {
+    let mut world = World::ongoing();
+    assert_eq!(world.call(end(epoch(0), true, true)), Ok(epoch(1)));
+    let add = world.send(Request::Add(epoch(1), vec![A]));
+    let first = world.markers.remove(0);
+    world.handle(Event::MarkerWritten(first));
+    assert_eq!(world.response(add), None);
+    assert_eq!(world.write_markers(), [(1, true)]);
+    assert_eq!(world.responses[&add].as_ref().map(|it| it.number), Ok(2));
+}
+
+#[test]
+fn a_request_that_waits_too_long_must_be_retried() {
+    let mut world = World::ongoing();
+    world.call(end(epoch(0), true, false)).unwrap();
+    let add = world.send(Request::Add(epoch(0), vec![A]));
+    world.pass(1_000);
+    assert_eq!(world.response(add), Some(Err(Concurrent)));
+}
+
+#[test]
+fn a_late_end_cannot_touch_a_later_transaction() {
+    let mut world = World::ongoing();
+    world.call(end(epoch(0), true, true)).unwrap();
+    assert_eq!(world.call(end(epoch(0), true, true)), Ok(epoch(1)));
+    world.write_markers();
+    world.call(Request::Add(epoch(1), vec![A])).unwrap();
+    assert_eq!(world.call(end(epoch(0), true, true)), Err(Fenced));
+    assert_eq!(world.state(), Some(Ongoing));
+}
+
+#[test]
+fn a_new_instance_aborts_the_open_transaction_and_fences_the_old_one() {
+    let mut world = World::ongoing();
+    let takeover = world.send(init(None));
+    let old = [
+        end(epoch(0), false, true),
+        init(Some(epoch(0))),
+        Request::Add(epoch(0), vec![A]),
+    ];
+    let old = old.map(|request| world.send(request));
+    assert_eq!(world.write_markers(), [(1, false); 2]);
+    assert_eq!(world.response(takeover), Some(Ok(epoch(2))));
+    assert_eq!(
+        old.map(|token| world.response(token)),
+        [Some(Err(Fenced)); 3]
+    );
+}
+
+#[test]
+fn a_timeout_counts_from_the_first_partition_even_across_a_restart() {
+    let mut world = World::ongoing();
+    world.pass(6_000);
+    world.call(Request::Add(epoch(0), vec![(A.0, 2)])).unwrap();
+    world.restart();
+    world.pass(3_999);
+    assert_eq!(world.state(), Some(Ongoing));
+    world.pass(1);
+    assert_eq!(world.write_markers(), [(1, false); 3]);
+    assert_eq!(world.call(end(epoch(0), true, true)), Err(Fenced));
+    assert_eq!(world.call(init(Some(epoch(0)))), Ok(epoch(1)));
+}
+
+#[test]
+fn a_failed_append_changes_nothing_and_a_timeout_is_retried() {
+    let mut world = World::ongoing();
+    world.fails_appends = true;
+    assert_eq!(world.call(end(epoch(0), true, false)), Err(NotWritten));
+    world.pass(10_000);
+    assert_eq!((world.state(), world.markers.len()), (Some(Ongoing), 0));
+    world.fails_appends = false;
+    world.pass(1_000);
+    assert_eq!(world.state(), Some(PrepareAbort));
+}
+
+#[test]
+fn only_an_open_transaction_verifies_its_partitions() {
+    let mut world = World::ongoing();
+    let missing = |world: &mut World| {
+        let token = world.send(Request::Verify(epoch(0), vec![A, (A.0, 2)]));
+        world.responses[&token].clone().unwrap().missing
+    };
+    assert_eq!(missing(&mut world), [(A.0, 2)]);
+    world.call(end(epoch(0), true, false)).unwrap();
+    assert_eq!(missing(&mut world), [A, (A.0, 2)]);
+}
+
+#[test]
+fn an_idle_id_expires() {
+    let mut world = World::ongoing();
+    world.call(end(epoch(0), true, false)).unwrap();
+    world.write_markers();
+    world.pass(99_999);
+    assert_eq!(world.state(), Some(CompleteCommit));
+    world.pass(1);
+    world.restart();
+    assert_eq!(
+        (world.state(), world.coordinator.next_deadline()),
+        (None, None)
+    );
+}
+
+#[test]
+fn the_last_epoch_goes_to_the_markers_and_the_producer_gets_a_new_id() {
+    let (mut world, last) = (World::ongoing(), epoch(i16::MAX - 1));
+    let mut state = world.coordinator.get("t").unwrap().clone();
+    state.producer = last;
+    world.log.push(metadata::record("t", Some(&state)));
+    world.restart();
+    let first = world.send(end(last, true, true));
+    assert_eq!(world.write_markers(), [(i16::MAX, true); 2]);
+    assert_eq!(world.response(first), Some(Err(NeedsProducerId)));
+    assert_eq!(
+        world.call(Request::Add(epoch(i16::MAX), vec![A])),
+        Err(Fenced)
+    );
+    for new_id in [Some(ProducerId(8)), None] {
+        let again = Request::End {
+            producer: last,
+            commit: true,
+            bumps_epoch: true,
+            new_id,
+        };
+        assert_eq!(
+            world.call(again).map(|it| (it.id.0, it.epoch.0)),
+            Ok((8, 0))
+        );
+    }
+}
+
+#[test]
+fn a_record_has_these_bytes_and_every_prefix_is_corrupt() {
+    let world = World::ongoing();
+    let record = &world.log[1];
+    let value = record.value.clone().unwrap();
+    let hex: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
+    let topic = "01".repeat(16);
+    let expected = format!(
+        "0001 00000000000000070000 ffffffffffffffffffff 00002710 01 0000000000000001 \
+         00000000000f4240 00000000000f4240 00000002 {topic}00000000 {topic}00000001"
+    );
+    assert_eq!(
+        (&record.key[..], hex),
+        (&b"HX\x00\x01t"[..], expected.replace(' ', ""))
+    );
+    assert_eq!(
+        metadata::decode(record).unwrap().1.as_ref(),
+        world.coordinator.get("t")
+    );
+    for len in 0..value.len() {
+        let (key, value) = (record.key.clone(), Some(value.slice(..len)));
+        assert_eq!(
+            metadata::decode(&Record { key, value }),
+            Err(RecordError::Corrupt),
+            "{len}"
+        );
+    }
+}

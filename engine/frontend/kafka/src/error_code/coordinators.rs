@@ -1,0 +1,66 @@
+//! Kafka error codes for the errors of the group and transaction coordinators.
+
+use highwater_broker::coordinator::CoordinatorError;
+use highwater_coordinator::groups::GroupError;
+use highwater_coordinator::machine::AppendFailure;
+use highwater_coordinator::transactions::TransactionError;
+
+use super::{ResponseError, WireCode};
+
+impl WireCode for GroupError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::InvalidGroupId => ResponseError::InvalidGroupId,
+            Self::InvalidSessionTimeout => ResponseError::InvalidSessionTimeout,
+            Self::InconsistentProtocol => ResponseError::InconsistentGroupProtocol,
+            Self::MemberTooLarge => ResponseError::InvalidRequest,
+            Self::GroupFull => ResponseError::GroupMaxSizeReached,
+            Self::MemberIdRequired => ResponseError::MemberIdRequired,
+            Self::UnknownMember => ResponseError::UnknownMemberId,
+            Self::IllegalGeneration => ResponseError::IllegalGeneration,
+            Self::RebalanceInProgress => ResponseError::RebalanceInProgress,
+            Self::FencedInstance => ResponseError::FencedInstanceId,
+            Self::MetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
+            Self::GroupNotFound => ResponseError::GroupIdNotFound,
+            Self::GroupNotEmpty => ResponseError::NonEmptyGroup,
+            Self::SubscribedToTopic => ResponseError::GroupSubscribedToTopic,
+            Self::ProducerFenced => ResponseError::InvalidProducerEpoch,
+            // Retriable: the client retries on this or another broker.
+            Self::NotWritten => ResponseError::CoordinatorNotAvailable,
+            Self::NotCoordinator => ResponseError::NotCoordinator,
+        }
+    }
+}
+
+impl WireCode for CoordinatorError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::NotCoordinator => ResponseError::NotCoordinator,
+            Self::Loading => ResponseError::CoordinatorLoadInProgress,
+            Self::Unavailable => ResponseError::CoordinatorNotAvailable,
+        }
+    }
+}
+
+impl WireCode for TransactionError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::InvalidTimeout => ResponseError::InvalidTransactionTimeout,
+            Self::UnknownProducer => ResponseError::InvalidProducerIdMapping,
+            Self::Fenced => ResponseError::ProducerFenced,
+            Self::InvalidState => ResponseError::InvalidTxnState,
+            Self::Concurrent => ResponseError::ConcurrentTransactions,
+            Self::NotWritten | Self::NeedsProducerId => ResponseError::CoordinatorNotAvailable,
+        }
+    }
+}
+
+impl WireCode for AppendFailure {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::Unavailable => ResponseError::NotEnoughReplicas,
+            Self::ProducerFenced => ResponseError::InvalidProducerEpoch,
+            Self::MarkerFenced => ResponseError::TransactionCoordinatorFenced,
+        }
+    }
+}

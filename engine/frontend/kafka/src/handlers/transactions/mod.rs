@@ -1,0 +1,111 @@
+//! Transaction requests: EndTxn, and what the other requests to the coordinator share.
+//!
+//! Source: rules 81 to 91 and items 33 to 38 of `docs/kafka.md`.
+
+pub(crate) mod add;
+pub(crate) mod admin;
+pub(crate) mod offsets;
+pub(crate) mod partitions;
+
+use std::sync::Arc;
+
+use highwater_broker::access;
+use highwater_coordinator::transactions::{Event, Granted, Request, TransactionError};
+use highwater_metadata::state::MetadataState;
+use highwater_partition::PartitionKey;
+use highwater_protocol_kafka::message::messages::{self, EndTxnRequest, EndTxnResponse};
+use highwater_runtime::Runtime;
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
+
+use crate::KafkaFrontend;
+use crate::context::Context;
+use crate::error_code::{ResponseError, WireCode};
+
+/// The first EndTxn version whose clients continue with the epoch in the response (TV2).
+const NEW_EPOCH_SINCE: i16 = 5;
+
+/// Handles EndTxn. Responds once the decision is durable; the markers follow (kafka rule 84).
+pub(crate) async fn end<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
+    request: EndTxnRequest,
+) -> EndTxnResponse {
+    let runtime = frontend.broker.runtime();
+    let bumps_epoch = context.version() >= NEW_EPOCH_SINCE;
+    let end = Request::End {
+        producer: producer(request.producer_id, request.producer_epoch),
+        commit: request.committed,
+        // Planted bug: without a new epoch, a late EndTxn ends the next transaction.
+        bumps_epoch: bumps_epoch && !runtime.planted_bug("bug.end-keeps-epoch"),
+        new_id: None,
+    };
+    let response = EndTxnResponse::default();
+    match submit(frontend, &request.transactional_id, end).await {
+        Ok(granted) if bumps_epoch => response
+            .with_producer_id(messages::ProducerId(granted.producer.id.0))
+            .with_producer_epoch(granted.producer.epoch.0),
+        Ok(_) => response,
+        Err(error) => response.with_error_code(fenced_since(2, context, error).code()),
+    }
+}
+
+/// Submits `request` to the coordinator of the transactional id `id`, and supplies a new producer
+/// id if it needs one.
+///
+/// # Errors
+/// The error code for the client.
+pub(super) async fn submit<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    id: &str,
+    mut request: Request,
+) -> Result<Granted, ResponseError> {
+    if id.is_empty() {
+        return Err(ResponseError::InvalidRequest);
+    }
+    let (shard, id) = (
+        frontend.transactions.shard_for_write(id).await?,
+        Arc::from(id),
+    );
+    loop {
+        let event = |token| Event::Request(token, Arc::clone(&id), request.clone());
+        let result = shard.submit_write(event).await?;
+        let new_id = match (&result, &mut request) {
+            (
+                Err(TransactionError::NeedsProducerId),
+                Request::Init { new_id, .. } | Request::End { new_id, .. },
+            ) => new_id,
+            _ => return result.map_err(|error| error.wire()),
+        };
+        let allocated = access::next_producer_id(&frontend.broker).await;
+        *new_id = Some(allocated.map_err(|_| ResponseError::CoordinatorLoadInProgress)?);
+    }
+}
+
+/// The producer that a request names.
+pub(super) fn producer(id: messages::ProducerId, epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch {
+        id: ProducerId(id.0),
+        epoch: ProducerEpoch(epoch),
+    }
+}
+
+/// Replaces PRODUCER_FENCED for a request older than `version`, whose client does not know it
+/// (KIP-588).
+pub(super) fn fenced_since(
+    version: i16,
+    context: &Context<'_>,
+    error: ResponseError,
+) -> ResponseError {
+    match error {
+        ResponseError::ProducerFenced if context.version() < version => {
+            ResponseError::InvalidProducerEpoch
+        }
+        error => error,
+    }
+}
+
+/// The key of partition `index` of the topic `name`, if it exists.
+fn partition_key(state: &MetadataState, name: &str, index: i32) -> Option<PartitionKey> {
+    let (topic, index) = (state.topic(name)?, u32::try_from(index).ok()?);
+    ((index as usize) < topic.partitions.len()).then_some((topic.id, index))
+}

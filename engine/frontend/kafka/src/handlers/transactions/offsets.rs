@@ -1,0 +1,113 @@
+//! TxnOffsetCommit: commits a group's offsets as part of a transaction (KIP-447, kafka rule 88).
+
+use std::sync::Arc;
+
+use highwater_coordinator::groups::{Commit, CommitOffset};
+use highwater_protocol_kafka::message::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use highwater_protocol_kafka::message::messages::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use highwater_runtime::Runtime;
+
+use super::{partition_key, producer};
+use crate::context::Context;
+use crate::error_code::ResponseError;
+use crate::handlers::groups::offsets::commit_offsets;
+use crate::handlers::groups::{identity, to_arc_str};
+use crate::{KafkaFrontend, transactions};
+
+/// The first version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_SINCE: i16 = 4;
+
+/// The first version whose clients do not send AddOffsetsToTxn (TV2).
+const ADDS_SINCE: i16 = 5;
+
+/// Handles TxnOffsetCommit. Responds once the offsets are durable; they take effect with the
+/// transaction's commit marker.
+pub(crate) async fn commit<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
+    request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let state = frontend.broker.metadata().state();
+    let offsets = request.topics.iter().flat_map(|topic| {
+        let (state, name) = (&state, to_arc_str(&topic.name));
+        topic.partitions.iter().filter_map(move |requested| {
+            let (topic_id, partition) = partition_key(state, &name, requested.partition_index)?;
+            Some(CommitOffset {
+                topic: Arc::clone(&name),
+                topic_id,
+                partition,
+                offset: requested.committed_offset,
+                leader_epoch: requested.committed_leader_epoch,
+                metadata: requested
+                    .committed_metadata
+                    .as_deref()
+                    .unwrap_or_default()
+                    .into(),
+            })
+        })
+    });
+    let offsets: Vec<_> = offsets.collect();
+    let mut codes = match offsets.is_empty() {
+        true => Ok(Vec::new()),
+        false => verify_and_commit(frontend, context.version(), &request, offsets).await,
+    }
+    .map(Vec::into_iter);
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|requested| {
+            let index = requested.partition_index;
+            let code = match (partition_key(&state, &topic.name, index), &mut codes) {
+                (None, _) => ResponseError::UnknownTopicOrPartition.code(),
+                (_, Err(error)) => error.code(),
+                (_, Ok(codes)) => codes.next().expect("each offset has a result"),
+            };
+            TxnOffsetCommitResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(code)
+        });
+        TxnOffsetCommitResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_name(topic.name)
+    });
+    TxnOffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// Returns one error code per offset.
+async fn verify_and_commit<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    version: i16,
+    request: &TxnOffsetCommitRequest,
+    offsets: Vec<CommitOffset>,
+) -> Result<Vec<i16>, ResponseError> {
+    let producer = producer(request.producer_id, request.producer_epoch);
+    if producer.id.0 < 0 {
+        return Err(ResponseError::InvalidProducerIdMapping);
+    }
+    let shard = frontend.groups.shard_for_write(&request.group_id).await?;
+    if let Some(verification) = shard.partition().begin_verification(producer) {
+        let pending = [(shard.partition().key(), verification)].into();
+        let (id, add) = (&**request.transactional_id, version >= ADDS_SINCE);
+        let mut unverified = transactions::verify(frontend, (id, producer), add, pending).await;
+        if let Some((_, error)) = unverified.pop_first() {
+            // The client retries this error without looking for another group coordinator.
+            let retriable = ResponseError::CoordinatorLoadInProgress;
+            return Err(error.wire(version >= ABORTABLE_SINCE, retriable));
+        }
+    }
+    let is_planted = frontend
+        .broker
+        .runtime()
+        .planted_bug("bug.offsets-outside-transaction");
+    let commit = Commit {
+        group: to_arc_str(&request.group_id),
+        member: identity(&request.member_id, request.group_instance_id.as_ref()),
+        generation: request.generation_id,
+        retention_ms: None,
+        transaction: Some(producer).filter(|_| !is_planted),
+        offsets,
+    };
+    commit_offsets(frontend, commit).await
+}

@@ -1,0 +1,159 @@
+//! Runs the transaction coordinator on the partitions of `__transaction_state`, and connects it to
+//! the leaders of the partitions in a transaction.
+//!
+//! ```text
+//!  producer --first Produce--> leader --Verify--> coordinator      (verification)
+//!  producer --EndTxn--> coordinator --WriteMarker--> each leader   (markers)
+//! ```
+
+mod markers;
+mod verification;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_broker::access::Router;
+use highwater_broker::coordinator::{CoordinatorError, Service};
+use highwater_coordinator::transactions::{Config, Event, TransactionCoordinator, WriteMarker};
+use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
+use highwater_metadata::state::TRANSACTIONS_TOPIC;
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{Call, PeerRejection, Reply, TransactionCall};
+use highwater_runtime::Runtime;
+use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence};
+
+pub(crate) use markers::append_marker;
+pub(crate) use verification::{Unverified, verify};
+
+use crate::KafkaFrontend;
+use crate::error_code::{ResponseError, WireCode};
+
+/// How long a call may take. The receiver gives up on a write after five seconds.
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Limit on this broker's calls in flight. They share their connections with heartbeats, which must
+/// not find the call limit of a connection reached.
+const CALLS_MAX: usize = 2_048;
+
+/// The coordinator service for transactions.
+#[derive(Default)]
+pub(crate) struct Transactions {
+    calls: AtomicUsize,
+}
+
+impl Service for Transactions {
+    type Machine = TransactionCoordinator;
+    type Error = ResponseError;
+
+    const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+
+    fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings {
+        &settings.transactions.topic
+    }
+
+    fn config(settings: &BrokerSettings) -> Config {
+        Config {
+            timeout_ms_max: settings.transactions.timeout_ms_max,
+            id_expiration_ms: settings.transactions.id_expiration_ms,
+        }
+    }
+
+    fn error(error: CoordinatorError) -> ResponseError {
+        error.wire()
+    }
+
+    async fn call<R: Runtime>(
+        &self,
+        broker: &Arc<Broker<R>>,
+        epoch: LeaderEpoch,
+        marker: &WriteMarker,
+    ) -> Option<Event> {
+        let (partition, written) = (marker.partition, Event::MarkerWritten(marker.clone()));
+        // A coordinator adds only partitions that are in its metadata, and the metadata of its
+        // successor is newer. So a missing partition was deleted.
+        let state = broker.metadata().state();
+        let Some(leader_epoch) = state.partition_by_id(partition).map(|it| it.leader_epoch) else {
+            broker.runtime().mark("txn.topic-deleted");
+            return Some(written);
+        };
+        drop(state);
+        let end = EndTransaction {
+            producer: marker.producer,
+            commit: marker.commit,
+            sequence: TransactionSequence {
+                coordinator_epoch: epoch.wire(),
+                number: marker.number,
+            },
+        };
+        let call = TransactionCall::WriteMarker {
+            partition,
+            leader_epoch,
+            end,
+        };
+        let is_written = self.call_leader(broker, partition, call).await == Reply::Committed;
+        (is_written || broker.runtime().planted_bug("bug.marker-not-retried")).then_some(written)
+    }
+}
+
+impl Transactions {
+    /// Sends `call` once to the leader of `partition`, which may be this broker.
+    async fn call_leader<R: Runtime>(
+        &self,
+        broker: &Arc<Broker<R>>,
+        partition: PartitionKey,
+        call: TransactionCall,
+    ) -> Reply {
+        let _slot = CallSlot(&self.calls);
+        if self.calls.fetch_add(1, Ordering::Relaxed) >= CALLS_MAX {
+            return unavailable("too many calls about transactions are in flight");
+        }
+        let router = Router::shared(Arc::clone(broker));
+        Box::pin(router.call_leader(partition, Call::Transaction(call), CALL_TIMEOUT)).await
+    }
+}
+
+/// Counts a call as finished when dropped.
+struct CallSlot<'a>(&'a AtomicUsize);
+
+impl Drop for CallSlot<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Handles `Call::Transaction`.
+pub(crate) async fn handle_call<R: Runtime>(
+    frontend: Arc<KafkaFrontend<R>>,
+    call: TransactionCall,
+) -> Reply {
+    match call {
+        TransactionCall::Verify {
+            id,
+            producer,
+            add,
+            partitions,
+        } => match verification::handle(&frontend, &id, producer, add, partitions).await {
+            Ok(verdict) => Reply::Verified(verdict),
+            Err(error) => unavailable(error),
+        },
+        TransactionCall::WriteMarker {
+            partition,
+            leader_epoch,
+            end,
+        } => match append_marker(&frontend, partition, Some(leader_epoch), end).await {
+            // The transaction has ended here before, or a newer coordinator is ending it.
+            Ok(())
+            | Err(
+                ResponseError::InvalidProducerEpoch | ResponseError::TransactionCoordinatorFenced,
+            ) => Reply::Committed,
+            Err(error) => unavailable(error),
+        },
+    }
+}
+
+/// The response that tells the caller to retry.
+fn unavailable(why: impl ToString) -> Reply {
+    Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
+}
