@@ -99,7 +99,7 @@ fn settings_of_a_running_broker_are_shown_and_changed() {
         "{}",
         get()
     );
-    let (code, message) = failure_of(&["config", "get", "num.io.threads", "-b", &b]);
+    let (code, message) = failure_of(&["config", "get", "zookeeper.connect", "-b", &b]);
     assert_eq!(code, Some(2), "{message}");
     assert!(message.contains("a broker setting of Kafka"), "{message}");
 }

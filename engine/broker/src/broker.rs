@@ -18,6 +18,7 @@ use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::peer::Peers;
+use crate::publisher::no_effect_log::NoEffectLog;
 
 /// How many corruption messages are remembered, so that each is logged once.
 const LOGGED_CORRUPTIONS_MAX: usize = 1_000;
@@ -41,6 +42,7 @@ pub struct Broker<R: Runtime> {
     pub(crate) max_connections_log: LogLimiter,
     /// Rate limit for the log line about topics rejected at a resource limit.
     pub(crate) capacity_log: LogLimiter,
+    pub(crate) no_effect_log: NoEffectLog,
     pub(crate) disk_space: DiskSpace,
     pub(crate) page_cache: Arc<PageCacheTrust>,
     /// Names of topics that were deleted in this run.

@@ -29,6 +29,11 @@ const INDEX_INTERVAL: Duration = Duration::from_secs(60);
 /// When each job last ran.
 #[derive(Default)]
 struct LastRun {
+    /// The previous tick.
+    tick: Duration,
+    /// When the first retention check is due, if `log.initial.task.delay.ms` is set and that check
+    /// has not run yet.
+    first_retention: Option<Duration>,
     retention: Duration,
     roll: Duration,
     flush: Duration,
@@ -42,7 +47,10 @@ impl<R: Runtime> Broker<R> {
     /// Runs the scheduler until the broker stops.
     pub(crate) async fn run_scheduler(self: Arc<Self>) {
         let start = self.runtime.mono();
+        let delay_ms = self.settings().initial_task_delay_ms;
         let mut done = LastRun {
+            tick: start,
+            first_retention: delay_ms.map(|ms| start.saturating_add(Duration::from_millis(ms))),
             retention: start,
             roll: start,
             flush: start,
@@ -97,14 +105,13 @@ impl<R: Runtime> Broker<R> {
         // is full.
         let full = self.disk_is_full();
         let may_roll = self.disk_space.allows_idle_rolls();
-        if due(
-            &mut done.retention,
-            if full {
-                retention.min(ROLL_INTERVAL)
-            } else {
-                retention
-            },
-        ) {
+        let retention = match done.first_retention {
+            _ if full => retention.min(ROLL_INTERVAL),
+            Some(first) => first.saturating_sub(done.retention),
+            None => retention,
+        };
+        if due(&mut done.retention, retention) {
+            done.first_retention = None;
             for partition in self.catalog().partitions() {
                 partition.apply_retention(
                     now_ms,
@@ -130,6 +137,7 @@ impl<R: Runtime> Broker<R> {
         ) {
             self.catalog().partitions().for_each(Partition::flush);
         }
+        self.flush_topics(std::mem::replace(&mut done.tick, now), now);
         if due(
             &mut done.checkpoint,
             Duration::from_millis(settings.checkpoint_interval_ms),
@@ -144,6 +152,16 @@ impl<R: Runtime> Broker<R> {
         }
         if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
             self.retry_offline_partitions().await;
+        }
+    }
+
+    /// Flushes the topics with a `flush.ms` of which a multiple lies between `previous` and `now`.
+    fn flush_topics(&self, previous: Duration, now: Duration) {
+        for topic in self.catalog().topics() {
+            let interval_ms = topic.settings.flush_ms.map(|ms| u128::from(ms.max(1)));
+            if interval_ms.is_some_and(|ms| previous.as_millis() / ms != now.as_millis() / ms) {
+                topic.online_partitions().for_each(Partition::flush);
+            }
         }
     }
 }

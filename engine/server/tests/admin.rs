@@ -5,6 +5,8 @@
 #[allow(dead_code, reason = "each test file uses its part")]
 #[path = "admin/configs.rs"]
 mod configs;
+#[path = "admin/kafka_settings.rs"]
+mod kafka_settings;
 mod support;
 
 use std::time::Duration;

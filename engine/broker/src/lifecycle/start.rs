@@ -21,6 +21,7 @@ use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_cluster};
 use crate::peer::{Identity, Peers, Secret, serve};
+use crate::publisher::no_effect_log::NoEffectLog;
 use crate::{Broker, BrokerConfig};
 
 /// The index store's directory within the data directory.
@@ -170,6 +171,7 @@ impl<R: Runtime> Broker<R> {
             connections: AtomicUsize::new(0),
             max_connections_log: LogLimiter::default(),
             capacity_log: LogLimiter::default(),
+            no_effect_log: NoEffectLog::default(),
             disk_space: DiskSpace::default(),
             page_cache: Arc::default(),
             deleted: Mutex::default(),
@@ -208,6 +210,8 @@ impl<R: Runtime> Broker<R> {
         self.broker_configured();
         self.learn_member_addresses();
         self.log_overridden_settings();
+        self.no_effect_log
+            .log_statics(&self.runtime, self.metadata.statics());
         self.open_topics(report).await;
         if self.cluster.is_single_node() {
             self.advance_metadata_past_logs().await;

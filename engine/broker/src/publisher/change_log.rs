@@ -65,6 +65,7 @@ impl<R: Runtime> Broker<R> {
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::SegmentsSealed { .. } => {}
         }
+        self.no_effect_log.log_record(&self.runtime, record);
     }
 
     /// Logs the settings from the file and the command line that dynamic settings override.

@@ -1,6 +1,7 @@
 //! The metadata publisher: applies committed changes to this broker's partitions, in commit order.
 
 pub(crate) mod change_log;
+pub(crate) mod no_effect_log;
 pub(crate) mod topics;
 
 use std::sync::Arc;

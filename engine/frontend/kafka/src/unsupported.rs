@@ -83,7 +83,9 @@ pub(crate) fn is_unsupported_setting(error: &AlterConfigError) -> bool {
                 SettingError::UnknownKey { .. }
                     | SettingError::KafkaOnly { .. }
                     | SettingError::BadValue {
-                        why: BadValue::Unsupported { .. } | BadValue::Protocol { .. },
+                        why: BadValue::Unsupported { .. }
+                            | BadValue::NotOnly { .. }
+                            | BadValue::Protocol { .. },
                         ..
                     }
             )

@@ -4,10 +4,10 @@
 use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::topic_keys::{
-    COMPRESSION, DURABILITY, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
+    COMPRESSION, DURABILITY, LONG_MAX, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
 };
 
-/// The broker keys, sorted by name.
+/// The broker keys that have an effect, sorted by name.
 pub static BROKER_KEYS: &[Key] = &[
     key(
         "advertised.listeners",
@@ -159,10 +159,16 @@ pub static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("log.cleanup.policy", Kind::CleanupPolicy { compact: false }, Some("delete"), "Default of the topic setting `cleanup.policy`."),
     key(
-        "log.flush.interval.ms",
+        "log.flush.interval.messages",
         long(1),
-        Some("1000"),
-        "For topics with `durability=replicated`: how long appended records can stay in the page cache before they are fsynced.",
+        Some(LONG_MAX),
+        "With any value below the default, a topic that is created without a `durability` gets `durability=fsync`, whatever the broker's `durability` is. Existing topics are not affected.",
+    ),
+    key(
+        "log.flush.interval.ms",
+        long(0),
+        None,
+        "For topics with `durability=replicated`: how long appended records can stay in the page cache before they are fsynced. Defaults to 1000.",
     ),
     key(
         "log.flush.offset.checkpoint.interval.ms",
@@ -171,6 +177,13 @@ pub static BROKER_KEYS: &[Key] = &[
         "How often the broker checkpoints the durable offset of each log. Recovery after a crash scans the logs from the checkpoint.",
     ),
     key("log.index.interval.bytes", int(0), Some("4096"), "Default of the topic setting `index.interval.bytes`."),
+    key(
+        "log.initial.task.delay.ms",
+        long(0),
+        None,
+        "How long after startup the broker first checks for segments to delete. Defaults to `log.retention.check.interval.ms`.",
+    )
+    .at_start(),
     key("log.message.timestamp.after.max.ms", long(0), Some("3600000"), "Default of the topic setting `message.timestamp.after.max.ms`."),
     key("log.message.timestamp.before.max.ms", long(0), Some("9223372036854775807"), "Default of the topic setting `message.timestamp.before.max.ms`."),
     key("log.message.timestamp.type", TIMESTAMP_TYPE, Some("CreateTime"), "Default of the topic setting `message.timestamp.type`."),

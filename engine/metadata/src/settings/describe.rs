@@ -1,11 +1,12 @@
 //! Settings as DescribeConfigs reports them.
 
-use super::broker_keys::BROKER_KEYS;
+use std::borrow::Cow;
+
 use super::key::{Key, Update};
 use super::kind::ValueType;
 use super::layers::{Layers, Source, SourcedValue};
+use super::registry::{broker_keys, topic_keys};
 use super::statics::Configs;
-use super::topic_keys::TOPIC_KEYS;
 
 /// A setting with its effective value and the source of that value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,34 +15,35 @@ pub struct SettingDescription {
     pub name: &'static str,
     /// The effective value; `None` when none is set and the key has no default.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the first synonym; [`Source::Default`] if there is none.
     pub source: Source,
     /// Whether a change requires a restart.
     pub read_only: bool,
     /// Whether the value must be hidden. No Highwater setting is sensitive.
     pub sensitive: bool,
-    /// Every value that is set at some level, the effective one first.
+    /// The values that are set at some level, in order of precedence.
     pub synonyms: Vec<SourcedValue>,
     /// The type.
     pub value_type: ValueType,
     /// What the setting does.
-    pub doc: &'static str,
+    pub doc: Cow<'static, str>,
 }
 
 impl Layers<'_> {
     /// Describes every setting of a topic with the given `overrides`, sorted by name.
     #[must_use]
     pub fn describe_topic(&self, overrides: &Configs) -> Vec<SettingDescription> {
-        TOPIC_KEYS
-            .iter()
+        sorted(topic_keys())
             .map(|key| {
                 let effective = self.topic_value(key.name, overrides);
                 let mut synonyms = Vec::new();
                 if effective.source == Source::DynamicTopic {
                     synonyms.push(effective.clone());
                 }
-                synonyms.extend(self.synonym_chain(key));
-                described(key, Some(effective), synonyms)
+                if let Some(first) = key.synonyms.first() {
+                    synonyms.extend(self.synonym_chain(key, first.key));
+                }
+                described(key, Some(effective.value), synonyms)
             })
             .collect()
     }
@@ -49,14 +51,14 @@ impl Layers<'_> {
     /// Describes every setting of this broker, sorted by name.
     #[must_use]
     pub fn describe_broker(&self) -> Vec<SettingDescription> {
-        BROKER_KEYS
-            .iter()
+        sorted(broker_keys())
             .map(|key| {
                 let synonyms = match key.synonyms {
                     [] => self.chain_of(key.name),
-                    _ => self.synonym_chain(key),
+                    _ => self.synonym_chain(key, key.name),
                 };
-                described(key, self.broker_value(key.name), synonyms)
+                let value = self.broker_value(key.name).map(|sourced| sourced.value);
+                described(key, value, synonyms)
             })
             .collect()
     }
@@ -65,8 +67,7 @@ impl Layers<'_> {
     /// an empty name.
     #[must_use]
     pub fn describe_cluster(&self) -> Vec<SettingDescription> {
-        BROKER_KEYS
-            .iter()
+        sorted(broker_keys())
             .filter_map(|key| {
                 let value = self.cluster.get(key.name)?.clone();
                 let source = Source::DynamicDefaultBroker;
@@ -75,13 +76,17 @@ impl Layers<'_> {
                     value,
                     source,
                 };
-                Some(described(key, Some(sourced.clone()), vec![sourced]))
+                Some(described(key, Some(sourced.value.clone()), vec![sourced]))
             })
             .collect()
     }
 
     /// Returns the values of the broker keys that are synonyms of `key`, in order of precedence.
-    fn synonym_chain(&self, key: &'static Key) -> Vec<SourcedValue> {
+    ///
+    /// As in Kafka, the list starts at the first value of the broker key `described`. So with only
+    /// `log.retention.hours` in the file, `retention.ms` has that value, no synonyms and the source
+    /// [`Source::Default`]. Dynamic values of such keys, which Kafka rejects, are always listed.
+    fn synonym_chain(&self, key: &'static Key, described: &str) -> Vec<SourcedValue> {
         let mut chain: Vec<SourcedValue> = key
             .synonyms
             .iter()
@@ -89,26 +94,33 @@ impl Layers<'_> {
             .collect();
         // Stable: within a level the synonyms keep their order.
         chain.sort_by_key(|sourced| sourced.source);
-        chain
+        let is_skipped = |one: &SourcedValue| one.key != described && one.source >= Source::Static;
+        chain.into_iter().skip_while(is_skipped).collect()
     }
+}
+
+fn sorted(keys: impl Iterator<Item = &'static Key>) -> impl Iterator<Item = &'static Key> {
+    let mut keys: Vec<&Key> = keys.collect();
+    keys.sort_by_key(|key| key.name);
+    keys.into_iter()
 }
 
 fn described(
     key: &'static Key,
-    effective: Option<SourcedValue>,
+    value: Option<String>,
     synonyms: Vec<SourcedValue>,
 ) -> SettingDescription {
-    let source = effective
-        .as_ref()
+    let source = synonyms
+        .first()
         .map_or(Source::Default, |sourced| sourced.source);
     SettingDescription {
         name: key.name,
-        value: effective.map(|sourced| sourced.value),
+        value,
         source,
         read_only: key.update == Update::AtStart,
         sensitive: false,
         synonyms,
         value_type: key.kind.value_type(),
-        doc: key.doc,
+        doc: key.description(),
     }
 }

@@ -1,15 +1,18 @@
 //! Generates `docs/configuration.md` from the settings tables.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::broker_keys::BROKER_KEYS;
-use super::key::{Key, Update};
+use super::compat_keys;
+use super::key::{Key, Support, Update};
 use super::topic_keys::TOPIC_KEYS;
 
 const HEAD: &str = "\
 # Settings
 
-This page lists every setting that Highwater accepts. Any other key is rejected, never silently ignored. The page is generated from the code; regenerate it with
+This page lists every setting that Highwater accepts. Any other key is rejected, never silently ignored. Some of
+[Kafka's settings](#kafka-settings-without-effect) are accepted without having an effect. The page is generated from the code; regenerate it with
 `cargo run -p highwater-metadata --example configuration > docs/configuration.md`.
 
 A topic's effective value is, in order of precedence: the topic override, the per-broker dynamic value, the
@@ -17,6 +20,14 @@ cluster-wide dynamic value, the config file or command line, the default. Set a 
 (`--config FILE`, TOML), with `-c KEY=VALUE` or, if the table marks it as dynamic, at runtime with any Kafka tool
 (`kafka-configs.sh --alter --entity-type brokers`). Set a topic setting when you create the
 topic or with `kafka-configs.sh --alter --entity-type topics`; changes take effect immediately.
+";
+
+const COMPATIBILITY: &str = "
+## Kafka settings without effect
+
+These keys are accepted so that Kafka's tools and configuration files work. DescribeConfigs returns the value that was set.
+A key that only tunes Kafka's implementation accepts any value of its type; the broker logs once that it has no effect.
+A key that is listed with a value accepts only that value, because any other would promise behaviour that Highwater lacks.
 ";
 
 /// Renders the page as Markdown.
@@ -43,7 +54,26 @@ pub fn configuration_page() -> String {
             },
         );
     }
+    page.push_str(COMPATIBILITY);
+    compatibility_table(&mut page, "topic", compat_keys::TOPIC);
+    compatibility_table(&mut page, "broker", compat_keys::BROKER);
     page
+}
+
+/// Appends a table of `keys`, with one row for each reason.
+fn compatibility_table(page: &mut String, level: &str, keys: &[Key]) {
+    let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for key in keys {
+        let entry = match key.support {
+            Support::Only(value) => format!("`{}={value}`", key.name),
+            Support::Full | Support::NoEffect => format!("`{}`", key.name),
+        };
+        by_reason.entry(key.doc).or_default().push(entry);
+    }
+    page.push_str(&format!("\n| reason | {level} keys |\n|---|---|\n"));
+    for (reason, entries) in by_reason {
+        page.push_str(&format!("| {reason} | {} |\n", entries.join(", ")));
+    }
 }
 
 fn row(page: &mut String, key: &Key, fourth: &str) {

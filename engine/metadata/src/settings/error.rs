@@ -95,6 +95,20 @@ pub enum BadValue {
         /// The reason, as a sentence.
         why: &'static str,
     },
+    /// Kafka allows other values, but Highwater supports only one.
+    #[error("only {only:?} is supported: {why}")]
+    NotOnly {
+        /// The supported value.
+        only: &'static str,
+        /// The reason, as a clause.
+        why: &'static str,
+    },
+    /// The value contradicts another setting.
+    #[error("it cannot be combined with {by}; remove one of the two")]
+    Excluded {
+        /// The other setting.
+        by: &'static str,
+    },
     /// The value is empty but must not be.
     #[error("it must not be empty")]
     Empty,

@@ -1,9 +1,11 @@
 //! The definition of a setting: name, type, default and description.
 
-use super::error::SettingError;
+use std::borrow::Cow;
+
+use super::error::{BadValue, SettingError};
 use super::kind::Kind;
 
-/// A setting that Highwater supports. A key that is in neither table is rejected.
+/// A setting that Highwater accepts. A key that is in no table is rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     /// The name; the same as in Kafka if Kafka has the setting.
@@ -19,8 +21,22 @@ pub struct Key {
     /// For a topic key, the broker keys that supply its default; for a broker key, the keys that
     /// configure the same thing. The first one that is set wins.
     pub synonyms: &'static [Synonym],
-    /// The description, in one or two sentences.
+    /// Whether the value has an effect.
+    pub support: Support,
+    /// With [`Support::Full`], the description in one or two sentences. Otherwise the reason for
+    /// the restriction, as a clause. [`Key::description`] is complete in both cases.
     pub doc: &'static str,
+}
+
+/// What Highwater does with the value of a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Support {
+    /// The value takes effect.
+    Full,
+    /// The value is validated, stored and described, and has no effect.
+    NoEffect,
+    /// Only this value is accepted. Any other would promise behaviour that Highwater lacks.
+    Only(&'static str),
 }
 
 /// When a change of a setting takes effect.
@@ -78,7 +94,15 @@ impl Key {
             },
             kind => kind,
         };
-        kind.check(value).map_err(|why| SettingError::BadValue {
+        let checked = match self.support {
+            Support::Full | Support::NoEffect => kind.check(value),
+            Support::Only(only) if kind.is_same(value, only) => Ok(only.to_owned()),
+            Support::Only(only) => Err(BadValue::NotOnly {
+                only,
+                why: self.doc,
+            }),
+        };
+        checked.map_err(|why| SettingError::BadValue {
             key: self.name,
             value: shortened(value),
             why,
@@ -100,6 +124,16 @@ impl Key {
             return Ok(None);
         }
         self.check(value, limits).map(Some)
+    }
+
+    /// The description for users, including any restriction.
+    #[must_use]
+    pub fn description(&self) -> Cow<'static, str> {
+        match self.support {
+            Support::Full => self.doc.into(),
+            Support::NoEffect => format!("Has no effect: {}.", self.doc).into(),
+            Support::Only(_) => format!("Cannot be changed: {}.", self.doc).into(),
+        }
     }
 
     /// Whether `name` is this key's name or one of its aliases.
@@ -132,6 +166,7 @@ pub(super) const fn key(
         default,
         update: Update::Dynamic,
         synonyms: &[],
+        support: Support::Full,
         doc,
     }
 }
@@ -144,6 +179,11 @@ impl Key {
 
     pub(super) const fn synonyms(mut self, synonyms: &'static [Synonym]) -> Self {
         self.synonyms = synonyms;
+        self
+    }
+
+    pub(super) const fn without_default(mut self) -> Self {
+        self.default = None;
         self
     }
 

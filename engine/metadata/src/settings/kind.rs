@@ -1,5 +1,7 @@
 //! The types of settings and the validation of their values.
 
+use std::collections::BTreeSet;
+
 use super::error::BadValue;
 
 /// The type and bounds of a setting.
@@ -43,6 +45,8 @@ pub enum Kind {
     Directory,
     /// Any non-empty string.
     Text,
+    /// A comma-separated list of any strings; may be empty.
+    List,
 }
 
 /// Kafka's code for a setting's type in DescribeConfigs. Source: KIP-569.
@@ -70,6 +74,7 @@ impl Kind {
             Self::Long { .. } => ValueType::Long,
             Self::CleanupPolicy { .. } | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
+            Self::List => ValueType::List,
         }
     }
 
@@ -132,6 +137,15 @@ impl Kind {
             }),
             Self::Directory | Self::Text if value.is_empty() => Err(BadValue::Empty),
             Self::Directory | Self::Text => Ok(value.to_owned()),
+            Self::List => Ok(items(value).collect::<Vec<_>>().join(",")),
+        }
+    }
+
+    /// Whether `value` means the same as `canonical`. The order of a list does not matter.
+    pub(super) fn is_same(self, value: &str, canonical: &str) -> bool {
+        match self {
+            Self::List => items(value).collect::<BTreeSet<_>>() == items(canonical).collect(),
+            _ => value.trim() == canonical || self.check(value).is_ok_and(|one| one == canonical),
         }
     }
 
@@ -156,6 +170,7 @@ impl Kind {
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),
+            Self::List => "comma-separated list".to_owned(),
         }
     }
 
@@ -194,4 +209,10 @@ fn check_cleanup_policy(value: &str, compact: bool) -> Result<String, BadValue> 
         }
     }
     Ok(once.join(","))
+}
+
+/// The non-empty items of a comma-separated list, trimmed.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    let items = list.split(',').map(str::trim);
+    items.filter(|item| !item.is_empty())
 }

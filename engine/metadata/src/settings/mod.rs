@@ -2,6 +2,7 @@
 
 mod broker_keys;
 mod coordinators;
+mod compat_keys;
 mod describe;
 mod documentation;
 mod error;
@@ -24,7 +25,7 @@ pub use coordinators::{InternalTopicSettings, TransactionSettings};
 pub use describe::SettingDescription;
 pub use documentation::configuration_page;
 pub use error::{BadValue, SettingError};
-pub use key::{Key, SettingsLimits, Synonym, Update};
+pub use key::{Key, SettingsLimits, Support, Synonym, Update};
 pub(crate) use kind::NO_COMPACTION;
 pub use kind::{Kind, ValueType};
 pub use layers::{Layers, Source, SourcedValue};
@@ -33,6 +34,7 @@ pub use nearest::nearest;
 pub use nodes::{ClusterNode, parse as parse_nodes};
 pub use registry::{broker_key, topic_key};
 pub use statics::{Configs, StaticSettings};
+pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;
 pub use view::{
     BrokerSettings, CleanupPolicy, Durability, MqttSettings, TimestampType, TopicSettings,

@@ -2,10 +2,10 @@
 
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
-use super::kafka_only;
 use super::key::Key;
 use super::nearest::nearest;
 use super::topic_keys::TOPIC_KEYS;
+use super::{compat_keys, kafka_only};
 
 /// Finds a topic key.
 ///
@@ -13,7 +13,7 @@ use super::topic_keys::TOPIC_KEYS;
 /// [`SettingError::KafkaOnly`] for a key that only Kafka has, else [`SettingError::UnknownKey`]
 /// with the nearest match.
 pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
-    find(TOPIC_KEYS, "topic", kafka_only::topic, name)
+    find(topic_keys(), "topic", kafka_only::topic, name)
 }
 
 /// Finds a broker key.
@@ -22,23 +22,33 @@ pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
 /// [`SettingError::KafkaOnly`] for a key that only Kafka has, else [`SettingError::UnknownKey`]
 /// with the nearest match.
 pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
-    find(BROKER_KEYS, "broker", kafka_only::broker, name)
+    find(broker_keys(), "broker", kafka_only::broker, name)
+}
+
+/// All accepted topic keys; those that have an effect come first.
+pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
+    TOPIC_KEYS.iter().chain(compat_keys::TOPIC)
+}
+
+/// All accepted broker keys; those that have an effect come first.
+pub(super) fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
+    BROKER_KEYS.iter().chain(compat_keys::BROKER)
 }
 
 fn find(
-    table: &'static [Key],
+    keys: impl Iterator<Item = &'static Key> + Clone,
     level: &'static str,
     kafka_only: fn(&str) -> Option<&'static str>,
     name: &str,
 ) -> Result<&'static Key, SettingError> {
-    table.iter().find(|key| key.has_name(name)).ok_or_else(|| {
+    keys.clone().find(|key| key.has_name(name)).ok_or_else(|| {
         let key = name.chars().take(100).collect();
         match kafka_only(name) {
             Some(why) => SettingError::KafkaOnly { level, key, why },
             None => SettingError::UnknownKey {
                 level,
                 key,
-                nearest: nearest(name, table.iter().map(|key| key.name)),
+                nearest: nearest(name, keys.map(|key| key.name)),
             },
         }
     })

@@ -15,9 +15,18 @@ fn errors(pairs: &[(&str, &str)]) -> Vec<String> {
         .collect()
 }
 
+fn names(keys: impl Iterator<Item = &'static Key>) -> Vec<&'static str> {
+    keys.map(|key| key.name).collect()
+}
+
 #[test]
 fn tables_are_sorted_with_valid_defaults_and_synonyms() {
-    for table in [TOPIC_KEYS, BROKER_KEYS] {
+    for table in [
+        TOPIC_KEYS,
+        BROKER_KEYS,
+        compat_keys::TOPIC,
+        compat_keys::BROKER,
+    ] {
         assert!(table.is_sorted_by_key(|key| key.name), "sorted by name");
         for key in table {
             let limits = SettingsLimits::default();
@@ -32,6 +41,14 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
             }
         }
     }
+    for mut names in [
+        names(registry::topic_keys()),
+        names(registry::broker_keys()),
+    ] {
+        names.sort_unstable();
+        let twice = names.windows(2).find(|pair| pair[0] == pair[1]);
+        assert_eq!(twice, None, "a key is in one table only");
+    }
     let behind_itself = |key: &Key| key.synonyms.iter().any(|synonym| synonym.key == key.name);
     assert!(
         BROKER_KEYS
@@ -44,8 +61,9 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
 fn topic_defaults_match_their_broker_synonyms() {
     let none = statics(&[]);
     let layers = Layers::of_statics(&none);
-    // A setting that is stored with every topic has no broker synonym.
-    for key in TOPIC_KEYS.iter().filter(|key| !key.synonyms.is_empty()) {
+    // `log.flush.interval.ms` has no default.
+    let inherits = |key: &&Key| !key.synonyms.is_empty() && key.name != "flush.ms";
+    for key in registry::topic_keys().filter(inherits) {
         let behind = key.synonyms.iter().find_map(|synonym| {
             let value = broker_key(synonym.key).expect("the key exists").default?;
             match synonym.factor {
@@ -112,14 +130,19 @@ fn errors_explain_the_problem_and_suggest_the_nearest_key() {
             "Invalid value \"\" for setting data_dir: it must not be empty",
         ),
         (
-            "num.io.threads",
-            "8",
-            "\"num.io.threads\" is a broker setting of Kafka that Highwater does not have: the broker runs one thread per core",
+            "controller.quorum.voters",
+            "1@a:9093",
+            "\"controller.quorum.voters\" is a broker setting of Kafka that Highwater does not have: use `cluster.nodes`",
         ),
         (
             "log.preallocate",
-            "true",
-            "\"log.preallocate\" is a broker setting of Kafka that Highwater does not have",
+            "maybe",
+            "Invalid value \"maybe\" for setting log.preallocate: it must be true or false",
+        ),
+        (
+            "process.roles",
+            "controller",
+            "Invalid value \"controller\" for setting process.roles: only \"broker,controller\" is supported: every node is a broker and can become the controller",
         ),
         (
             "listeners",
@@ -150,10 +173,10 @@ fn an_empty_value_unsets_a_key_without_a_default() {
 
 #[test]
 fn a_kafka_only_topic_setting_gets_no_nearest_match() {
-    let error = topic_key("flush.messages").expect_err("only Kafka has the key");
+    let error = topic_key("message.format.version").expect_err("only Kafka has the key");
     assert_eq!(
         error.to_string(),
-        "\"flush.messages\" is a topic setting of Kafka that Highwater does not have: use `durability`"
+        "\"message.format.version\" is a topic setting of Kafka that Highwater does not have: there is one format on disk"
     );
 }
 
@@ -239,7 +262,55 @@ fn a_description_lists_every_level_that_is_set() {
         (segment.value.as_deref(), segment.source),
         (Some("3145728"), Source::DynamicTopic)
     );
-    assert_eq!(described.len(), TOPIC_KEYS.len());
+    assert!(described.is_sorted_by_key(|one| one.name));
+}
+
+#[test]
+fn synonyms_start_at_the_described_key_as_in_kafka() {
+    let statics = statics(&[("log.retention.hours", "1"), ("log.roll.ms", "5")]);
+    let described = Layers::of_statics(&statics).describe_topic(&Configs::new());
+    let of = |name| {
+        let one = described.iter().find(|one| one.name == name).expect(name);
+        let synonyms: Vec<&str> = one.synonyms.iter().map(|synonym| synonym.key).collect();
+        (one.value.as_deref().expect(name), one.source, synonyms)
+    };
+    assert_eq!(of("retention.ms"), ("3600000", Source::Default, vec![]));
+    assert_eq!(of("segment.jitter.ms"), ("0", Source::Default, vec![]));
+    assert_eq!(of("flush.ms"), (LONG_MAX, Source::Default, vec![]));
+    assert_eq!(
+        of("segment.ms"),
+        ("5", Source::Static, vec!["log.roll.ms", "log.roll.hours"])
+    );
+}
+
+#[test]
+fn a_missing_feature_can_be_turned_off_but_not_on() {
+    for (name, off, on) in [
+        ("remote.log.storage.system.enable", " FALSE ", "true"),
+        ("process.roles", "controller, broker", "broker"),
+        ("authorizer.class.name", "", "com.example.Authorizer"),
+        ("create.topic.policy.class.name", "", "com.example.Policy"),
+        ("max.connections.per.ip", "2147483647", "100"),
+        ("ssl.client.auth", "none", "required"),
+    ] {
+        statics(&[(name, off)]);
+        let errors = errors(&[(name, on)]);
+        assert!(errors[0].contains("is supported: "), "{errors:?}");
+    }
+}
+
+#[test]
+fn a_flush_limit_on_the_broker_makes_fsync_the_default_durability() {
+    let default_with = |messages| {
+        let pairs = [
+            ("durability", "replicated"),
+            ("log.flush.interval.messages", messages),
+        ];
+        let settings = Layers::of_statics(&statics(&pairs)).broker_settings();
+        settings.durability_default
+    };
+    assert_eq!(default_with("1"), Durability::Fsync);
+    assert_eq!(default_with(LONG_MAX), Durability::Replicated);
 }
 
 #[test]

@@ -4,7 +4,10 @@ use super::key::{Key, Synonym, int, key, long, same, scaled};
 use super::kind::Kind;
 
 const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 3_600_000;
+pub(super) const HOUR_MS: i64 = 3_600_000;
+
+/// Kafka's value for "no limit" in several settings.
+pub(crate) const LONG_MAX: &str = "9223372036854775807";
 
 pub(super) const TIMESTAMP_TYPE: Kind = Kind::Choice {
     supported: &["CreateTime", "LogAppendTime"],
@@ -38,7 +41,7 @@ pub(super) const RETENTION_SYNONYMS: &[Synonym] = &[
 pub(super) const ROLL_SYNONYMS: &[Synonym] =
     &[same("log.roll.ms"), scaled("log.roll.hours", HOUR_MS)];
 
-/// The topic keys, sorted by name.
+/// The topic keys that have an effect, sorted by name.
 pub static TOPIC_KEYS: &[Key] = &[
     key(
         "cleanup.policy",
@@ -67,6 +70,20 @@ pub static TOPIC_KEYS: &[Key] = &[
         "How long the files of a deleted segment stay on disk, so that reads in progress can finish.",
     )
     .synonyms(&[same("log.segment.delete.delay.ms")]),
+    key(
+        "flush.messages",
+        long(1),
+        Some(LONG_MAX),
+        "Kafka's way to request fsync. Setting any value below the default switches the topic to `durability=fsync`, which fsyncs every record before it is acknowledged. It cannot be combined with `durability=replicated`.",
+    )
+    .synonyms(&[same("log.flush.interval.messages")]),
+    key(
+        "flush.ms",
+        long(0),
+        Some(LONG_MAX),
+        "With `durability=replicated`: fsync this topic at least this often, even if `log.flush.interval.ms` is longer. The broker checks four times per second.",
+    )
+    .synonyms(&[same("log.flush.interval.ms")]),
     key(
         "index.interval.bytes",
         int(0),

@@ -5,6 +5,11 @@ use super::layers::Layers;
 use super::listeners::{self, Address, Listener, Protocol};
 use super::nodes::{self, ClusterNode};
 use super::statics::Configs;
+use super::topic_keys::LONG_MAX;
+
+/// The flush interval if `log.flush.interval.ms` is unset. The key has no default, as in Kafka,
+/// because `flush.ms` would inherit it.
+const FLUSH_INTERVAL_MS: u64 = 1_000;
 
 /// The guarantee that an acknowledgement gives on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +47,8 @@ pub struct TopicSettings {
     pub durability: Durability,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
+    /// `flush.ms`, if it is set on the topic. The broker's `log.flush.interval.ms` applies as well.
+    pub flush_ms: Option<u64>,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u64,
     /// `inflated.batch.bytes.max`.
@@ -99,7 +106,7 @@ pub struct BrokerSettings {
     pub default_replication_factor: u32,
     /// `delete.topic.enable`.
     pub delete_topic: bool,
-    /// `durability`: the default for new topics.
+    /// `durability` and `log.flush.interval.messages`: the default for new topics.
     pub durability_default: Durability,
     /// `fetch.max.bytes`.
     pub fetch_bytes_max: u64,
@@ -119,6 +126,8 @@ pub struct BrokerSettings {
     pub flush_interval_ms: u64,
     /// `log.flush.offset.checkpoint.interval.ms`.
     pub checkpoint_interval_ms: u64,
+    /// `log.initial.task.delay.ms`.
+    pub initial_task_delay_ms: Option<u64>,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
     /// `log.scrub.interval.seconds`; 0 for never.
@@ -182,6 +191,9 @@ impl Layers<'_> {
             cleanup_policy,
             durability: durability(&text("durability")),
             file_delete_delay_ms: count("file.delete.delay.ms"),
+            flush_ms: overrides
+                .contains_key("flush.ms")
+                .then(|| count("flush.ms")),
             index_interval_bytes: count("index.interval.bytes"),
             inflated_batch_bytes_max: count("inflated.batch.bytes.max"),
             batch_bytes_max: count("max.message.bytes"),
@@ -206,6 +218,7 @@ impl Layers<'_> {
         let text = |name| self.broker_value(name).expect("it has a default").value;
         let flag = |name| text(name) == "true";
         let count = |name| u64::try_from(self.number(name)).expect("the bounds keep it positive");
+        let optional = |name| self.broker_value(name).map(|_| count(name));
         let listeners = |name| -> Vec<Address> {
             self.broker_value(name).map_or_else(Vec::new, |sourced| {
                 listeners::parse(&sourced.value).expect("values are checked when they are set")
@@ -230,7 +243,10 @@ impl Layers<'_> {
             data_dir: text("data_dir"),
             default_replication_factor: narrow(self.number("default.replication.factor")),
             delete_topic: flag("delete.topic.enable"),
-            durability_default: durability(&text("durability")),
+            durability_default: match text("log.flush.interval.messages").as_str() {
+                LONG_MAX => durability(&text("durability")),
+                _ => Durability::Fsync,
+            },
             fetch_bytes_max: count("fetch.max.bytes"),
             group_initial_rebalance_delay_ms: count("group.initial.rebalance.delay.ms"),
             group_session_timeout_ms_max: count("group.max.session.timeout.ms"),
@@ -253,7 +269,8 @@ impl Layers<'_> {
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,
                 topic_bytes_max: count("mqtt.max.topic.bytes") as usize,
             },
-            flush_interval_ms: count("log.flush.interval.ms"),
+            flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),
+            initial_task_delay_ms: optional("log.initial.task.delay.ms"),
             checkpoint_interval_ms: count("log.flush.offset.checkpoint.interval.ms"),
             retention_check_interval_ms: count("log.retention.check.interval.ms"),
             scrub_interval_s: count("log.scrub.interval.seconds"),

@@ -7,6 +7,7 @@ use highwater_types::BrokerId;
 
 use super::MetadataState;
 use super::error::{AlterConfigError, UnknownTopic};
+use super::flush_messages::translate_flush_messages;
 use super::record::{ConfigChange, MetadataRecord};
 use crate::settings::{
     Configs, Key, Kind, SettingsLimits, StaticSettings, Update, broker_key, topic_key,
@@ -62,6 +63,7 @@ impl MetadataState {
     ) -> Result<MetadataRecord, AlterConfigError> {
         let topic = self.topic(name).ok_or(UnknownTopic)?;
         let changes = checked_changes(&topic.configs, ops, limits, topic.internal)?;
+        let changes = translate_flush_messages(&topic.configs, changes)?;
         Ok(MetadataRecord::TopicConfigured {
             id: topic.id,
             changes,
@@ -85,6 +87,7 @@ impl MetadataState {
             .collect();
         let changes = checked_changes(&topic.configs, &ops, limits, topic.internal)?;
         let changes = with_the_rest_deleted(&topic.configs, changes, topic.internal);
+        let changes = translate_flush_messages(&topic.configs, changes)?;
         Ok(MetadataRecord::TopicConfigured {
             id: topic.id,
             changes,

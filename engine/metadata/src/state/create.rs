@@ -7,6 +7,7 @@ use highwater_types::{BrokerId, TopicId};
 use super::MetadataState;
 use super::configs::{ConfigOp, checked_changes};
 use super::error::{AssignmentError, CreateTopicError, DeleteTopicError, UnknownTopic};
+use super::flush_messages::{requires_fsync, translate_flush_messages};
 use super::names::{check_topic_name, folded};
 use super::record::{MetadataRecord, PartitionState, Topic};
 use crate::settings::{Configs, Durability, SettingsLimits};
@@ -150,11 +151,11 @@ impl MetadataState {
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
         let changes = checked_changes(&Configs::new(), &ops, rules.settings, internal)?;
-        let mut configs: Configs = changes
+        let mut configs: Configs = translate_flush_messages(&Configs::new(), changes)?
             .into_iter()
             .filter_map(|change| Some((change.key, change.value?)))
             .collect();
-        if rules.durability_default == Durability::Replicated {
+        if rules.durability_default == Durability::Replicated && !requires_fsync(&configs) {
             // Stored in the topic, so that all brokers use the same value: the leader
             // acknowledges by it, and the controller needs it to know what a broker may lack
             // after an unclean stop.

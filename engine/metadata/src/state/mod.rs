@@ -8,6 +8,7 @@ mod configs;
 mod create;
 mod elect;
 mod error;
+mod flush_messages;
 mod names;
 mod partitions;
 mod placement;

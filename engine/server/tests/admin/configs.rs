@@ -12,7 +12,7 @@ fn configs_change_at_every_level_and_are_described_with_their_source() {
         let value = |value: &str, source| (Some(value.to_owned()), source);
         assert_eq!(
             told(&mut client, TOPIC, "t", "retention.ms").await,
-            value("3600000", 4)
+            value("3600000", 5)
         );
         for (resource, expected) in [
             (

@@ -151,7 +151,7 @@ fn entry(
         .with_is_sensitive(one.sensitive)
         .with_synonyms(synonyms.collect())
         .with_config_type(one.value_type as i8)
-        .with_documentation(with_documentation.then(|| StrBytes::from_static_str(one.doc)))
+        .with_documentation(with_documentation.then(|| StrBytes::from_string(one.doc.into_owned())))
 }
 
 /// The requested config changes for one resource.
