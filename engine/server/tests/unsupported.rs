@@ -226,7 +226,7 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
         call(&mut client, ApiKey::AlterConfigs, 2, &request).await;
         for kind in [BROKER, BROKER_LOGGER] {
             let config = incremental_alter_configs_request::AlterableConfig::default()
-                .with_name(text("background.threads"))
+                .with_name(text("ssl.protocol"))
                 .with_value(Some(text("4")));
             let resource = incremental_alter_configs_request::AlterConfigsResource::default()
                 .with_resource_type(kind)
@@ -237,7 +237,7 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
     });
     assert_messages(
         &events,
-        &["cleanup.policy", "background.threads", "resource type 8"],
+        &["cleanup.policy", "ssl.protocol", "resource type 8"],
     );
 }
 
