@@ -1,5 +1,5 @@
-//! A thread pool for blocking disk calls: fsyncs, atomic file replacements and prefetches. Cores
-//! never block on these calls.
+//! A thread pool for blocking disk calls (fsyncs, atomic file replacements, prefetches) and for
+//! CPU-bound jobs. Cores never block on these calls.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -29,6 +29,8 @@ struct Owner {
 }
 
 struct Shared {
+    /// The middle part of the thread names.
+    name: &'static str,
     threads_max: usize,
     state: Mutex<State>,
     work: Condvar,
@@ -74,6 +76,15 @@ impl Blocking {
     /// When `threads_max` is 0.
     #[must_use]
     pub fn with_threads(threads_max: usize) -> Self {
+        Self::named("io", threads_max)
+    }
+
+    /// Like [`Blocking::with_threads`], with threads called `highwater-{name}-{number}`.
+    ///
+    /// # Panics
+    /// When `threads_max` is 0.
+    #[must_use]
+    pub fn named(name: &'static str, threads_max: usize) -> Self {
         assert!(threads_max > 0, "jobs need a thread");
         let state = State {
             queue: VecDeque::new(),
@@ -82,6 +93,7 @@ impl Blocking {
             closed: false,
         };
         let shared = Arc::new(Shared {
+            name,
             threads_max,
             state: Mutex::new(state),
             work: Condvar::new(),
@@ -115,7 +127,7 @@ impl Blocking {
             state.threads += 1;
             let (number, shared) = (state.threads, Arc::clone(shared));
             let started = thread::Builder::new()
-                .name(format!("highwater-io-{number}"))
+                .name(format!("highwater-{}-{number}", shared.name))
                 .stack_size(STACK_BYTES)
                 .spawn(move || shared.work());
             if started.is_err() {

@@ -13,6 +13,7 @@ use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
+use crate::blocking::Blocking;
 use crate::budget::BUDGET;
 use crate::clock::Clock;
 use crate::disk::RealDisk;
@@ -37,6 +38,8 @@ struct Shared {
     broker_count: u64,
     net: RealNet,
     disk: RealDisk,
+    /// Runs the jobs of [`Runtime::compute`].
+    compute: Blocking,
     clock: Clock,
     incarnation: u64,
     streams: Mutex<Streams>,
@@ -74,6 +77,7 @@ impl RealRuntime {
             broker_count: u64::from(broker_count.max(1)),
             net: RealNet,
             disk,
+            compute: Blocking::named("compute", core_count().div_ceil(2)),
             clock: Clock::start(),
             incarnation,
             streams: Mutex::new(streams),
@@ -203,6 +207,20 @@ impl Runtime for RealRuntime {
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
         tokio::task::spawn_local(task);
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        let slot = Arc::new(Mutex::new(Some(job)));
+        let run = move || {
+            let job = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+            job.expect("a compute job panicked")()
+        };
+        let pooled = self.shared.compute.run(run.clone());
+        // If no thread can be spawned, the job runs on this core.
+        async move { pooled.await.unwrap_or_else(|_| run()) }
     }
 
     fn incarnation(&self) -> u64 {

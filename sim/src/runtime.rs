@@ -17,6 +17,9 @@ use crate::trace::{Event, Trace};
 /// 2026-01-01T00:00:00Z.
 const WALL_MS: i64 = 1_767_225_600_000;
 
+/// The longest delay before a job of [`Runtime::compute`] runs, in microseconds.
+const COMPUTE_US_MAX: u64 = 20_000;
+
 /// How many occurrences of each mark the trace of a run shows.
 const MARKS_TRACED_MAX: u64 = 20;
 
@@ -263,6 +266,18 @@ impl Runtime for SimRuntime {
         let ProcessEnv { node, trace, .. } = self.env();
         let what = event.to_string().into();
         trace.add(exec::now(), Event::Broker { node: *node, what });
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        let delay_us = 1 + self.draw("compute") % COMPUTE_US_MAX;
+        let delay = self.sleep(Duration::from_micros(delay_us));
+        async move {
+            delay.await;
+            job()
+        }
     }
 
     fn incarnation(&self) -> u64 {

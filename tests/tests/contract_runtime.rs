@@ -19,6 +19,16 @@ fn clocks_tasks_and_draws_of_the_real_runtime() {
 }
 
 #[test]
+fn compute_jobs_of_the_simulated_runtime() {
+    runtime::compute_jobs::<Sim>(1);
+}
+
+#[test]
+fn compute_jobs_of_the_real_runtime() {
+    runtime::compute_jobs::<Real>(1);
+}
+
+#[test]
 fn incarnations_of_the_simulated_runtime() {
     runtime::incarnations::<Sim>(1);
 }

@@ -66,6 +66,14 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Spawns `task` on the current core. It runs until it completes or the process exits.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static);
 
+    /// Runs the CPU-bound `job` off the serving cores and returns its result. The job may read and
+    /// append to files. It does not run inside this call, and cannot be interrupted: split long
+    /// work into jobs of some milliseconds. If the future is dropped, the job may or may not run.
+    fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static;
+
     /// Returns the broker's incarnation id, which is unique among all startups on the same data
     /// directory.
     fn incarnation(&self) -> u64;

@@ -19,6 +19,9 @@ use crate::rng::stream;
 /// 2026-01-01T00:00:00Z.
 const WALL_MS: i64 = 1_767_225_600_000;
 
+/// The longest delay before a job of [`Runtime::compute`] runs, in microseconds.
+const COMPUTE_US_MAX: u64 = 1_000;
+
 /// An in-memory process. `block_on` runs its tasks. The clock jumps to the next timer whenever no
 /// task is ready, so tests never wait in real time.
 #[derive(Clone)]
@@ -207,6 +210,18 @@ impl Runtime for TestRuntime {
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
         self.executor.spawn(task);
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        let delay_us = 1 + self.draw("compute") % COMPUTE_US_MAX;
+        let delay = self.sleep(Duration::from_micros(delay_us));
+        async move {
+            delay.await;
+            job()
+        }
     }
 
     fn incarnation(&self) -> u64 {

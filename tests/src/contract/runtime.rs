@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_runtime::Runtime;
@@ -56,6 +57,31 @@ pub fn clocks_tasks_and_draws<W: World>(seed: u64) {
         runtime.mark("contract");
         let _ = runtime.buggify("contract");
         highwater_runtime::info!(runtime, "a line for the operator");
+    });
+}
+
+/// Checks that compute jobs return their own results, also when several are pending, and that the
+/// calling task does not run them inside the call.
+///
+/// # Panics
+/// When the runtime breaks its contract.
+pub fn compute_jobs<W: World>(seed: u64) {
+    let world = W::start(seed);
+    let runtime = world.runtime().clone();
+    world.run(async move {
+        // A job that ran inside the call would wait for this lock forever.
+        let gate = Arc::new(Mutex::new(10));
+        let jobs: Vec<_> = {
+            let _closed = gate.lock().expect("the lock is new");
+            let job = |number: u64| {
+                let gate = Arc::clone(&gate);
+                runtime.compute(move || number * *gate.lock().expect("no job panics"))
+            };
+            (0..20).map(job).collect()
+        };
+        for (number, job) in (0..).zip(jobs) {
+            assert_eq!(job.await, number * 10);
+        }
     });
 }
 
