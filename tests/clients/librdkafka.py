@@ -30,7 +30,7 @@ REASONS = {
     "0055_producer_latency": "transactions",
     "0061_consumer_lag": "transactions",
     "0077_compaction": "log compaction",
-    "0081_admin": "recompression: a topic with compression.type=lz4; ACLs",
+    "0081_admin": "ACLs",
     "0103_transactions": "transactions",
     "0109_auto_create_topics": "ACLs",
     "0115_producer_auth": "ACLs",

@@ -11,7 +11,7 @@ use highwater_partition::{Partition, TailBudget};
 use highwater_runtime::{LogLimiter, Runtime, error};
 use highwater_types::TopicId;
 
-use crate::catalog::{Catalog, HostedPartition, PartitionLookupError};
+use crate::catalog::{Catalog, PartitionLookupError};
 use crate::cluster::Cluster;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
@@ -120,7 +120,7 @@ impl<R: Runtime> Broker<R> {
         let topic = catalog
             .named(name)
             .ok_or(PartitionLookupError::UnknownTopicOrPartition)?;
-        partition_of(&topic.partitions, index)
+        topic.partition(index)
     }
 
     /// Looks up the local replica of partition `index` of the topic with id `id`.
@@ -133,7 +133,7 @@ impl<R: Runtime> Broker<R> {
         let topic = catalog
             .with_id(id)
             .ok_or(PartitionLookupError::UnknownTopicId)?;
-        partition_of(&topic.partitions, index)
+        topic.partition(index)
     }
 
     /// Whether `topic` is an internal topic, in which the broker keeps its own records.
@@ -179,19 +179,5 @@ impl<R: Runtime> Broker<R> {
                  `highwater log verify` for details"
             );
         }
-    }
-}
-
-fn partition_of<R: Runtime>(
-    partitions: &[HostedPartition<R>],
-    index: i32,
-) -> Result<Arc<Partition<R>>, PartitionLookupError> {
-    let slot = usize::try_from(index)
-        .ok()
-        .and_then(|index| partitions.get(index));
-    match slot.ok_or(PartitionLookupError::UnknownTopicOrPartition)? {
-        HostedPartition::Online(partition) => Ok(Arc::clone(partition)),
-        HostedPartition::Offline => Err(PartitionLookupError::Offline),
-        HostedPartition::None => Err(PartitionLookupError::NotAReplica),
     }
 }

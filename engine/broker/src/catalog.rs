@@ -77,6 +77,21 @@ impl<R: Runtime> HostedPartition<R> {
 }
 
 impl<R: Runtime> TopicEntry<R> {
+    /// Looks up the local replica of partition `index`.
+    ///
+    /// # Errors
+    /// [`PartitionLookupError`]; the client should refresh its metadata.
+    pub fn partition(&self, index: i32) -> Result<Arc<Partition<R>>, PartitionLookupError> {
+        let slot = usize::try_from(index)
+            .ok()
+            .and_then(|index| self.partitions.get(index));
+        match slot.ok_or(PartitionLookupError::UnknownTopicOrPartition)? {
+            HostedPartition::Online(partition) => Ok(Arc::clone(partition)),
+            HostedPartition::Offline => Err(PartitionLookupError::Offline),
+            HostedPartition::None => Err(PartitionLookupError::NotAReplica),
+        }
+    }
+
     /// The topic's open local replicas.
     pub fn online_partitions(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
         self.partitions.iter().filter_map(HostedPartition::online)

@@ -2,6 +2,8 @@
 //!
 //! The expected codes were compared with Apache Kafka 4.3.1.
 
+#[path = "admin/compression.rs"]
+mod compression;
 #[allow(dead_code, reason = "each test file uses its part")]
 #[path = "admin/configs.rs"]
 mod configs;
@@ -219,7 +221,7 @@ fn invalid_topics_get_kafkas_error_codes() {
                 40,
             ),
             (
-                with_config(topic("x", 1), "compression.type", Some("zstd")),
+                with_config(topic("x", 1), "compression.type", Some("rar")),
                 40,
             ),
         ] {

@@ -5,6 +5,7 @@
 
 mod buffers;
 mod client;
+mod compression;
 mod connection;
 mod context;
 mod dispatch;

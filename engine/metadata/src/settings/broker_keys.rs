@@ -5,6 +5,7 @@ use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::topic_keys::{
     COMPRESSION, DURABILITY, LONG_MAX, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
+    ZSTD_LEVEL,
 };
 
 /// The broker keys that have an effect, sorted by name.
@@ -67,7 +68,9 @@ pub static BROKER_KEYS: &[Key] = &[
         "The file that holds the shared secret with which the nodes authenticate each other. It must be the same on all nodes. Without it, nodes communicate over loopback addresses only.",
     )
     .at_start(),
+    key("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Default of the topic setting `compression.gzip.level`."),
     key("compression.type", COMPRESSION, Some("producer"), "Default of the topic setting `compression.type`."),
+    key("compression.zstd.level", ZSTD_LEVEL, Some("3"), "Default of the topic setting `compression.zstd.level`."),
     key(
         "connections.max.idle.ms",
         long(1),

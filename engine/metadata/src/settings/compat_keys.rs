@@ -12,6 +12,7 @@ use super::topic_keys::{HOUR_MS, LONG_MAX};
 const CONNECTIONS: &str = "the only connection limit is `max.connections`";
 const FILES: &str = "the broker decides how to allocate segment files, size indexes and time rolls";
 const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements differently";
+const LZ4: &str = "the LZ4 compressor has one level";
 const NEW_GROUPS: &str =
     "KIP-848 consumer groups, share groups and streams groups are not implemented";
 const NO_AUTH: &str = "client authentication, ACLs and TLS are not implemented";
@@ -33,6 +34,8 @@ const VOTERS: &str = "the controller chooses the voters";
 
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
+const LZ4_LEVEL: Kind = Kind::Int { min: 1, max: 17 };
+
 const JITTER_SYNONYMS: &[Synonym] = &[
     same("log.roll.jitter.ms"),
     scaled("log.roll.jitter.hours", HOUR_MS),
@@ -41,6 +44,8 @@ const JITTER_SYNONYMS: &[Synonym] = &[
 /// The topic keys, sorted by name.
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Key] = &[
+    no_effect("compression.lz4.level", LZ4_LEVEL, Some("9"), LZ4)
+        .synonyms(&[same("compression.lz4.level")]),
     only("follower.replication.throttled.replicas", Kind::List, "", NO_QUOTAS),
     only("leader.replication.throttled.replicas", Kind::List, "", NO_QUOTAS),
     no_effect("local.retention.bytes", long(-2), Some("-2"), NO_TIERS)
@@ -70,6 +75,7 @@ pub(super) static BROKER: &[Key] = &[
     only("authorizer.class.name", Kind::Text, "", NO_AUTH).at_start(),
     no_effect("background.threads", int(1), Some("10"), THREADS),
     only("client.quota.callback.class", Kind::Text, "", NO_QUOTAS).without_default().at_start(),
+    no_effect("compression.lz4.level", LZ4_LEVEL, Some("9"), LZ4),
     only("config.providers", Kind::List, "", NO_PLUGINS),
     no_effect("connection.failed.authentication.delay.ms", int(0), Some("100"), NO_AUTH).at_start(),
     only("connections.max.reauth.ms", long(0), "0", NO_AUTH).at_start(),

@@ -80,6 +80,9 @@ pub enum BadValue {
         /// The largest allowed value.
         max: i64,
     },
+    /// The value is not a gzip level.
+    #[error("it must be from 1 to 9, or -1 for the default")]
+    NotGzipLevel,
     /// Not `true` or `false`.
     #[error("it must be true or false")]
     NotBool,

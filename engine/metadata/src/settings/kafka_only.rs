@@ -22,9 +22,6 @@ const OFFSETS: Reason = "for `__consumer_offsets`, only `offsets.topic.num.parti
 const BROKER: &[(&str, Reason)] = &[
     ("auto.include.jmx.reporter", ""),
     ("broker.id.generation.enable", "set `node.id`"),
-    ("compression.gzip.level", "the broker never recompresses"),
-    ("compression.lz4.level", "the broker never recompresses"),
-    ("compression.zstd.level", "the broker never recompresses"),
     ("control.plane.listener.name", NO_CONTROLLER),
     ("controlled.shutdown.max.retries", NO_REPLICATION),
     ("controller.quorum.bootstrap.servers", "use `cluster.nodes`"),
@@ -75,9 +72,6 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
 
 /// Topic keys, sorted.
 const TOPIC: &[(&str, Reason)] = &[
-    ("compression.gzip.level", "the broker never recompresses"),
-    ("compression.lz4.level", "the broker never recompresses"),
-    ("compression.zstd.level", "the broker never recompresses"),
     ("delete.retention.ms", NO_COMPACTION),
     ("max.compaction.lag.ms", NO_COMPACTION),
     (

@@ -23,12 +23,12 @@ pub enum Kind {
         /// The largest allowed value.
         max: i64,
     },
+    /// A gzip level from 1 to 9, or -1 for the default.
+    GzipLevel,
     /// One of a fixed set of strings.
     Choice {
         /// The supported values.
         supported: &'static [&'static str],
-        /// The values that only Kafka supports, each with the reason for rejecting it.
-        unsupported: &'static [(&'static str, &'static str)],
     },
     /// `delete` or the empty list.
     CleanupPolicy {
@@ -70,7 +70,7 @@ impl Kind {
     pub fn value_type(self) -> ValueType {
         match self {
             Self::Bool => ValueType::Boolean,
-            Self::Int { .. } => ValueType::Int,
+            Self::Int { .. } | Self::GzipLevel => ValueType::Int,
             Self::Long { .. } => ValueType::Long,
             Self::CleanupPolicy { .. } | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
@@ -104,18 +104,12 @@ impl Kind {
                 }
                 Ok(number.to_string())
             }
-            Self::Choice {
-                supported: acts,
-                unsupported: rejected,
-            } => {
-                if acts.contains(&value) {
-                    return Ok(value.to_owned());
-                }
-                match rejected.iter().find(|(word, _)| *word == value) {
-                    Some((_, why)) => Err(BadValue::Unsupported { why }),
-                    None => Err(BadValue::NotOneOf { supported: acts }),
-                }
-            }
+            Self::GzipLevel => match value.parse::<i8>() {
+                Ok(level @ (-1 | 1..=9)) => Ok(level.to_string()),
+                _ => Err(BadValue::NotGzipLevel),
+            },
+            Self::Choice { supported } if supported.contains(&value) => Ok(value.to_owned()),
+            Self::Choice { supported } => Err(BadValue::NotOneOf { supported }),
             Self::CleanupPolicy { compact } => check_cleanup_policy(value, compact),
             Self::Listeners => {
                 super::listeners::parse(value)?;
@@ -158,9 +152,8 @@ impl Kind {
                 true => format!("{min} or more"),
                 false => format!("{min} to {max}"),
             },
-            Self::Choice {
-                supported: acts, ..
-            } => acts
+            Self::GzipLevel => "1 to 9, or -1".to_owned(),
+            Self::Choice { supported } => supported
                 .iter()
                 .map(|word| format!("`{word}`"))
                 .collect::<Vec<_>>()

@@ -37,5 +37,6 @@ pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;
 pub use view::{
-    BrokerSettings, CleanupPolicy, Durability, MqttSettings, TimestampType, TopicSettings,
+    BrokerSettings, CleanupPolicy, Compression, Durability, MqttSettings, TimestampType,
+    TopicSettings,
 };

@@ -115,9 +115,9 @@ fn errors_explain_the_problem_and_suggest_the_nearest_key() {
             "Invalid value \"none\" for setting durability: it must be one of fsync, replicated",
         ),
         (
-            "compression.type",
-            "gzip",
-            "Invalid value \"gzip\" for setting compression.type: only 'producer' is supported: records are stored and served as the producer sent them, never recompressed",
+            "compression.gzip.level",
+            "0",
+            "Invalid value \"0\" for setting compression.gzip.level: it must be from 1 to 9, or -1 for the default",
         ),
         (
             "log.cleanup.policy",

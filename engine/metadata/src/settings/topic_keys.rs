@@ -11,25 +11,19 @@ pub(crate) const LONG_MAX: &str = "9223372036854775807";
 
 pub(super) const TIMESTAMP_TYPE: Kind = Kind::Choice {
     supported: &["CreateTime", "LogAppendTime"],
-    unsupported: &[],
 };
 
 pub(super) const DURABILITY: Kind = Kind::Choice {
     supported: &["fsync", "replicated"],
-    unsupported: &[],
 };
 
-const ONLY_PRODUCER: &str = "only 'producer' is supported: records are stored and served as the producer sent them, never recompressed";
-
 pub(super) const COMPRESSION: Kind = Kind::Choice {
-    supported: &["producer"],
-    unsupported: &[
-        ("uncompressed", ONLY_PRODUCER),
-        ("gzip", ONLY_PRODUCER),
-        ("snappy", ONLY_PRODUCER),
-        ("lz4", ONLY_PRODUCER),
-        ("zstd", ONLY_PRODUCER),
-    ],
+    supported: &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"],
+};
+
+pub(super) const ZSTD_LEVEL: Kind = Kind::Int {
+    min: -131_072,
+    max: 22,
 };
 
 pub(super) const RETENTION_SYNONYMS: &[Synonym] = &[
@@ -51,12 +45,26 @@ pub static TOPIC_KEYS: &[Key] = &[
     )
     .synonyms(&[same("log.cleanup.policy")]),
     key(
+        "compression.gzip.level",
+        Kind::GzipLevel,
+        Some("-1"),
+        "The compression level with `compression.type=gzip`; -1 is level 6.",
+    )
+    .synonyms(&[same("compression.gzip.level")]),
+    key(
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "Only `producer` is supported: the broker accepts every codec and never recompresses.",
+        "The codec in which consumers receive batches; the log itself is not compressed. With `producer`, recent batches keep the producer's codec and older ones are sent uncompressed. With a codec, the broker compresses on each fetch, except recent batches that the producer sent in that codec. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
     )
     .synonyms(&[same("compression.type")]),
+    key(
+        "compression.zstd.level",
+        ZSTD_LEVEL,
+        Some("3"),
+        "The compression level with `compression.type=zstd`.",
+    )
+    .synonyms(&[same("compression.zstd.level")]),
     key(
         "durability",
         DURABILITY,

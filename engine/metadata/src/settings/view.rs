@@ -20,6 +20,29 @@ pub enum Durability {
     Replicated,
 }
 
+/// The codec in which consumers receive a topic's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    /// The producer's codec while its batch is cached, then none.
+    Producer,
+    /// No codec.
+    Uncompressed,
+    /// gzip.
+    Gzip {
+        /// 1 to 9, or -1 for the default.
+        level: i32,
+    },
+    /// Snappy.
+    Snappy,
+    /// LZ4.
+    Lz4,
+    /// Zstandard.
+    Zstd {
+        /// -131072 to 22.
+        level: i32,
+    },
+}
+
 /// The source of a topic's record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
@@ -43,6 +66,8 @@ pub struct CleanupPolicy {
 pub struct TopicSettings {
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
+    /// `compression.type`, with the level of that codec.
+    pub compression: Compression,
     /// `durability`.
     pub durability: Durability,
     /// `file.delete.delay.ms`.
@@ -181,6 +206,7 @@ impl Layers<'_> {
         };
         let count = |name| u64::try_from(number(name)).expect("the bounds keep it positive");
         let limit = |name| u64::try_from(number(name)).ok();
+        let level = |name| i32::try_from(number(name)).expect("a level has 32 bits");
         let policy = text("cleanup.policy");
         let cleanup_policy = CleanupPolicy {
             delete: policy.split(',').any(|word| word == "delete"),
@@ -189,6 +215,18 @@ impl Layers<'_> {
         let deletes = cleanup_policy.delete;
         TopicSettings {
             cleanup_policy,
+            compression: match text("compression.type").as_str() {
+                "uncompressed" => Compression::Uncompressed,
+                "gzip" => Compression::Gzip {
+                    level: level("compression.gzip.level"),
+                },
+                "snappy" => Compression::Snappy,
+                "lz4" => Compression::Lz4,
+                "zstd" => Compression::Zstd {
+                    level: level("compression.zstd.level"),
+                },
+                _ => Compression::Producer,
+            },
             durability: durability(&text("durability")),
             file_delete_delay_ms: count("file.delete.delay.ms"),
             flush_ms: overrides

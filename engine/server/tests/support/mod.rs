@@ -47,12 +47,21 @@ pub async fn start_with(
     runtime: &TestRuntime,
     pairs: &[(&str, &str)],
 ) -> (TestBroker, StartReport, String) {
+    start_with_tail_cache(runtime, pairs, 0).await
+}
+
+/// Starts a broker with settings and a tail cache of `tail_bytes`.
+pub async fn start_with_tail_cache(
+    runtime: &TestRuntime,
+    pairs: &[(&str, &str)],
+    tail_bytes: usize,
+) -> (TestBroker, StartReport, String) {
     let settings = StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default());
     let config = BrokerConfig {
         settings: settings.expect("tests give good settings"),
         advertised: ("127.0.0.1".to_owned(), 9092),
         cluster: None,
-        tail_bytes: 0,
+        tail_bytes,
     };
     let (broker, report) = highwater_server::Server::start(runtime.clone(), config)
         .await

@@ -4,7 +4,7 @@
 //! staged batch of protocol-neutral frames in one pass, without per-record allocations. For a Fetch
 //! response, [`encode`] converts stored batches back to v2 batches. If the producer's original
 //! batch is still in memory, has the same content and is in a form that every client can read,
-//! [`original`] patches and serves that instead.
+//! [`original`] patches and serves that instead. [`Compressor`] applies a topic's codec.
 //!
 //! ```text
 //! base_offset i64 | batch_len i32 | leader_epoch i32 | magic i8 (2) | crc u32
@@ -17,6 +17,7 @@
 //! Source: Kafka's message format page; `docs/format/record.md` specifies the stored format.
 
 mod codec;
+mod compress;
 mod decode;
 mod encode;
 mod error;
@@ -30,6 +31,7 @@ mod varint;
 mod write;
 
 pub use codec::Codec;
+pub use compress::Compressor;
 pub use decode::{Decoded, Limits, Timestamps, decode};
 pub use encode::{Encoded, PIECE_BYTES_MAX, encode};
 pub use error::{BatchError, InflateError, RecordError, RecordReason};

@@ -6,8 +6,10 @@ use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
+use super::compress::snappy_raw;
 use super::*;
 
+mod compression;
 mod portability;
 mod rejections;
 mod round_trip;
@@ -25,6 +27,10 @@ const LIMITS: Limits = Limits {
 
 fn crc_seed() -> CrcSeed {
     CrcSeed::new(TopicId([7; 16]), 0)
+}
+
+fn compress(records: &[u8], codec: Codec) -> Vec<u8> {
+    Compressor::new(codec, None).compress(records)
 }
 
 fn decoded(wire: &[u8]) -> Result<Decoded, BatchError> {

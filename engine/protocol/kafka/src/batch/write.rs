@@ -1,17 +1,9 @@
 //! Client-side encoding of records as a producer's v2 batch.
 
-use std::io::Write;
-
 use bytes::{BufMut, BytesMut};
-use highwater_record::crc;
 
 use super::encode::{bytes_len, put_bytes};
-use super::header::{self, attribute};
-use super::inflate::XERIAL_MAGIC;
-use super::{BatchHeader, Codec, HEADER_BYTES, WireBatch, WireRecord, varint};
-
-/// Block size of the Java library's (xerial) Snappy framing, in bytes.
-const XERIAL_BLOCK_BYTES: usize = 32 << 10;
+use super::{BatchHeader, Codec, Compressor, WireBatch, WireRecord, varint};
 
 /// Encodes `batch` as a v2 batch, compressed with `codec`. Sets the length, CRC, codec bits and
 /// record count; the other header fields are written unchanged.
@@ -24,16 +16,12 @@ pub fn write(batch: &WireBatch, codec: Codec) -> BytesMut {
     for record in &batch.records {
         put_record(record, &batch.header, &mut records);
     }
-    let compressed = compress(&records, codec);
-    let mut out = BytesMut::with_capacity(HEADER_BYTES + compressed.len());
-    out.put_bytes(0, HEADER_BYTES);
-    out.put_slice(&compressed);
     let header = BatchHeader {
-        attributes: batch.header.attributes & !attribute::CODEC | codec.wire(),
         record_count: batch.records.len() as i32,
         ..batch.header
     };
-    header::seal(&header, crc::crc32c(&compressed), &mut out);
+    let mut out = BytesMut::new();
+    Compressor::new(codec, None).put_batch(&header, &records, &mut out);
     out
 }
 
@@ -61,46 +49,4 @@ fn put_record(record: &WireRecord, header: &BatchHeader, out: &mut BytesMut) {
     put_bytes(key, out);
     put_bytes(value, out);
     out.put_slice(&headers);
-}
-
-/// Compresses `records` as Kafka's Java producer does, with Snappy in xerial framing.
-pub(super) fn compress(records: &[u8], codec: Codec) -> Vec<u8> {
-    const INTO_MEMORY: &str = "writing into memory cannot fail";
-    match codec {
-        Codec::None => records.to_vec(),
-        Codec::Gzip => {
-            let level = flate2::Compression::default();
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-            encoder.write_all(records).expect(INTO_MEMORY);
-            encoder.finish().expect(INTO_MEMORY)
-        }
-        Codec::Snappy => {
-            let mut out = XERIAL_MAGIC.to_vec();
-            out.extend_from_slice(&1u32.to_be_bytes());
-            out.extend_from_slice(&1u32.to_be_bytes());
-            for block in records.chunks(XERIAL_BLOCK_BYTES) {
-                let compressed = snappy_raw(block);
-                out.extend_from_slice(&(compressed.len() as u32).to_be_bytes());
-                out.extend_from_slice(&compressed);
-            }
-            out
-        }
-        Codec::Lz4 => {
-            let info = lz4_flex::frame::FrameInfo::new()
-                .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                .block_mode(lz4_flex::frame::BlockMode::Independent);
-            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-            encoder.write_all(records).expect(INTO_MEMORY);
-            encoder.finish().expect(INTO_MEMORY)
-        }
-        Codec::Zstd => {
-            zstd::bulk::compress(records, zstd::DEFAULT_COMPRESSION_LEVEL).expect(INTO_MEMORY)
-        }
-    }
-}
-
-/// Compresses one raw Snappy block, the form in which librdkafka sends a whole batch.
-pub(super) fn snappy_raw(block: &[u8]) -> Vec<u8> {
-    let compressed = snap::raw::Encoder::new().compress_vec(block);
-    compressed.expect("a block is below 4 GiB")
 }

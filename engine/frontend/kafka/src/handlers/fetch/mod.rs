@@ -1,5 +1,6 @@
 //! Fetch: reads, long polling and incremental fetch sessions (KIP-227; kafka rules 60 to 70).
 
+mod compress;
 mod read;
 mod response;
 
@@ -8,8 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, Catalog, PartitionLookupError};
 use highwater_partition::{Fetching, Isolation, OffsetError, Offsets, Partition, Readable};
+use highwater_protocol_kafka::batch::Codec;
 use highwater_protocol_kafka::message::fetch;
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
 use highwater_runtime::Runtime;
@@ -56,16 +58,17 @@ pub(crate) async fn handle<R: Runtime>(
             .for_each(|(_, asked)| asked.current_epoch = -1);
     }
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
-    let answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX);
+    let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX);
+    let plan = resolve_all(&broker.catalog(), plan, version);
+    if plan.iter().any(|target| target.codec_and_level.is_some()) {
+        answer_bytes_max = answer_bytes_max.min(compress::READ_BYTES_MAX);
+    }
     let fetch = Fetch {
         frontend,
         broker,
         peer: context.peer,
         version,
-        plan: plan
-            .into_iter()
-            .map(|(key, asked)| FetchTarget::resolve(broker, key, asked))
-            .collect(),
+        plan,
         isolation: match request.isolation_level {
             1 => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
@@ -82,7 +85,7 @@ pub(crate) async fn handle<R: Runtime>(
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let found = fetch.read_or_wait(wait).await;
-    match fetch.build_response(begin, found) {
+    match fetch.build_response(begin, found).await {
         Ok((response, records)) => {
             let id = context.header.correlation_id;
             match fetch::encode(id, version, &response, &records) {
@@ -203,23 +206,35 @@ struct FetchTarget<R: Runtime> {
     key: Key,
     params: FetchParams,
     partition: Result<Arc<Partition<R>>, ResponseError>,
+    /// How re-encoded batches are compressed; `None` if they are not.
+    codec_and_level: Option<(Codec, Option<i32>)>,
+}
+
+fn resolve_all<R: Runtime>(
+    catalog: &Catalog<R>,
+    plan: Vec<(Key, FetchParams)>,
+    version: i16,
+) -> Vec<FetchTarget<R>> {
+    let resolve = |(key, asked)| FetchTarget::resolve(catalog, key, asked, version);
+    plan.into_iter().map(resolve).collect()
 }
 
 impl<R: Runtime> FetchTarget<R> {
-    fn resolve(broker: &Arc<Broker<R>>, key: Key, asked: FetchParams) -> Self {
-        let partition = if key.name.is_empty() {
-            broker
-                .partition_by_id(key.id, key.partition)
-                .map_err(|error| error.wire())
+    fn resolve(catalog: &Catalog<R>, key: Key, asked: FetchParams, version: i16) -> Self {
+        let topic = if key.name.is_empty() {
+            let topic = catalog.with_id(key.id);
+            topic.ok_or(PartitionLookupError::UnknownTopicId)
         } else {
-            broker
-                .partition_by_name(&key.name, key.partition)
-                .map_err(|error| error.wire())
+            let topic = catalog.named(&key.name);
+            topic.ok_or(PartitionLookupError::UnknownTopicOrPartition)
         };
+        let partition = topic.and_then(|topic| topic.partition(key.partition));
+        let compression = topic.ok().map(|topic| topic.settings.compression);
         Self {
             key,
             params: asked,
-            partition,
+            partition: partition.map_err(|error| error.wire()),
+            codec_and_level: compression.and_then(|one| compress::codec_and_level(one, version)),
         }
     }
 

@@ -12,13 +12,14 @@ use highwater_record::{Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position};
 
+use super::compress::{self, Uncompressed};
 use super::{Fetch, FetchTarget, ReadResult};
 use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
 
 impl<R: Runtime> Fetch<'_, R> {
     /// Builds the response, and records in the fetch session which offsets were sent (KIP-227;
     /// kafka rule 68).
-    pub(super) fn build_response(
+    pub(super) async fn build_response(
         &self,
         begin: FetchContext,
         found: Vec<ReadResult>,
@@ -27,12 +28,26 @@ impl<R: Runtime> Fetch<'_, R> {
         let session_id = if self.version >= 7 { begin.id() } else { 0 };
         let mut response = FetchResponse::default().with_session_id(session_id);
         let mut records = Vec::new();
+        let mut uncompressed = Vec::new();
         for ((planned, found), reported) in self.plan.iter().zip(found).zip(reported) {
             if reported {
+                if let Some(codec_and_level) = planned.codec_and_level
+                    && let Some(Readable::Stored { .. }) = found.readable
+                    && found.len > 0
+                {
+                    uncompressed.push(Uncompressed {
+                        at: records.len(),
+                        target: planned,
+                        codec_and_level,
+                    });
+                }
                 let (data, bytes) = self.partition_data(planned, found);
                 push(&mut response, &planned.key, data);
                 records.push(bytes);
             }
+        }
+        if !uncompressed.is_empty() {
+            Box::pin(self.compress(uncompressed, &mut response, &mut records)).await;
         }
         crate::leader_hints::add_fetch_leader_hints(self.broker, self.version, &mut response);
         Ok((response, records))
@@ -109,9 +124,16 @@ impl<R: Runtime> Fetch<'_, R> {
             data.diverging_epoch.end_offset = end.wire();
         }
         let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
+        let max_bytes = match planned.codec_and_level {
+            Some(_) => planned
+                .params
+                .max_bytes
+                .min(compress::READ_BYTES_MAX as i32),
+            None => planned.params.max_bytes,
+        };
         match found
             .readable
-            .map(|readable| self.encode_records(readable, from, planned.params.max_bytes))
+            .map(|readable| self.encode_records(readable, from, max_bytes))
         {
             None => (data, Vec::new()),
             Some(Ok(bytes)) => (data, bytes),

@@ -13,6 +13,7 @@ use highwater_runtime::Runtime;
 use highwater_types::ProducerIdAndEpoch;
 
 use crate::KafkaFrontend;
+use crate::compression::codec_of;
 use crate::context::Context;
 use crate::error_code::{BatchRejection, ResponseError, WireCode};
 use crate::transactions::Unverified;
@@ -127,7 +128,9 @@ impl<R: Runtime> Shared<'_, R> {
             let why = format!("a batch of {bytes} bytes exceeds segment.bytes ({segment_bytes})");
             return Err(BatchRejection::new(ResponseError::RecordListTooLarge, why));
         }
-        let original = (decoded.is_original && self.broker.has_tail_cache()).then(|| {
+        let codec = codec_of(topic.settings.compression);
+        let is_servable = decoded.is_original && codec.is_none_or(|codec| codec == decoded.codec);
+        let original = (is_servable && self.broker.has_tail_cache()).then(|| {
             let wire = wire.slice(..decoded.wire_len);
             if wire.len() <= COPY_BYTES_MAX || wire.len() < self.bytes / 2 {
                 Bytes::copy_from_slice(&wire)

@@ -5,7 +5,6 @@ use std::io::Write;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use zstd::zstd_safe::CParameter;
 
-use super::super::write::{compress, snappy_raw};
 use super::*;
 
 /// A skippable frame of LZ4 and zstd, with no content.

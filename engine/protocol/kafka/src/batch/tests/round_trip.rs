@@ -54,7 +54,7 @@ fn raw_snappy_is_read_as_the_framed_one() {
     let batch = any_batch(&mut ChaCha8Rng::seed_from_u64(5));
     let plain = write(&batch, Codec::None);
     let mut wire = BytesMut::from(&plain[..HEADER_BYTES]);
-    wire.extend_from_slice(&super::super::write::snappy_raw(&plain[HEADER_BYTES..]));
+    wire.extend_from_slice(&snappy_raw(&plain[HEADER_BYTES..]));
     wire[22] |= 2;
     let wire = resealed(wire);
     let bytes = stored(decoded(&wire).expect("accepted"), 0);
@@ -70,7 +70,7 @@ fn concatenated_gzip_members_and_zstd_frames_are_read_to_the_end() {
         let (first, second) = uncompressed[HEADER_BYTES..].split_at(333);
         let mut wire = BytesMut::from(&uncompressed[..HEADER_BYTES]);
         for part in [first, second] {
-            wire.extend_from_slice(&super::super::write::compress(part, codec));
+            wire.extend_from_slice(&compress(part, codec));
         }
         wire[22] |= codec.wire() as u8;
         let bytes = stored(decoded(&resealed(wire)).expect("accepted"), 0);

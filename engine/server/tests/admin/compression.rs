@@ -1,0 +1,141 @@
+//! `compression.type`: the codec of fetched batches.
+
+use highwater_protocol_kafka::batch::{self, Codec, WireBatch};
+use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
+use highwater_runtime::Disk;
+
+use super::support::start_with_tail_cache;
+use super::*;
+
+const TAIL_BYTES: usize = 1 << 20;
+
+/// Fetches partition 0 of each of `topics` from offset `from`, without a size limit. Returns the
+/// error code and the batches of each.
+async fn fetch(
+    client: &mut Client,
+    version: i16,
+    topics: &[&str],
+    from: i64,
+) -> Vec<(i16, Vec<WireBatch>)> {
+    let partition = FetchPartition::default()
+        .with_fetch_offset(from)
+        .with_partition_max_bytes(i32::MAX);
+    let topics = topics.iter().map(|topic| {
+        FetchTopic::default()
+            .with_topic(name(topic))
+            .with_partitions(vec![partition.clone()])
+    });
+    let request = FetchRequest::default().with_topics(topics.collect());
+    client.send(ApiKey::Fetch, version, &request).await;
+    let response: FetchResponse = client.receive(ApiKey::Fetch, version).await;
+    let partitions = response
+        .responses
+        .into_iter()
+        .flat_map(|one| one.partitions);
+    let read = |records: Option<bytes::Bytes>| batch::read(&records.unwrap_or_default());
+    partitions
+        .map(|one| (one.error_code, read(one.records).expect("valid batches")))
+        .collect()
+}
+
+fn codecs(batches: &[WireBatch]) -> Vec<Codec> {
+    let codecs = batches.iter().map(|batch| batch.header.codec());
+    codecs.map(|codec| codec.expect("a known codec")).collect()
+}
+
+async fn create_compressed(client: &mut Client, name: &str, compression: &str) {
+    let new = with_config(topic(name, 1), "compression.type", Some(compression));
+    assert_eq!(create(client, 7, vec![new]).await[0].1, 0);
+}
+
+async fn produce(client: &mut Client, topic: &str, value: &str, codec: Codec) {
+    let records = batch::write(&batch_of(&[value]), codec).freeze();
+    client.send_batches(topic, &[&[0]], &records, -1).await;
+    assert_eq!(client.produced().await.error_code, 0);
+}
+
+#[test]
+fn each_topic_of_a_fetch_is_served_in_its_own_codec_whatever_the_producer_used() {
+    let topics = ["gzip", "uncompressed", "snappy", "lz4", "zstd"];
+    for tail_bytes in [0, TAIL_BYTES] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let (_broker, _, address) = start_with_tail_cache(&world, &[], tail_bytes).await;
+            let mut client = Client::connect(&world, &address).await;
+            for topic in topics {
+                create_compressed(&mut client, topic, topic).await;
+            }
+            for (from, sent) in (0..).zip(Codec::ALL) {
+                for topic in topics {
+                    produce(&mut client, topic, topic, sent).await;
+                }
+                let fetched = fetch(&mut client, 12, &topics, from).await;
+                for (topic, (_, batches)) in topics.into_iter().zip(fetched) {
+                    let codec = Codec::from_name(topic).unwrap_or(Codec::None);
+                    assert_eq!(codecs(&batches), [codec], "{topic}, sent as {sent}");
+                    let record = &batches[0].records[0];
+                    assert_eq!(record.offset, from);
+                    assert_eq!(record.value.as_deref(), Some(topic.as_bytes()));
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_client_below_fetch_version_10_gets_no_zstd() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
+        let mut client = Client::connect(&world, &address).await;
+        for topic in ["zstd", "gzip"] {
+            create_compressed(&mut client, topic, topic).await;
+            produce(&mut client, topic, "a", Codec::Zstd).await;
+        }
+        for (version, zstd) in [(9, Codec::None), (10, Codec::Zstd)] {
+            let fetched = fetch(&mut client, version, &["zstd", "gzip"], 0).await;
+            assert_eq!(codecs(&fetched[0].1), [zstd], "version {version}");
+            assert_eq!(codecs(&fetched[1].1), [Codec::Gzip], "version {version}");
+        }
+    });
+}
+
+#[test]
+fn one_fetch_compresses_a_bounded_number_of_bytes() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        create_compressed(&mut client, "t", "lz4").await;
+        for _ in 0..6 {
+            produce(&mut client, "t", &"x".repeat(1_000_000), Codec::Lz4).await;
+        }
+        assert_eq!(fetch(&mut client, 12, &["t"], 0).await[0].1.len(), 4);
+        assert_eq!(fetch(&mut client, 12, &["t"], 4).await[0].1.len(), 2);
+    });
+}
+
+/// The log trusts bytes that this process has just written, so only the compressor can notice.
+#[test]
+fn a_corrupt_value_is_never_compressed() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        create_compressed(&mut client, "t", "gzip").await;
+        for value in ["a", "damaged", "c"] {
+            produce(&mut client, "t", value, Codec::None).await;
+        }
+        let content = world.disk().read("t-0/0.msg").expect("the segment");
+        let at = content.windows(7).position(|bytes| bytes == b"damaged");
+        assert!(
+            world
+                .disk()
+                .corrupt("t-0/0.msg", at.expect("the value") as u64, 3)
+        );
+        for (from, code, batch_count) in [(0, 0, 1), (1, 2, 0), (2, 0, 1)] {
+            let (error, batches) = fetch(&mut client, 12, &["t"], from).await.remove(0);
+            assert_eq!((error, batches.len()), (code, batch_count), "offset {from}");
+        }
+    });
+}
