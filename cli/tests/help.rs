@@ -4,7 +4,7 @@ mod harness;
 
 use harness::stdout_of;
 
-const COMMANDS: [&[&str]; 37] = [
+const COMMANDS: [&[&str]; 41] = [
     &[],
     &["start"],
     &["topic"],
@@ -23,6 +23,10 @@ const COMMANDS: [&[&str]; 37] = [
     &["group", "describe"],
     &["group", "reset"],
     &["group", "delete"],
+    &["txn"],
+    &["txn", "list"],
+    &["txn", "describe"],
+    &["txn", "abort"],
     &["cluster"],
     &["cluster", "status"],
     &["cluster", "drain"],

@@ -96,7 +96,7 @@ impl Topic {
     ///
     /// # Errors
     /// [`ClientError::Rejected`], whose message lists the existing partitions.
-    pub(super) fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
+    pub fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
         let mut known = self.partitions.iter();
         let known = known.find(|partition| partition.index == index);
         known.ok_or_else(|| ClientError::Rejected {

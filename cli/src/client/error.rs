@@ -42,14 +42,14 @@ pub enum ClientError {
         /// The OS error message.
         why: String,
     },
-    /// A group coordinator is unreachable, although other brokers respond.
+    /// A group or transaction coordinator is unreachable, although other brokers respond.
     #[error(
-        "the coordinator of {groups}, broker {broker} at {addr}, is unreachable: {why}. Another \
+        "the coordinator of {subject}, broker {broker} at {addr}, is unreachable: {why}. Another \
          broker takes over once a majority of the nodes is up. Check `highwater cluster status`."
     )]
     CoordinatorUnreachable {
-        /// The affected groups, such as `group "billing"`.
-        groups: String,
+        /// What the broker coordinates, such as `group "billing"`.
+        subject: String,
         /// The coordinator's broker id.
         broker: i32,
         /// The coordinator's address.
@@ -151,7 +151,9 @@ impl ClientError {
             | Self::TimedOut { .. }
             | Self::NoController => true,
             Self::Rejected { code, .. } => {
-                ResponseError::try_from_code(*code).is_some_and(|error| error.is_retriable())
+                ResponseError::try_from_code(*code).is_some_and(|error| {
+                    error.is_retriable() || error == ResponseError::ConcurrentTransactions
+                })
             }
             Self::Connect { .. }
             | Self::LeaderUnreachable { .. }
@@ -210,6 +212,13 @@ fn explained(code: i16, message: Option<&str>) -> String {
             "the group has members; stop its consumers first"
         }
         (None, Some(ResponseError::GroupIdNotFound)) => "`highwater group list` shows the groups",
+        (None, Some(ResponseError::TransactionalIdNotFound)) => {
+            "`highwater txn list` shows the transactional ids"
+        }
+        (None, Some(ResponseError::ConcurrentTransactions)) => {
+            "the coordinator is still writing markers; `highwater txn describe` shows the \
+             partitions that lack one"
+        }
         (None, _) => return String::new(),
     };
     format!(": {advice}")

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use highwater_protocol_kafka::batch::{self, WireBatch};
+use highwater_protocol_kafka::batch;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, Topic};
+use super::fetched::{Aborted, Fetched};
+use super::{Client, ClientError, Cluster, RETRY_PAUSE, Topic};
 
 const LIST_OFFSETS_MAX: i16 = 7;
 /// Later versions identify topics by id.
@@ -18,7 +19,6 @@ const FETCH_MAX: i16 = 12;
 
 /// How long to retry transient errors, such as those during a leader election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// An offset to look up with ListOffsets. Kafka: OffsetSpec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,19 +27,19 @@ pub enum OffsetSpec {
     Start,
     /// The offset after the last readable record.
     End,
+    /// The last stable offset: the start of the oldest open transaction, or the end offset.
+    LastStable,
     /// The first record with at least this timestamp, in milliseconds since 1970.
     AtTime(i64),
 }
 
-/// The fetch result for one partition.
-#[derive(Clone, Debug)]
-pub struct Fetched {
-    /// The partition.
-    pub partition: i32,
-    /// Kafka's error code.
-    pub error: i16,
-    /// Complete batches; the first may start before the fetch offset.
-    pub batches: Vec<WireBatch>,
+/// A consumer's `isolation.level`, with its value on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// Read up to the high watermark, including open and aborted transactions.
+    ReadUncommitted = 0,
+    /// Read up to the last stable offset, and skip aborted transactions.
+    ReadCommitted = 1,
 }
 
 impl Client {
@@ -120,10 +120,11 @@ impl Client {
         partitions: &[i32],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let timestamp = match spec {
-            OffsetSpec::Start => -2,
-            OffsetSpec::End => -1,
-            OffsetSpec::AtTime(ms) => ms,
+        let (timestamp, isolation) = match spec {
+            OffsetSpec::Start => (-2, Isolation::ReadUncommitted),
+            OffsetSpec::End => (-1, Isolation::ReadUncommitted),
+            OffsetSpec::LastStable => (-1, Isolation::ReadCommitted),
+            OffsetSpec::AtTime(ms) => (ms, Isolation::ReadUncommitted),
         };
         let mut offsets = BTreeMap::new();
         for (leader, partitions) in by_leader(cluster, topic, partitions)? {
@@ -138,6 +139,7 @@ impl Client {
                 .with_partitions(partitions.iter().map(wanted).collect());
             let request = ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(-1))
+                .with_isolation_level(isolation as i8)
                 .with_topics(vec![requested]);
             let response = self.call_at(&leader, &request, LIST_OFFSETS_MAX);
             let response =
@@ -170,6 +172,7 @@ impl Client {
         cluster: &Cluster,
         topic: &Topic,
         positions: &BTreeMap<i32, i64>,
+        isolation: Isolation,
         wait_ms: i32,
     ) -> Result<Vec<Fetched>, ClientError> {
         let partitions: Vec<i32> = positions.keys().copied().collect();
@@ -192,6 +195,7 @@ impl Client {
                 .with_partitions(partitions.iter().map(wanted).collect());
             let request = FetchRequest::default()
                 .with_replica_id(BrokerId(-1))
+                .with_isolation_level(isolation as i8)
                 .with_max_wait_ms(wait_ms)
                 .with_min_bytes(1)
                 .with_max_bytes(32 << 20)
@@ -211,11 +215,15 @@ impl Client {
                     addr: leader.clone(),
                     why: format!("{}-{}: {error}", topic.name, found.partition_index),
                 })?;
-                fetched.push(Fetched {
-                    partition: found.partition_index,
-                    error: found.error_code,
-                    batches,
+                let aborted = found.aborted_transactions.iter().flatten();
+                let aborted = aborted.map(|one| Aborted {
+                    producer_id: *one.producer_id,
+                    first_offset: one.first_offset,
                 });
+                if let Some(offset) = positions.get(&found.partition_index) {
+                    let empty = Fetched::new(found.partition_index, found.error_code, *offset);
+                    fetched.push(empty.with_batches(batches, aborted.collect()));
+                }
             }
         }
         Ok(fetched)

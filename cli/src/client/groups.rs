@@ -6,17 +6,16 @@ use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest,
-    OffsetCommitRequest, OffsetFetchRequest, TopicName,
+    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest,
+    OffsetFetchRequest, TopicName,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 
+use super::coordinator::{Coordinator, CoordinatorKey};
 use super::{Client, ClientError};
 
 const LIST_GROUPS_MAX: i16 = 5;
 const DESCRIBE_GROUPS_MAX: i16 = 5;
-/// Later versions batch several keys.
-const FIND_COORDINATOR_MAX: i16 = 3;
 const DELETE_GROUPS_MAX: i16 = 2;
 const OFFSET_COMMIT_MAX: i16 = 8;
 /// Later versions batch several groups.
@@ -72,7 +71,7 @@ impl Client {
         let mut groups = Vec::new();
         for (broker, addr) in self.cluster()?.brokers {
             let one = Coordinator {
-                groups: "some groups".to_owned(),
+                subject: "some groups".to_owned(),
                 broker,
                 addr,
             };
@@ -94,7 +93,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub fn group(&mut self, name: &str) -> Result<GroupDetail, ClientError> {
-        let coordinator = self.coordinator(name)?;
+        let coordinator = self.coordinator(CoordinatorKey::Group(name))?;
         let id = GroupId(StrBytes::from_string(name.to_owned()));
         let request = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
         let response = self.call_coordinator(&coordinator, &request, DESCRIBE_GROUPS_MAX)?;
@@ -147,7 +146,7 @@ impl Client {
     /// [`ClientError::Rejected`] if the group has members or does not exist. Others: see
     /// [`ClientError`].
     pub fn delete_group(&mut self, name: &str) -> Result<(), ClientError> {
-        let coordinator = self.coordinator(name)?;
+        let coordinator = self.coordinator(CoordinatorKey::Group(name))?;
         let id = GroupId(StrBytes::from_string(name.to_owned()));
         let request = DeleteGroupsRequest::default().with_groups_names(vec![id]);
         let response = self.call_coordinator(&coordinator, &request, DELETE_GROUPS_MAX)?;
@@ -168,7 +167,7 @@ impl Client {
         topic: &str,
         offsets: &BTreeMap<i32, i64>,
     ) -> Result<(), ClientError> {
-        let coordinator = self.coordinator(name)?;
+        let coordinator = self.coordinator(CoordinatorKey::Group(name))?;
         let partition = |(index, offset): (&i32, &i64)| {
             OffsetCommitRequestPartition::default()
                 .with_partition_index(*index)
@@ -193,61 +192,6 @@ impl Client {
         }
         Ok(())
     }
-
-    fn coordinator(&mut self, group: &str) -> Result<Coordinator, ClientError> {
-        let request =
-            FindCoordinatorRequest::default().with_key(StrBytes::from_string(group.to_owned()));
-        let response = self.call(&request, FIND_COORDINATOR_MAX)?;
-        let message = response.error_message.map(|text| text.to_string());
-        let what = format!("find the coordinator of group {group:?}");
-        ClientError::check(what, response.error_code, message)?;
-        let host = response.host.as_str();
-        let host = if host.contains(':') {
-            format!("[{host}]")
-        } else {
-            host.to_owned()
-        };
-        Ok(Coordinator {
-            groups: format!("group {group:?}"),
-            broker: *response.node_id,
-            addr: format!("{host}:{}", response.port),
-        })
-    }
-
-    /// Sends `request` to `coordinator`. In a multi-broker cluster, a connection failure becomes
-    /// [`ClientError::CoordinatorUnreachable`].
-    fn call_coordinator<Q: Request>(
-        &mut self,
-        coordinator: &Coordinator,
-        request: &Q,
-        version_max: i16,
-    ) -> Result<Q::Response, ClientError> {
-        let response = self.call_at(&coordinator.addr, request, version_max);
-        let Err(ClientError::Connect { addr, why }) = response else {
-            return response;
-        };
-        // With a single broker, no other coordinator can take over.
-        let has_others = self
-            .cluster()
-            .is_ok_and(|cluster| cluster.brokers.len() > 1);
-        if !has_others {
-            return Err(ClientError::Connect { addr, why });
-        }
-        Err(ClientError::CoordinatorUnreachable {
-            groups: coordinator.groups.clone(),
-            broker: coordinator.broker,
-            addr,
-            why,
-        })
-    }
-}
-
-/// A group coordinator.
-struct Coordinator {
-    /// The coordinated groups, as described in error messages.
-    groups: String,
-    broker: i32,
-    addr: String,
 }
 
 /// Decodes a member's assignment; `None` if it is not in the consumer protocol format.

@@ -7,14 +7,19 @@ mod admin;
 mod brokers;
 mod cluster;
 mod connection;
+mod coordinator;
 mod error;
 mod fetch;
+mod fetched;
 mod groups;
 mod producer;
+mod producer_state;
 mod replicas;
+mod transactions;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::protocol::Request;
 
@@ -25,16 +30,22 @@ pub use brokers::{Brokers, Quorum};
 pub use cluster::{Cluster, Partition, Topic};
 pub use connection::{Connection, dial, is_timeout, reason};
 pub use error::ClientError;
-pub use fetch::{Fetched, OffsetSpec};
+pub use fetch::{Isolation, OffsetSpec};
+pub use fetched::Fetched;
 pub use groups::{Group, GroupDetail, GroupMember};
 pub use producer::{Acks, Producer};
+pub use producer_state::OpenTransaction;
 pub use replicas::{Election, Outcome, Reassignment};
+pub use transactions::{Transaction, TransactionFilter};
 
 /// The response timeout. Requests that have a timeout field derive it from this value.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout of one connection attempt, after which the next broker is tried.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+
+/// The interval between the attempts of [`Client::retry`].
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Connections to the brokers of one cluster.
 pub struct Client {
@@ -88,6 +99,23 @@ impl Client {
             addr: self.bootstrap.join(" or "),
             why: "none of these addresses is reachable".to_owned(),
         })
+    }
+
+    /// Repeats `attempt` for up to [`TIMEOUT`] while it fails with a retriable error, as during a
+    /// leader election or while a coordinator is loading.
+    fn retry<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let began = Instant::now();
+        loop {
+            match attempt(self) {
+                Err(error) if error.is_retriable() && began.elapsed() < TIMEOUT => {
+                    thread::sleep(RETRY_PAUSE);
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Sends `request` to the first reachable broker.

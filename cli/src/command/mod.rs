@@ -23,6 +23,7 @@ pub mod publish;
 pub mod start;
 pub mod subscribe;
 pub mod topic;
+pub mod txn;
 
 use std::io::{self, Write};
 
@@ -75,6 +76,9 @@ enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// List, describe and abort transactions.
+    #[command(subcommand)]
+    Txn(txn::TxnCommand),
     /// Show cluster status, transfer leadership and reassign replicas.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -132,6 +136,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Pub(args) => publish::run(&args),
         Command::Sub(args) => subscribe::run(&args),
         Command::Group(command) => group::run(command),
+        Command::Txn(command) => txn::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Log(command) => log::run(command),
         Command::Config(command) => config::run(command),

@@ -57,21 +57,29 @@ fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
     let Some(ago) = text.strip_prefix('-') else {
         return time::parse(text);
     };
-    let unit_ms = match ago.chars().last()? {
+    Some(now_ms.checked_sub(parse_duration_ms(ago)?)?.max(0))
+}
+
+/// Parses a number with a unit (s, m, h or d), such as `5m`, into milliseconds.
+#[must_use]
+pub fn parse_duration_ms(text: &str) -> Option<i64> {
+    let unit_ms = match text.chars().last()? {
         's' => 1000,
         'm' => 60_000,
         'h' => 3_600_000,
         'd' => 86_400_000,
         _ => return None,
     };
-    let count: i64 = ago[..ago.len() - 1]
+    let count: i64 = text[..text.len() - 1]
         .parse()
         .ok()
         .filter(|count| *count >= 0)?;
-    Some(now_ms.checked_sub(count.checked_mul(unit_ms)?)?.max(0))
+    count.checked_mul(unit_ms)
 }
 
-fn now_ms() -> i64 {
+/// The wall-clock time, in milliseconds since 1970.
+#[must_use]
+pub fn now_ms() -> i64 {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

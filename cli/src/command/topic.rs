@@ -13,7 +13,7 @@ use super::Bootstrap;
 use super::each::each;
 use super::failure::Failure;
 use super::output::{self, Output};
-use crate::client::{Client, ConfigResource, OffsetSpec};
+use crate::client::{Client, Config, ConfigResource, OffsetSpec};
 use highwater_types::TopicId;
 
 const EXAMPLES: &str = "\
@@ -34,11 +34,24 @@ Examples:
   highwater topic describe orders payments
   highwater topic describe orders -o json | jq '.[0].partitions[].end_offset'
 
-The table shows the retention and durability settings, and any setting that is not at its default.
-Use -o json to see all settings.";
+The table shows the durability setting, the retention or compaction settings that the topic's
+cleanup.policy uses, and any setting that is not at its default. Use -o json to see all settings.
+While a transaction is open, the column STABLE shows the last stable offset.";
 
-/// Settings that are shown even at their defaults, because they determine durability and retention.
-const ALWAYS_SHOWN: [&str; 3] = ["durability", "retention.bytes", "retention.ms"];
+/// The settings that are shown even at their defaults, for each value of `cleanup.policy`.
+const POLICY_SETTINGS: [(&str, &[&str]); 2] = [
+    ("delete", &["retention.bytes", "retention.ms"]),
+    (
+        "compact",
+        &[
+            "cleanup.policy",
+            "delete.retention.ms",
+            "min.cleanable.dirty.ratio",
+            "min.compaction.lag.ms",
+            "segment.ms",
+        ],
+    ),
+];
 
 /// The `topic` subcommands.
 #[derive(Subcommand)]
@@ -176,6 +189,11 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
     let (cluster, topic) = client.topic(name, false)?;
     let starts = client.known_offsets(&cluster, &topic, OffsetSpec::Start)?;
     let ends = client.known_offsets(&cluster, &topic, OffsetSpec::End)?;
+    // Requested after the end offsets, so that only an open transaction makes it the lower one.
+    let mut stable = client.known_offsets(&cluster, &topic, OffsetSpec::LastStable)?;
+    for (index, stable) in &mut stable {
+        *stable = ends.get(index).map_or(*stable, |end| *end.min(stable));
+    }
     let configs = client.configs(ConfigResource::Topic(name))?;
     let (mut rows, mut partitions) = (Vec::new(), Vec::new());
     for partition in &topic.partitions {
@@ -189,6 +207,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
             output::list(&partition.isr),
             shown(start),
             shown(end),
+            shown(stable.get(&partition.index)),
         ]);
         partitions.push(json!({
             "partition": partition.index,
@@ -198,6 +217,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
             "isr": partition.isr,
             "start_offset": start,
             "end_offset": end,
+            "last_stable_offset": stable.get(&partition.index),
         }));
     }
     let settings: Vec<_> = configs
@@ -211,7 +231,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         "partitions": partitions,
         "configs": settings,
     });
-    let header = [
+    let mut header = vec![
         "partition",
         "leader",
         "epoch",
@@ -220,22 +240,39 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         "start",
         "end",
     ];
+    // A table omits the cells that have no header.
+    if stable.iter().any(|(index, at)| Some(at) < ends.get(index)) {
+        header.push("stable");
+    }
     let mut text = format!("{}  id {}\n", topic.name, shown_id(topic.id));
     text.push_str(&output::table(&header, &rows));
-    let rows: Vec<_> = configs
-        .into_iter()
-        .filter(|config| config.source != "default" || ALWAYS_SHOWN.contains(&&*config.name))
-        .map(|config| {
-            vec![
-                config.name,
-                config.value.unwrap_or_default(),
-                config.source.to_owned(),
-            ]
-        })
-        .collect();
+    let rows = setting_rows(&configs);
     if !rows.is_empty() {
         text.push('\n');
         text.push_str(&output::table(&["setting", "value", "set by"], &rows));
     }
     Ok((json, text))
+}
+
+/// The settings that the table of `describe` shows.
+fn setting_rows(configs: &[Config]) -> Vec<Vec<String>> {
+    let mut shown = vec!["durability"];
+    for (policy, settings) in POLICY_SETTINGS {
+        if has_policy(configs, policy) {
+            shown.extend(settings);
+        }
+    }
+    let is_shown = |config: &&Config| config.source != "default" || shown.contains(&&*config.name);
+    let row = |config: &Config| {
+        let value = config.value.clone().unwrap_or_default();
+        vec![config.name.clone(), value, config.source.to_owned()]
+    };
+    configs.iter().filter(is_shown).map(row).collect()
+}
+
+/// Whether the `cleanup.policy` in `configs` includes `policy`.
+fn has_policy(configs: &[Config], policy: &str) -> bool {
+    let found = configs.iter().find(|one| one.name == "cleanup.policy");
+    let list = found.and_then(|config| config.value.as_deref());
+    list.is_some_and(|list| list.split(',').any(|one| one.trim() == policy))
 }

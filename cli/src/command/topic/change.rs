@@ -9,13 +9,14 @@ use super::super::confirm::confirmed;
 use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::output;
-use super::key_value;
-use crate::client::{Client, ClientError, NewTopic, OffsetSpec};
+use super::{has_policy, key_value};
+use crate::client::{Client, ClientError, ConfigResource, NewTopic, OffsetSpec};
 
 pub(super) const CREATE_EXAMPLES: &str = "\
 Examples:
   highwater topic create orders
   highwater topic create orders -p 8 -c retention.ms=86400000
+  highwater topic create prices --compact
   highwater topic create orders --if-not-exists --dry-run";
 
 pub(super) const DELETE_EXAMPLES: &str = "\
@@ -41,6 +42,9 @@ pub struct CreateArgs {
     /// A topic setting; may be repeated.
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
+    /// Retain the latest record of each key; short for -c cleanup.policy=compact.
+    #[arg(long)]
+    compact: bool,
     /// Do not fail if a topic already exists.
     #[arg(long)]
     if_not_exists: bool,
@@ -66,13 +70,22 @@ pub struct DeleteArgs {
 }
 
 pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
+    let mut configs = args.configs.clone();
+    if args.compact {
+        if configs.iter().any(|(key, _)| key == "cleanup.policy") {
+            return Err(Failure::usage(
+                "--compact sets cleanup.policy: use either --compact or -c cleanup.policy=POLICY",
+            ));
+        }
+        configs.push(("cleanup.policy".to_owned(), "compact".to_owned()));
+    }
     let mut client = args.bootstrap.connect()?;
     each(&args.topics, |name| {
         let topic = NewTopic {
             name: name.clone(),
             partitions: args.partitions,
             replicas: args.replicas,
-            configs: args.configs.clone(),
+            configs: configs.clone(),
         };
         let said = match client.create_topic(&topic, args.dry_run) {
             Ok(()) if args.dry_run => format!("topic {name:?} would be created"),
@@ -99,7 +112,13 @@ fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), 
     let count = topic.partitions.len();
     let records = if starts.len() == count && ends.len() == count {
         let records = ends.values().sum::<i64>() - starts.values().sum::<i64>();
-        output::count(u64::try_from(records).unwrap_or(0), "record")
+        let records = output::count(u64::try_from(records).unwrap_or(0), "record");
+        // Compaction leaves offsets without records.
+        if has_policy(&client.configs(ConfigResource::Topic(name))?, "compact") {
+            format!("up to {records}")
+        } else {
+            records
+        }
     } else {
         "an unknown number of records".to_owned()
     };
