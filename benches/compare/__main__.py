@@ -49,6 +49,8 @@ def arguments():
     parser.add_argument("--rounds", type=int, default=1, help="number of A B B A rounds")
     parser.add_argument("--restart-mb", type=int, default=1024, help="MB written before the crash restart")
     parser.add_argument("--behind-mb", type=int, default=5369, help="follower lag in MB for the catch-up row")
+    parser.add_argument("--compaction-mb", type=int, default=1000,
+                        help="MB of values in the compaction row, with 1,000 keys per MB")
     parser.add_argument("--starts", type=int, default=3, help="cold starts per broker")
     parser.add_argument("--nice", type=int, default=0,
                         help="priority of both brokers and the generator on a shared machine; "

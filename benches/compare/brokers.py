@@ -89,6 +89,8 @@ class Broker:
         self.load = load
         self.port = free_port()
         self.pid = None
+        # Broker settings for the next start, as KEY=VALUE.
+        self.settings = ()
         self.directory.mkdir(parents=True, exist_ok=True)
 
     @property
@@ -126,6 +128,9 @@ class Broker:
     def usage(self):
         return self.load("usage", self.pid)
 
+    def before_memory_peak(self):
+        """Prepares for a measurement of additional memory; nothing by default."""
+
     def drop_page_cache(self):
         """Writes the data to disk and drops it from the page cache."""
         for path in self.directory.rglob("*"):
@@ -148,6 +153,8 @@ class Highwater(Broker):
     side = "highwater"
     no_sync = ("--config", "durability=replicated")
     sync = ("--config", "durability=fsync")
+    # Settings of __transaction_state, by whether the row has fsync before the acknowledgement.
+    state_config = {False: "durability=replicated", True: "durability=fsync"}
     more_arguments = ()
 
     def __init__(self, binary, directory, load):
@@ -157,6 +164,7 @@ class Highwater(Broker):
     def start(self, *probe, topic="first"):
         command = (self.binary, "start", "--data-dir", self.directory / "data")
         command += ("--kafka", self.bootstrap, *self.more_arguments)
+        command += tuple(f"-c{setting}" for setting in self.settings)
         figures = self.run("start", topic, *probe, "--", *command, limit=900)
         self.pid = figures["pid"]
         return figures
@@ -168,6 +176,11 @@ class Highwater(Broker):
         """Stops the broker while the page cache is dropped: mapped files would stay in it."""
         self.stop()
         self.drop_page_cache()
+        self.start()
+
+    def before_memory_peak(self):
+        """Restarts the broker: memory that the allocator kept from earlier work would hide the peak."""
+        self.stop()
         self.start()
 
 
@@ -183,6 +196,7 @@ class Kafka(Broker):
     side = "kafka"
     no_sync = ()
     sync = ("--config", "flush.messages=1")
+    state_config = {False: f"flush.messages={2**63 - 1}", True: "flush.messages=1"}
 
     def __init__(self, peer, directory, load):
         super().__init__(directory, load)
@@ -200,7 +214,7 @@ class Kafka(Broker):
     def start(self, *probe, topic="first"):
         (self.directory / "log").unlink(missing_ok=True)
         with open(self.directory / "peer.log", "ab") as log:
-            start = [self.peer, "start", str(self.directory), str(self.port)]
+            start = [self.peer, "start", str(self.directory), str(self.port), *self.settings]
             process = subprocess.Popen(start, stdout=log, stderr=log)
         figures = self.run("start", topic, "--limit-seconds", 300, *probe, limit=900)
         process.wait(timeout=300)

@@ -1,5 +1,6 @@
 """The rows of the comparison, in the order in which they run."""
 
+import os
 import sys
 import time
 
@@ -15,6 +16,10 @@ IN_FLIGHT = 5
 RECORD_BYTES = (100, 1024, 10240)
 
 WARM_SECONDS_MAX = 90
+
+TXN_PRODUCERS = (1, 16)
+# Kafka commits few transactions a second, so its JIT needs a long warm-up.
+TXN_WARM_SECONDS = 30
 
 
 class Bench:
@@ -210,6 +215,53 @@ def e2e_sync(bench):
         bench.record("e2e_sync", side, figures)
 
 
+def transactions(bench):
+    """Committed transactions a second of 1 and 16 producers, without and with fsync."""
+    bench.running()
+
+    def commit(side, producers, sync, seconds):
+        bench.fresh(side, "txn", side.sync if sync else side.no_sync)
+        return side.measured("txn", "txn", "--producers", producers, "--warmup", 0.5,
+                             "--seconds", seconds, "--state-config", side.state_config[sync])
+
+    for side in bench.sides:
+        is_long = side.side == "kafka" and not bench.options.quick
+        commit(side, 64, False, TXN_WARM_SECONDS if is_long else 1)
+    for sync in (False, True):
+        for producers in TXN_PRODUCERS:
+            row = f"txn_{'sync' if sync else 'nosync'}_{producers}"
+            for side in bench.turns():
+                bench.record(row, side, commit(side, producers, sync, bench.options.seconds))
+
+
+def compaction(bench):
+    """Broker CPU and additional memory to compact 1 GB of 100 B records with 1 million keys."""
+
+    def compact(side, mb):
+        configs = ("--config", f"segment.bytes={128 << 20}", "--config", "file.delete.delay.ms=0")
+        bench.fresh(side, "compaction", (*side.no_sync, *configs), partitions=1)
+        size = ("--bytes", mb * 1_000_000, "--keys", mb * 1_000)
+        side.run("compaction", "compaction", "fill", *size)
+        os.sync()
+        side.before_memory_peak()
+        return side.measured("compaction", "compaction", "clean", *size)
+
+    bench.stop()
+    try:
+        for side in bench.sides:
+            # With the default of 15 s, the measurement would include that much idle time.
+            side.settings = ("log.cleaner.backoff.ms=250",)
+            side.start()
+            if side.side == "kafka":
+                compact(side, bench.options.compaction_mb)
+        for side in bench.turns():
+            bench.record("compaction", side, compact(side, bench.options.compaction_mb))
+    finally:
+        for side in bench.sides:
+            side.settings = ()
+        bench.stop()
+
+
 def restart(bench):
     """kill -9 under load with 1,000 partitions; time from startup until every partition responds."""
     for side in bench.sides:
@@ -239,10 +291,11 @@ def restart(bench):
 
 ROWS = {row.__name__: row for row in (
     start, produce, produce_sync_many, produce_compressed, requests, tail, fetch, e2e, e2e_sync,
-    restart, cluster, catch_up, scale, *mqtt.ROWS)}
+    transactions, compaction, restart, cluster, catch_up, scale, *mqtt.ROWS)}
 
 # The figures that a run prints after each measurement.
 SHOWN = {"mb_s", "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
          "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
          "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
-         "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib"}
+         "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib",
+         "transactions_s", "retries", "broker_cpu_us", "broker_cpu_s", "extra_anon_mib"}

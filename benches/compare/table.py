@@ -86,8 +86,25 @@ LINES = [
     ("disk", "disk_bytes", "bytes in the data directory after --restart-mb of 1 KiB records", "bytes", False),
 ]
 
-# A goal is a subject ("value", or "ratio" to mosquitto), a comparison and a bound.
+# A goal is a subject ("value", or "ratio" to the other broker), a comparison and a bound.
 # row, metric, description, unit, goal
+TXN_AND_COMPACTION_LINES = [
+    *[
+        (f"txn_{sync}_{producers}", *line)
+        for sync, words in (("nosync", "no fsync"), ("sync", "fsync before ack"))
+        for producers, name in ((1, "1 producer"), (16, "16 producers"))
+        for line in (
+            ("transactions_s", f"transactions, {name}, {words}: rate", "commits/s", ("ratio", ">=", 1.5)),
+            ("broker_cpu_us", "the same: broker CPU", "us/commit", None),
+            ("p50_ms", "the same: p50", "ms", None),
+            ("p99_ms", "the same: p99", "ms", None),
+        )
+    ],
+    ("compaction", "broker_cpu_s", "compaction of --compaction-mb: broker CPU", "s", ("ratio", "<=", 1)),
+    ("compaction", "extra_anon_mib", "the same: additional peak memory (RssAnon)", "MiB", ("value", "<=", 64)),
+    ("compaction", "seconds", "the same: duration", "s", None),
+]
+
 MQTT_LINES = [
     ("mqtt_fan_out", "messages_s", "QoS 0 fan-out, 1 to 500: rate", "deliveries/s", ("ratio", ">=", 1)),
     ("mqtt_fan_out", "lost", "the same: lost", "deliveries", ("value", "<=", 0)),
@@ -178,9 +195,15 @@ def render(head, rows):
     return ["", f"| {' | '.join(head)} |", "|---" * len(head) + "|", *(f"| {' | '.join(row)} |" for row in rows)]
 
 
-def kafka_table(result):
+def kafka_peer(result):
+    """Returns the name of the broker that the Kafka rows compare with."""
     has_baseline = any(measured["side"] == "baseline" for measured in result["measurements"])
-    peer, tolerance = ("baseline", BASELINE_TOLERANCE) if has_baseline else ("Kafka", 0)
+    return "baseline" if has_baseline else "Kafka"
+
+
+def kafka_table(result):
+    peer = kafka_peer(result)
+    tolerance = BASELINE_TOLERANCE if peer == "baseline" else 0
     rows = []
     for row, figure, words, unit, more in LINES:
         ours, theirs = (values(result, row, side, figure) for side in ("highwater", peer.lower()))
@@ -205,13 +228,13 @@ def judge(goal, ours, theirs):
     return [text, "met" if met else "missed"]
 
 
-def mqtt_table(result):
+def goal_table(result, lines, peer):
     rows = []
-    for row, figure, words, unit, goal in MQTT_LINES:
-        ours, theirs = (values(result, row, side, figure) for side in ("highwater", "mosquitto"))
+    for row, figure, words, unit, goal in lines:
+        ours, theirs = (values(result, row, side, figure) for side in ("highwater", peer.lower()))
         if ours or theirs:
             rows.append([words, unit, *cells(ours, theirs), *judge(goal, ours, theirs)])
-    return render(["row", "unit", "Highwater", "mosquitto", "ratio", "goal", ""], rows)
+    return render(["row", "unit", "Highwater", peer, "ratio", "goal", ""], rows)
 
 
 def markdown(result):
@@ -224,7 +247,8 @@ def markdown(result):
         f"{facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s or {facts['burst_mb']} MB, "
         f"A B B A x {facts['rounds']}; median (least-most).",
         *kafka_table(result),
-        *mqtt_table(result),
+        *goal_table(result, TXN_AND_COMPACTION_LINES, kafka_peer(result)),
+        *goal_table(result, MQTT_LINES, "mosquitto"),
         *render(["not measured", "error"], failures),
     ]
     return "\n".join(lines) + "\n"

@@ -10,7 +10,9 @@ use highwater_benches::window::Span;
 use highwater_benches::wire::FetchLimits;
 use highwater_benches::{LoadError, fetch, produce};
 
+use crate::compaction_command::CompactionArguments;
 use crate::mqtt_commands::MqttArguments;
+use crate::txn_command::TxnArguments;
 
 /// Generates load on any Kafka-compatible or MQTT broker and reports the results.
 ///
@@ -41,6 +43,10 @@ pub enum Load {
     Tail(TailArguments),
     /// Measure open-loop latency from a message's scheduled send time to its arrival
     E2e(E2eArguments),
+    /// Commit transactions one after another, then verify their records
+    Txn(TxnArguments),
+    /// Fill a partition with keyed records, or measure its compaction
+    Compaction(CompactionArguments),
     /// Run an MQTT workload
     Mqtt(MqttArguments),
     /// Create topics and wait for their leaders

@@ -22,7 +22,12 @@ pub const HEADER_BYTES: usize = 61;
 const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 const LAST_DELTA_AT: usize = 23;
+const PRODUCER_AT: usize = 43;
 const COUNT_AT: usize = 57;
+
+/// Bits in the second byte of the attributes.
+const TRANSACTIONAL: u8 = 1 << 4;
+const CONTROL: u8 = 1 << 5;
 
 /// Encodes `values` as one batch without keys, stamped with the present time.
 ///
@@ -41,8 +46,20 @@ pub fn encode_with_key(
     values: &[&[u8]],
     codec: Codec,
 ) -> Result<Vec<u8>, LoadError> {
+    encode_records(values.iter().map(|value| (key, *value)), codec)
+}
+
+/// As [`encode`], with a key and a value for each record.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_records<'a>(
+    pairs: impl ExactSizeIterator<Item = (Option<&'a [u8]>, &'a [u8])>,
+    codec: Codec,
+) -> Result<Vec<u8>, LoadError> {
+    let count = i32::try_from(pairs.len()).map_err(|_| too_many())?;
     let mut records = Vec::new();
-    for (delta, value) in values.iter().enumerate() {
+    for (delta, (key, value)) in pairs.enumerate() {
         push_record(&mut records, delta as i64, key, value);
     }
     let body = match codec {
@@ -51,7 +68,6 @@ pub fn encode_with_key(
             .compress(&records)
             .map_err(LoadError::io("compress a batch"))?,
     };
-    let count = i32::try_from(values.len()).map_err(|_| too_many())?;
     let now = wall_ms();
     let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
     out.extend(0i64.to_be_bytes());
@@ -70,9 +86,23 @@ pub fn encode_with_key(
     out.extend(count.to_be_bytes());
     assert_eq!(out.len(), HEADER_BYTES, "the header has a fixed length");
     out.extend(body);
-    let crc = crc32c::crc32c(&out[ATTRIBUTES_AT..]);
-    out[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+    set_crc(&mut out);
     Ok(out)
+}
+
+/// Marks an encoded batch as the first one of a transaction, with base sequence 0.
+pub fn set_transactional(batch: &mut [u8], producer_id: i64, epoch: i16) {
+    batch[ATTRIBUTES_AT + 1] |= TRANSACTIONAL;
+    let producer = &mut batch[PRODUCER_AT..COUNT_AT];
+    producer[..8].copy_from_slice(&producer_id.to_be_bytes());
+    producer[8..10].copy_from_slice(&epoch.to_be_bytes());
+    producer[10..].fill(0);
+    set_crc(batch);
+}
+
+fn set_crc(batch: &mut [u8]) {
+    let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
 fn too_many() -> LoadError {
@@ -142,6 +172,17 @@ pub struct Batch<'a> {
     bytes: &'a [u8],
 }
 
+/// One record of a [`Batch`]. A null key or value is empty.
+#[derive(Clone, Copy, Debug)]
+pub struct Record<'a> {
+    /// The offset.
+    pub offset: i64,
+    /// The key.
+    pub key: &'a [u8],
+    /// The value.
+    pub value: &'a [u8],
+}
+
 impl<'a> Batch<'a> {
     /// Returns the offset after the batch's last record.
     #[must_use]
@@ -156,16 +197,17 @@ impl<'a> Batch<'a> {
         u64::try_from(i32::from_be_bytes(self.array(COUNT_AT))).unwrap_or(0)
     }
 
-    /// Calls `see` with the value of every record of an uncompressed batch; stops at a record
-    /// that cannot be read.
-    pub fn each_value(self, mut see: impl FnMut(&'a [u8])) {
+    /// Whether the batch is a transaction marker.
+    #[must_use]
+    pub fn is_control(self) -> bool {
+        self.bytes[ATTRIBUTES_AT + 1] & CONTROL != 0
+    }
+
+    /// Iterates over the records of an uncompressed batch; stops at a record that cannot be read.
+    pub fn records(self) -> impl Iterator<Item = Record<'a>> {
+        let base = i64::from_be_bytes(self.array(0));
         let mut rest = &self.bytes[HEADER_BYTES..];
-        for _ in 0..self.count() {
-            let Some(value) = take_value(&mut rest) else {
-                return;
-            };
-            see(value);
-        }
+        (0..self.count()).map_while(move |_| take_record(&mut rest, base))
     }
 
     fn array<const N: usize>(self, at: usize) -> [u8; N] {
@@ -175,17 +217,22 @@ impl<'a> Batch<'a> {
     }
 }
 
-fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_varint(rest)?).ok()?;
-    let (mut record, after) = rest.split_at_checked(len)?;
+fn take_record<'a>(rest: &mut &'a [u8], base_offset: i64) -> Option<Record<'a>> {
+    // Skip the attributes and the timestamp delta.
+    let mut record = take_bytes(rest)?.get(1..)?;
+    take_varint(&mut record)?;
+    Some(Record {
+        offset: base_offset + take_varint(&mut record)?,
+        key: take_bytes(&mut record)?,
+        value: take_bytes(&mut record)?,
+    })
+}
+
+fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(take_varint(rest)?).unwrap_or(0);
+    let (bytes, after) = rest.split_at_checked(len)?;
     *rest = after;
-    record = record.get(1..)?;
-    take_varint(&mut record)?;
-    take_varint(&mut record)?;
-    let key_len = take_varint(&mut record)?;
-    record = record.get(usize::try_from(key_len).unwrap_or(0)..)?;
-    let value_len = usize::try_from(take_varint(&mut record)?).unwrap_or(0);
-    record.get(..value_len)
+    Some(bytes)
 }
 
 fn take_varint(rest: &mut &[u8]) -> Option<i64> {
@@ -240,7 +287,7 @@ mod tests {
         for batch in batches(&encoded) {
             check_crc(batch).expect("the CRC holds");
             assert_eq!(batch.next_offset(), values.len() as i64);
-            batch.each_value(|value| seen.push(value.to_vec()));
+            seen.extend(batch.records().map(|record| record.value.to_vec()));
         }
         assert_eq!(seen, values);
     }

@@ -1,15 +1,18 @@
-//! Cluster operations for the workloads: leader lookup, log offsets, topic creation and deletion.
+//! Cluster operations for the workloads: leader lookup, log offsets and topic administration.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, ListOffsetsRequest, MetadataRequest,
-    TopicName,
+    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    ListOffsetsRequest, MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -18,6 +21,9 @@ use crate::client::{Client, resolve};
 
 /// Timeout for every partition of a new topic to get a leader.
 const LEADERS_LIMIT: Duration = Duration::from_secs(60);
+
+/// The resource type of a topic in config requests.
+const TOPIC_RESOURCE: i8 = 2;
 
 const UNKNOWN_TOPIC: i16 = 3;
 const LEADER_NOT_AVAILABLE: i16 = 5;
@@ -38,7 +44,7 @@ pub struct Led {
     pub leader: SocketAddr,
 }
 
-fn topic_name(topic: &str) -> TopicName {
+pub(crate) fn topic_name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
@@ -161,6 +167,28 @@ fn topic_config(pair: &str) -> Result<CreatableTopicConfig, LoadError> {
     Ok(CreatableTopicConfig::default()
         .with_name(StrBytes::from_string(key.to_owned()))
         .with_value(Some(StrBytes::from_string(value.to_owned()))))
+}
+
+/// Sets `configs`, each `key=value`, on `topic`.
+///
+/// # Errors
+/// [`LoadError::Refused`], [`LoadError::Usage`] for a bad config.
+pub fn set_configs(bootstrap: &str, topic: &str, configs: &[String]) -> Result<(), LoadError> {
+    if configs.is_empty() {
+        return Ok(());
+    }
+    let mut resource = AlterConfigsResource::default()
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(topic_name(topic).0);
+    for pair in configs {
+        let config = topic_config(pair)?;
+        let change = AlterableConfig::default().with_name(config.name);
+        resource.configs.push(change.with_value(config.value));
+    }
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = Client::connect(resolve(bootstrap)?)?.call(&request, 1)?;
+    let mut results = response.responses.iter();
+    results.try_for_each(|result| LoadError::check("alter the topic's configs", result.error_code))
 }
 
 /// Deletes `topic`; succeeds if it does not exist.

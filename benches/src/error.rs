@@ -4,7 +4,7 @@ use std::io;
 
 use highwater_protocol_mqtt::{DecodeError, PacketType, ReasonCode};
 
-/// An error that aborts a workload; nothing is retried.
+/// An error that aborts a workload.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// A connection could not be established, failed or timed out.
@@ -61,6 +61,9 @@ pub enum LoadError {
         /// The number that arrived.
         received: u64,
     },
+    /// The records that were read back differ from those that were written.
+    #[error("verification failed: {0}")]
+    WrongData(String),
     /// The arguments conflict with each other or with the broker's state.
     #[error("{0}")]
     Usage(String),
@@ -75,6 +78,14 @@ pub enum LoadError {
 }
 
 impl LoadError {
+    /// Converts the error code in the response to the request `during` into a result.
+    pub(crate) fn check(during: &'static str, code: i16) -> Result<(), Self> {
+        match code {
+            0 => Ok(()),
+            code => Err(Self::Refused { during, code }),
+        }
+    }
+
     /// Returns a function that wraps an I/O error with the operation `during`.
     pub(crate) fn io(during: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { during, source }

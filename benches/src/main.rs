@@ -6,7 +6,9 @@
 )]
 
 mod arguments;
+mod compaction_command;
 mod mqtt_commands;
+mod txn_command;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -32,6 +34,8 @@ fn main() -> ExitCode {
         Load::Fetch(load) => run_fetch(load),
         Load::Tail(load) => run_tail(load),
         Load::E2e(load) => run_e2e(load),
+        Load::Txn(load) => load.run(),
+        Load::Compaction(load) => load.run(),
         Load::Mqtt(load) => load.run(),
         Load::CreateTopics(load) => run_create(load),
         Load::Start(load) => run_start(load),

@@ -116,7 +116,7 @@ impl Receiver for Consumer {
             };
             for batch in batch::batches(records) {
                 place.offset = batch.next_offset();
-                batch.each_value(|value| see(now, value));
+                batch.records().for_each(|record| see(now, record.value));
             }
         })
     }

@@ -1,0 +1,152 @@
+//! A transactional producer that uses transaction version 2, as Kafka's Java client 4.x does.
+//!
+//! Produce v12 adds the partition to the transaction implicitly, and EndTxn v5 returns the producer
+//! epoch of the next transaction. Source: KIP-890.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
+    ProduceRequest, ProducerId, TopicName, TransactionalId,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::LoadError;
+use crate::batch;
+use crate::client::{Client, SILENCE_LIMIT, resolve};
+use crate::cluster::{Led, topic_name};
+use crate::codec::Codec;
+
+/// The Java client's default `retry.backoff.ms`. Its exponential growth is omitted.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The Java client's default `transaction.timeout.ms`.
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+
+/// A producer with one transactional id, which writes to one partition.
+#[derive(Debug)]
+pub(super) struct Producer {
+    id: TransactionalId,
+    producer_id: ProducerId,
+    epoch: i16,
+    topic: TopicName,
+    partition: i32,
+    leader: Client,
+    coordinator: Client,
+}
+
+/// Checks that the cluster has finalized `transaction.version` 2 or later.
+pub(super) fn check_version(bootstrap: &str) -> Result<(), LoadError> {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("highwater-load"))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+    let response = Client::connect(resolve(bootstrap)?)?.call(&request, 3)?;
+    let mut features = response.finalized_features.iter();
+    if features.any(|one| one.name.as_str() == "transaction.version" && one.max_version_level >= 2)
+    {
+        return Ok(());
+    }
+    let what = "this workload needs a broker with transaction.version 2 (KIP-890)";
+    Err(LoadError::Usage(what.to_owned()))
+}
+
+impl Producer {
+    /// Finds the coordinator of `id` and obtains a producer id from it.
+    pub(super) fn init(id: String, topic: &str, led: Led) -> Result<Self, LoadError> {
+        let id = TransactionalId(StrBytes::from_string(id));
+        let mut leader = Client::connect(led.leader)?;
+        let find = FindCoordinatorRequest::default()
+            .with_key_type(1)
+            .with_key(id.0.clone());
+        let init = InitProducerIdRequest::default()
+            .with_transactional_id(Some(id.clone()))
+            .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
+        let (found, _) = retry("find the coordinator", || {
+            let found = leader.call(&find, 3)?;
+            Ok((found.error_code, found))
+        })?;
+        let address = resolve(&format!("{}:{}", found.host, found.port))?;
+        let mut coordinator = Client::connect(address)?;
+        let (granted, _) = retry("get a producer id", || {
+            let granted = coordinator.call(&init, 5)?;
+            Ok((granted.error_code, granted))
+        })?;
+        Ok(Self {
+            id,
+            producer_id: granted.producer_id,
+            epoch: granted.producer_epoch,
+            topic: topic_name(topic),
+            partition: led.partition,
+            leader,
+            coordinator,
+        })
+    }
+
+    /// Writes `values` as one batch and commits them. Returns the number of retried requests.
+    pub(super) fn commit(&mut self, values: &[&[u8]]) -> Result<u64, LoadError> {
+        let mut batch = batch::encode(values, Codec::None)?;
+        // Every transaction has a new epoch, so its sequence numbers start at 0.
+        batch::set_transactional(&mut batch, *self.producer_id, self.epoch);
+        let partition = PartitionProduceData::default()
+            .with_index(self.partition)
+            .with_records(Some(Bytes::from(batch)));
+        let topic = TopicProduceData::default()
+            .with_name(self.topic.clone())
+            .with_partition_data(vec![partition]);
+        let produce = ProduceRequest::default()
+            .with_transactional_id(Some(self.id.clone()))
+            .with_acks(-1)
+            .with_timeout_ms(30_000)
+            .with_topic_data(vec![topic]);
+        let ((), produce_retries) = retry("produce", || {
+            let response = self.leader.call(&produce, 12)?;
+            let topics = response.responses.iter();
+            let found = topics.flat_map(|one| &one.partition_responses).next();
+            let found = found.ok_or(LoadError::Malformed {
+                during: "produce",
+                at: 0,
+            })?;
+            Ok((found.error_code, ()))
+        })?;
+        let end = EndTxnRequest::default()
+            .with_transactional_id(self.id.clone())
+            .with_producer_id(self.producer_id)
+            .with_producer_epoch(self.epoch)
+            .with_committed(true);
+        let (ended, end_retries) = retry("commit", || {
+            let ended = self.coordinator.call(&end, 5)?;
+            Ok((ended.error_code, ended))
+        })?;
+        (self.producer_id, self.epoch) = (ended.producer_id, ended.producer_epoch);
+        Ok(produce_retries + end_retries)
+    }
+}
+
+/// Repeats `attempt`, which returns an error code and a response, while the coordinator is busy or
+/// loading. Returns the response and the number of retries.
+fn retry<T>(
+    during: &'static str,
+    mut attempt: impl FnMut() -> Result<(i16, T), LoadError>,
+) -> Result<(T, u64), LoadError> {
+    let (began, mut retries) = (Instant::now(), 0);
+    loop {
+        let (code, response) = attempt()?;
+        let is_transient = matches!(
+            ResponseError::try_from_code(code),
+            Some(
+                ResponseError::ConcurrentTransactions
+                    | ResponseError::CoordinatorLoadInProgress
+                    | ResponseError::CoordinatorNotAvailable
+                    | ResponseError::NotCoordinator
+            )
+        );
+        if !is_transient || began.elapsed() > SILENCE_LIMIT {
+            return LoadError::check(during, code).map(|()| (response, retries));
+        }
+        retries += 1;
+        std::thread::sleep(BACKOFF);
+    }
+}
