@@ -1,7 +1,9 @@
-//! Consumer groups on a single-node broker, and the group state that survives a crash.
+//! Groups and transactions on a single-node broker, and the state that survives a crash.
 
 #[expect(dead_code, reason = "other tests use the rest of it")]
 mod support;
+#[path = "groups/transactions.rs"]
+mod transactions;
 
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ use highwater_protocol_kafka::message::messages::{
     GroupId, HeartbeatRequest, HeartbeatResponse, InitProducerIdRequest, InitProducerIdResponse,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
     ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse, ProducerId, SyncGroupRequest, SyncGroupResponse, TransactionalId,
+    OffsetFetchResponse, ProducerId, SyncGroupRequest, SyncGroupResponse,
 };
 use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
@@ -317,8 +319,7 @@ fn the_offsets_log_stays_bounded_without_losing_offsets() {
             client.send(ApiKey::OffsetCommit, 2, &request).await;
             let _: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 2).await;
         }
-        // The next retention check removes whole segments, and their files are deleted a minute
-        // later.
+        // The log cleaner compacts the sealed segments.
         world.sleep(Duration::from_secs(600)).await;
         let catalog = broker.catalog();
         let topic = catalog.named("__consumer_offsets").expect("it was created");
@@ -338,23 +339,6 @@ fn the_offsets_log_stays_bounded_without_losing_offsets() {
             committed_when_loaded(&world, &mut client, "t").await,
             11_999
         );
-    });
-}
-
-#[test]
-fn a_large_state_is_written_again_only_when_the_log_has_grown_by_twice_its_size() {
-    let world = TestRuntime::with_sync_time(6, SYNC);
-    world.block_on(async {
-        let settings = [("offset.metadata.max.bytes", "50000")];
-        let (_broker, _, address) = start_with(&world, &settings).await;
-        let mut client = Client::connect(&world, &address).await;
-        make(&mut client, "t", 400).await;
-        // Each of these commits is the whole state: 12 MB.
-        for offset in 0..8 {
-            assert_eq!(commit_many(&mut client, "t", 400, offset).await, 0);
-        }
-        world.sleep(Duration::from_secs(1)).await;
-        assert_eq!(world.marked("group.log-rewritten"), 3, "after 1, 4 and 7");
     });
 }
 
@@ -508,11 +492,6 @@ fn producer_ids_are_never_reused_even_after_a_power_loss() {
                     response.producer_id
                 );
             }
-            let request = InitProducerIdRequest::default()
-                .with_transactional_id(Some(TransactionalId(text("x"))));
-            client.send(ApiKey::InitProducerId, 2, &request).await;
-            let response: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 2).await;
-            assert_eq!((response.error_code, response.producer_id.0), (53, -1));
         });
         world = world.power_loss(Tear {
             unit: 1,
@@ -557,7 +536,7 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
         ("group.initial.rebalance.delay.ms", "0"),
         ("offset.metadata.max.bytes", "50000"),
     ];
-    let (mut whole, mut none, mut taken_back) = (0, 0, 0);
+    let (mut whole, mut none) = (0, 0);
     for step in 0..16_u64 {
         let world = TestRuntime::new(step);
         let code = world.block_on(async {
@@ -568,7 +547,6 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
             world.disk().set_free(step * 160_000 + 5_000);
             commit_many(&mut client, "t", PARTITIONS, 8).await
         });
-        taken_back += world.marked("partition.append-rolled-back");
         let world = world.kill();
         world.disk().set_free(u64::MAX / 2);
         world.block_on(async {
@@ -587,7 +565,6 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
         });
     }
     assert!(whole > 1 && none > 1, "{whole} applied, {none} rejected");
-    assert!(taken_back > 1, "{taken_back} were written in part");
 }
 
 async fn make(client: &mut Client, topic: &str, partitions: i32) {

@@ -14,8 +14,8 @@ use highwater_protocol_kafka::message::messages::produce_request::{
 };
 use highwater_protocol_kafka::message::messages::{
     AlterConfigsRequest, ApiKey, ApiVersionsRequest, CreateTopicsRequest, FindCoordinatorRequest,
-    IncrementalAlterConfigsRequest, InitProducerIdRequest, ProduceRequest, TransactionalId,
-    alter_configs_request, incremental_alter_configs_request,
+    IncrementalAlterConfigsRequest, ProduceRequest, alter_configs_request,
+    incremental_alter_configs_request,
 };
 use highwater_runtime::log::Level;
 use highwater_runtime::{LogEvent, LogLimiter, Runtime};
@@ -144,42 +144,19 @@ fn an_old_message_format_is_logged() {
 }
 
 #[test]
-fn transactions_and_other_coordinator_types_are_logged() {
+fn other_coordinator_types_are_logged() {
     let events = logged_by(async |world, address| {
         let mut client = connect_as(world, address, "java").await;
-        let id = Some(TransactionalId(text("tx")));
-        let init = InitProducerIdRequest::default().with_transactional_id(id.clone());
-        call(&mut client, ApiKey::InitProducerId, 4, &init).await;
         for key_type in [1, 2] {
             let find = FindCoordinatorRequest::default()
                 .with_key(text("tx"))
                 .with_key_type(key_type);
             call(&mut client, ApiKey::FindCoordinator, 3, &find).await;
         }
-        let data = PartitionProduceData::default().with_records(Some(packed(&batch_of(&["a"]))));
-        let topic = TopicProduceData::default()
-            .with_name(name("t"))
-            .with_partition_data(vec![data]);
-        let produce = ProduceRequest::default()
-            .with_acks(1)
-            .with_transactional_id(id)
-            .with_topic_data(vec![topic]);
-        call(&mut client, ApiKey::Produce, 9, &produce).await;
     });
-    assert_messages(
-        &events,
-        &["InitProducerId", "FindCoordinator", "key type", "Produce"],
-    );
-    assert_eq!(
-        fields(&events, "feature"),
-        [
-            "transactions",
-            "transactions",
-            "coordinator_type",
-            "transactions"
-        ]
-    );
-    assert_eq!(fields(&events, "client_software"), ["java/2.8.0"; 4]);
+    assert_messages(&events, &["key type"]);
+    assert_eq!(fields(&events, "feature"), ["coordinator_type"]);
+    assert_eq!(fields(&events, "client_software"), ["java/2.8.0"]);
 }
 
 #[test]

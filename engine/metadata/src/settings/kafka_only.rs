@@ -41,7 +41,6 @@ const BROKER: &[(&str, Reason)] = &[
         "use `log.message.timestamp.before.max.ms` and `log.message.timestamp.after.max.ms`",
     ),
     ("offsets.commit.required.acks", OFFSETS),
-    ("offsets.topic.segment.bytes", OFFSETS),
     ("principal.builder.class", NO_AUTH),
     ("reserved.broker.max.id", "set `node.id`"),
     ("security.providers", NO_AUTH),

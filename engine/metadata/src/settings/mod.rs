@@ -1,8 +1,8 @@
 //! The settings registry: the supported keys, their validation, and their effective values.
 
 mod broker_keys;
-mod coordinators;
 mod compat_keys;
+mod coordinators;
 mod describe;
 mod documentation;
 mod error;

@@ -1,0 +1,289 @@
+//! Transactions across a data partition and a group's offsets, with power losses at any time.
+
+use std::collections::BTreeSet;
+
+use highwater_protocol_kafka::batch;
+use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
+use highwater_protocol_kafka::message::messages::produce_request::{
+    PartitionProduceData, TopicProduceData,
+};
+use highwater_protocol_kafka::message::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use highwater_protocol_kafka::message::messages::{
+    DeleteTopicsRequest, DeleteTopicsResponse, EndTxnRequest, EndTxnResponse, FetchRequest,
+    ProduceRequest, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use highwater_runtime::task::timeout;
+
+use super::*;
+
+const TRANSACTIONAL: u16 = 1 << 4;
+const CONTROL: u16 = 1 << 5;
+
+/// A TV2 producer that writes one batch per transaction.
+struct Producer {
+    client: Client,
+    id: ProducerId,
+    epoch: i16,
+}
+
+fn transactional_id() -> TransactionalId {
+    TransactionalId(text("tx"))
+}
+
+impl Producer {
+    async fn init(world: &TestRuntime, address: &str) -> Self {
+        let mut client = Client::connect(world, address).await;
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(transactional_id()))
+            .with_transaction_timeout_ms(10_000);
+        for _ in 0..100 {
+            client.send(ApiKey::InitProducerId, 5, &request).await;
+            let response: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 5).await;
+            if response.error_code == 0 {
+                let (id, epoch) = (response.producer_id, response.producer_epoch);
+                return Self { client, id, epoch };
+            }
+            world.sleep(Duration::from_millis(50)).await;
+        }
+        panic!("the coordinator does not load");
+    }
+
+    async fn produce(&mut self, topic: &str, value: &str) -> i16 {
+        let mut batch = support::batch_of(&[value]);
+        let header = &mut batch.header;
+        (header.producer_id, header.producer_epoch) = (self.id.0, self.epoch);
+        (header.base_sequence, header.attributes) = (0, TRANSACTIONAL);
+        let records = batch::write(&batch, batch::Codec::None).freeze();
+        let data = PartitionProduceData::default().with_records(Some(records));
+        let topic = TopicProduceData::default()
+            .with_name(name(topic))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_transactional_id(Some(transactional_id()))
+            .with_acks(-1)
+            .with_timeout_ms(30_000)
+            .with_topic_data(vec![topic]);
+        self.client.send(ApiKey::Produce, 12, &request).await;
+        self.client.produced().await.error_code
+    }
+
+    async fn commit_offset(&mut self, offset: i64) -> i16 {
+        let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = TxnOffsetCommitRequestTopic::default()
+            .with_name(name("t"))
+            .with_partitions(vec![partition]);
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(transactional_id())
+            .with_group_id(group())
+            .with_producer_id(self.id)
+            .with_producer_epoch(self.epoch)
+            .with_topics(vec![topic]);
+        self.client.send(ApiKey::TxnOffsetCommit, 5, &request).await;
+        let response: TxnOffsetCommitResponse =
+            self.client.receive(ApiKey::TxnOffsetCommit, 5).await;
+        response.topics[0].partitions[0].error_code
+    }
+
+    async fn end(&mut self, commit: bool) -> i16 {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(transactional_id())
+            .with_producer_id(self.id)
+            .with_producer_epoch(self.epoch)
+            .with_committed(commit);
+        self.client.send(ApiKey::EndTxn, 5, &request).await;
+        let response: EndTxnResponse = self.client.receive(ApiKey::EndTxn, 5).await;
+        self.epoch = self.epoch.max(response.producer_epoch);
+        response.error_code
+    }
+}
+
+/// Reads the topic `t` as a `read_committed` consumer. Also returns whether a transaction is open.
+async fn read_committed(client: &mut Client) -> (Vec<String>, bool) {
+    let (mut values, mut from) = (Vec::new(), 0);
+    loop {
+        let partition = FetchPartition::default()
+            .with_fetch_offset(from)
+            .with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default()
+            .with_topic(name("t"))
+            .with_partitions(vec![partition]);
+        let request = FetchRequest::default()
+            .with_isolation_level(1)
+            .with_topics(vec![topic]);
+        client.send(ApiKey::Fetch, 12, &request).await;
+        let data = client.fetched().await;
+        assert_eq!(data.error_code, 0);
+        let aborted = data.aborted_transactions.iter().flatten();
+        let aborted: BTreeSet<i64> = aborted.map(|it| it.first_offset).collect();
+        for batch in batch::read(&data.records.unwrap_or_default()).expect("good batches") {
+            from = batch.header.base_offset + 1;
+            if batch.header.attributes & CONTROL == 0
+                && !aborted.contains(&batch.header.base_offset)
+            {
+                let value = batch.records[0].value.as_ref().expect("it has a value");
+                values.push(String::from_utf8_lossy(value).into_owned());
+            }
+        }
+        if from >= data.last_stable_offset {
+            return (values, data.last_stable_offset < data.high_watermark);
+        }
+    }
+}
+
+const ALL_LOST: Tear = Tear {
+    unit: 1,
+    keep_percent: 0,
+};
+
+#[test]
+fn records_and_offsets_commit_together_whenever_the_power_fails() {
+    let mut outcomes = BTreeSet::new();
+    for stop_ms in (0..160).step_by(3) {
+        let (world, mut acknowledged) = (TestRuntime::with_sync_time(stop_ms, SYNC), 0);
+        world.block_on(async {
+            let (_broker, _, address) = start(&world).await;
+            let mut producer = Producer::init(&world, &address).await;
+            producer.client.make("t").await;
+            assert_eq!(commit(&mut producer.client, 8, "t", 0, None).await, 0);
+            let transactions = async {
+                for number in 1.. {
+                    assert_eq!(producer.produce("t", &number.to_string()).await, 0);
+                    assert_eq!(producer.commit_offset(number).await, 0);
+                    assert_eq!(producer.end(true).await, 0);
+                    acknowledged = number;
+                }
+            };
+            timeout(&world, Duration::from_millis(stop_ms), transactions).await;
+        });
+        let world = world.power_loss(ALL_LOST);
+        world.block_on(async {
+            let (_broker, _, address) = start(&world).await;
+            let mut client = Client::connect(&world, &address).await;
+            // An open transaction times out.
+            world.sleep(Duration::from_secs(12)).await;
+            let offset = committed_when_loaded(&world, &mut client, "t").await;
+            let expected = (1..=offset).map(|number| number.to_string()).collect();
+            assert_eq!(
+                read_committed(&mut client).await,
+                (expected, false),
+                "at {stop_ms} ms"
+            );
+            assert!(offset >= acknowledged, "at {stop_ms} ms");
+            outcomes.insert(offset);
+        });
+    }
+    assert!(outcomes.len() > 2, "{outcomes:?}");
+}
+
+#[test]
+fn a_marker_is_fsynced_before_the_transaction_completes_even_with_replicated_durability() {
+    const REPLICATED: &[(&str, &str)] = &[
+        ("durability", "replicated"),
+        ("log.flush.interval.ms", "600000"),
+    ];
+    let world = TestRuntime::with_sync_time(0, SYNC);
+    world.block_on(async {
+        let (broker, _, address) = start_with(&world, REPLICATED).await;
+        let mut producer = Producer::init(&world, &address).await;
+        producer.client.make("t").await;
+        assert_eq!(producer.produce("t", "a").await, 0);
+        broker
+            .partition_by_name("t", 0)
+            .expect("it exists")
+            .sync_now()
+            .await;
+        assert_eq!(producer.end(true).await, 0);
+        // This waits until the transaction is complete, and replaces its record.
+        assert_eq!(producer.end(false).await, 0);
+    });
+    let world = world.power_loss(ALL_LOST);
+    world.block_on(async {
+        let (_broker, _, address) = start_with(&world, REPLICATED).await;
+        let mut client = Client::connect(&world, &address).await;
+        assert_eq!(
+            read_committed(&mut client).await,
+            (vec!["a".to_owned()], false)
+        );
+    });
+}
+
+#[test]
+fn a_new_instance_aborts_the_records_and_offsets_of_the_old_one_and_fences_it() {
+    let world = TestRuntime::with_sync_time(0, SYNC);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut old = Producer::init(&world, &address).await;
+        old.client.make("t").await;
+        old.client.make("u").await;
+        assert_eq!(
+            (old.produce("t", "old").await, old.commit_offset(1).await),
+            (0, 0)
+        );
+        assert_eq!(read_committed(&mut old.client).await, (vec![], true));
+
+        let mut new = Producer::init(&world, &address).await;
+        assert_eq!((new.produce("t", "new").await, new.end(true).await), (0, 0));
+        let rejected = [
+            old.produce("u", "late").await,
+            old.commit_offset(2).await,
+            old.end(true).await,
+        ];
+        assert_eq!(rejected, [47, 47, 90]);
+        assert_eq!(
+            read_committed(&mut new.client).await,
+            (vec!["new".to_owned()], false)
+        );
+        assert_eq!(committed(&mut new.client, 8, "t").await, (0, -1));
+    });
+}
+
+#[test]
+fn an_offset_in_an_open_transaction_is_unstable_for_those_who_require_stable_ones() {
+    let world = TestRuntime::with_sync_time(0, SYNC);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut producer = Producer::init(&world, &address).await;
+        producer.client.make("t").await;
+        assert_eq!(commit(&mut producer.client, 8, "t", 3, None).await, 0);
+        assert_eq!(producer.commit_offset(4).await, 0);
+        let client = &mut producer.client;
+        assert_eq!(committed(client, 7, "t").await, (0, 3));
+        let all = OffsetFetchRequest::default()
+            .with_group_id(group())
+            .with_topics(None);
+        client
+            .send(ApiKey::OffsetFetch, 7, &all.with_require_stable(true))
+            .await;
+        let response: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, 7).await;
+        assert_eq!(response.topics[0].partitions[0].error_code, 88);
+    });
+}
+
+#[test]
+fn a_transaction_completes_although_one_of_its_topics_was_deleted() {
+    let world = TestRuntime::with_sync_time(0, SYNC);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut producer = Producer::init(&world, &address).await;
+        for topic in ["t", "u"] {
+            producer.client.make(topic).await;
+            assert_eq!(producer.produce(topic, "a").await, 0);
+        }
+        let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("u")]);
+        producer
+            .client
+            .send(ApiKey::DeleteTopics, 5, &delete.with_timeout_ms(1_000))
+            .await;
+        let _: DeleteTopicsResponse = producer.client.receive(ApiKey::DeleteTopics, 5).await;
+        assert_eq!(
+            (producer.end(true).await, producer.produce("t", "b").await),
+            (0, 0)
+        );
+        assert_eq!(
+            read_committed(&mut producer.client).await,
+            (vec!["a".to_owned()], true)
+        );
+    });
+}
