@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use highwater_log::{
     Corruption, CorruptionKind, LogCheckpoint, ReplaceError, Replacement, SegmentDigest,
-    SegmentVerifier, read_checkpoints, stored_start,
+    SegmentVerifier, read_checkpoints, stored_is_compacted, stored_start,
 };
 use highwater_metadata::{MetadataState, read_state};
 use highwater_record::{CrcSeed, SegmentHeader};
@@ -54,7 +54,7 @@ pub struct Compared {
     /// The next segment's start offset.
     pub end: Offset,
     /// The segment's metadata record. `None` if the leader has not reported the segment yet, the
-    /// partition has no other replica, or this replica's segment has a different number, start or
+    /// partition has no other replica or is compacted, or this replica's segment has a different number, start or
     /// end; then only the segment's own checksums are verified. For a corrupt segment, the record
     /// may come from another broker's metadata.
     pub record: Option<SealedSegment>,
@@ -157,12 +157,24 @@ impl Sealed {
         let own = self.state.sealed(of.0, of.1);
         let seed = CrcSeed::new(of.0, of.1);
         let mut all = Vec::new();
-        for (no, start, end, record) in ranges(&starts, &self.known(of), log_start, synced) {
+        // The metadata may still have records from before the log was compacted.
+        let meta = self.disk.read(&format!("{dir}/partition.meta"));
+        let is_compacted = meta.is_ok_and(|content| stored_is_compacted(&content));
+        let known = if is_compacted {
+            Vec::new()
+        } else {
+            self.known(of)
+        };
+        for (no, start, end, record) in ranges(&starts, &known, log_start, synced) {
             let expected = record.filter(|record| own.contains(record));
             let damage = self.check(dir, no, (start, end), expected, seed).err();
             // The log start offset has moved past this segment, so it was deleted on purpose.
             if damage.is_some() && self.log_starts.of(dir, of)? >= Some(end) {
                 continue;
+            }
+            // A running broker has compacted the log meanwhile.
+            if damage.is_some() && is_compacted && self.starts(dir, of.0)? != starts {
+                return self.compare_log(dir, of);
             }
             all.push(Compared {
                 topic: of.0,
@@ -197,7 +209,7 @@ impl Sealed {
         dir: &str,
         topic: TopicId,
     ) -> Result<BTreeMap<SegmentNo, Option<Offset>>, DiskError> {
-        let mut starts = BTreeMap::new();
+        let (mut starts, mut merged) = (BTreeMap::new(), Vec::new());
         for entry in self.disk.list(dir)? {
             let digits = entry.name.strip_suffix(".msg");
             let Some(no) = digits.and_then(|digits| digits.parse().ok()) else {
@@ -214,6 +226,11 @@ impl Sealed {
                 .and_then(|len| SegmentHeader::decode(&header[..len]).ok());
             let start = header.flatten().filter(|header| header.topic_id == topic);
             starts.insert(SegmentNo(no), start.map(|header| header.start_offset));
+            merged.extend(start.map(|header| (header.segment_no, header.last_no)));
+        }
+        // The files of merged segments are removed later.
+        for (first, last) in merged.into_iter().filter(|(first, last)| first < last) {
+            starts.retain(|no, _| *no <= first || *no > last);
         }
         Ok(starts)
     }

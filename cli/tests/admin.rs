@@ -105,10 +105,10 @@ fn settings_of_a_running_broker_are_shown_and_changed() {
 }
 
 #[test]
-fn compaction_is_rejected_wherever_it_can_be_set() {
+fn an_unknown_cleanup_policy_is_rejected_wherever_it_can_be_set() {
     let (dir, _broker, b) = started();
     let file = dir.path().join("highwater.toml");
-    std::fs::write(&file, "log.cleanup.policy = \"compact\"\n").expect("it can be written");
+    std::fs::write(&file, "log.cleanup.policy = \"compress\"\n").expect("it can be written");
     let file = harness::text(&file);
     let nowhere = harness::text(&dir.path().join("not made"));
     for (args, code) in [
@@ -116,7 +116,7 @@ fn compaction_is_rejected_wherever_it_can_be_set() {
             vec![
                 "start",
                 "-c",
-                "log.cleanup.policy=compact",
+                "log.cleanup.policy=compress",
                 "--data-dir",
                 &nowhere,
             ],
@@ -125,7 +125,7 @@ fn compaction_is_rejected_wherever_it_can_be_set() {
         (vec!["start", "--config", &file, "--data-dir", &nowhere], 2),
         (vec!["config", "check", &file], 2),
         (
-            vec!["config", "set", "log.cleanup.policy=compact", "-b", &b],
+            vec!["config", "set", "log.cleanup.policy=compress", "-b", &b],
             1,
         ),
         (
@@ -134,7 +134,7 @@ fn compaction_is_rejected_wherever_it_can_be_set() {
                 "create",
                 "c",
                 "-c",
-                "cleanup.policy=compact",
+                "cleanup.policy=compress",
                 "-b",
                 &b,
             ],
@@ -146,7 +146,7 @@ fn compaction_is_rejected_wherever_it_can_be_set() {
                 "alter",
                 "t",
                 "-c",
-                "cleanup.policy=delete,compact",
+                "cleanup.policy=delete,compress",
                 "-b",
                 &b,
             ],
@@ -155,10 +155,7 @@ fn compaction_is_rejected_wherever_it_can_be_set() {
     ] {
         let (got, message) = failure_of(&args);
         assert_eq!(got, Some(code), "{args:?}: {message}");
-        assert!(
-            message.contains("compaction is not implemented"),
-            "{args:?}: {message}"
-        );
+        assert!(message.contains("compact, delete"), "{args:?}: {message}");
     }
 }
 

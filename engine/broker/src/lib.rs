@@ -15,6 +15,7 @@
 //! | `replication` | replica fetcher, follower fetch, ISR changes |
 //! | `recovery` | data loss reports, unclean recovery |
 //! | `repair` | scrubbing and repair of sealed segments |
+//! | `cleaner` | log compaction |
 //! | `controller` | broker sessions, fencing, voters, leader balance |
 //! | `peer` | connections and calls between brokers |
 //! | `limits` | connections, request and response memory, log rate |
@@ -23,6 +24,7 @@
 pub mod access;
 mod broker;
 mod catalog;
+mod cleaner;
 mod cluster;
 mod config;
 mod controller;

@@ -25,6 +25,21 @@ pub struct LogConfig {
     pub producer_expiry_ms: u64,
     /// The delay before the files of deleted segments are removed (`file.delete.delay.ms`).
     pub file_delete_delay_ms: u64,
+    /// The cleaner's settings; `None` unless `cleanup.policy` includes `compact`.
+    pub compaction: Option<CompactionConfig>,
+}
+
+/// The cleaner's settings for one log. All durations are milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompactionConfig {
+    /// How long a tombstone or marker is kept after its first pass (`delete.retention.ms`).
+    pub delete_retention_ms: u64,
+    /// A segment is cleaned only when its newest record is this old (`min.compaction.lag.ms`).
+    pub lag_ms_min: u64,
+    /// A dirty record of this age starts a pass (`max.compaction.lag.ms`).
+    pub lag_ms_max: Option<u64>,
+    /// A larger dirty ratio starts a pass (`min.cleanable.dirty.ratio`), in parts per million.
+    pub dirty_ppm_min: u32,
 }
 
 impl Default for LogConfig {
@@ -39,6 +54,7 @@ impl Default for LogConfig {
             timestamp_after_max_ms: 3_600_000,
             producer_expiry_ms: 24 * 3_600_000,
             file_delete_delay_ms: 60_000,
+            compaction: None,
         }
     }
 }

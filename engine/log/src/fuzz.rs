@@ -53,6 +53,8 @@ fn mutated_partition_metas_never_panic() {
         epochs.assign(LeaderEpoch(epoch), Offset(start));
     }
     let meta = PartitionMeta {
+        compaction: Default::default(),
+        first_tombstone: Some((Offset(3), 9)),
         topic_id: TopicId([7; 16]),
         partition: 3,
         log_start: Offset(5),

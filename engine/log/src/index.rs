@@ -82,6 +82,10 @@ impl PositionIndex {
         after.checked_sub(1).map(|at| self.entries[at])
     }
 
+    pub(crate) fn entries(&self) -> &[IndexEntry] {
+        &self.entries
+    }
+
     pub(crate) fn last(&self) -> Option<IndexEntry> {
         self.entries.last().copied()
     }
@@ -105,7 +109,8 @@ impl PositionIndex {
 /// Access to one partition's entries in the index store.
 ///
 /// Key: `topic_id [16] | partition u32 | segment u64 | position u64`, value:
-/// `offset_delta u32 | max_before i64`. Under position 2^64-1: `len u64 | max_timestamp i64`.
+/// `offset_delta u32 | max_before i64`.
+/// Under position 2^64-1: `generation u32 | len u32 | max_timestamp i64`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KvIndex {
     pub(crate) topic_id: TopicId,
@@ -132,10 +137,11 @@ impl KvIndex {
         }
     }
 
-    /// Returns the operation that stores the length and largest timestamp of a sealed segment.
-    pub(crate) fn put_summary(self, segment: SegmentNo, len: u64, max_timestamp: i64) -> KvOp {
+    /// Returns the operation that stores the largest timestamp of a sealed segment. `tag` is its
+    /// `Segment::summary_tag`, which is its length unless it was rewritten.
+    pub(crate) fn put_summary(self, segment: SegmentNo, tag: u64, max_timestamp: i64) -> KvOp {
         let mut value = BytesMut::with_capacity(16);
-        value.put_u64(len);
+        value.put_u64(tag);
         value.put_i64(max_timestamp);
         KvOp::Put {
             key: self.key(segment, SUMMARY),
@@ -152,11 +158,11 @@ impl KvIndex {
         }
     }
 
-    /// The stored largest timestamp of a sealed segment, if it was stored for this length.
-    pub(crate) fn summary<K: Kv>(self, kv: &K, segment: SegmentNo, len: u64) -> Option<i64> {
+    /// The stored largest timestamp of a sealed segment, if it was stored with this `tag`.
+    pub(crate) fn summary<K: Kv>(self, kv: &K, segment: SegmentNo, tag: u64) -> Option<i64> {
         let value = kv.get(&self.key(segment, SUMMARY)).ok()??;
         let mut take = Decoder(&value);
-        (take.u64()? == len).then_some(())?;
+        (take.u64()? == tag).then_some(())?;
         take.i64()
     }
 

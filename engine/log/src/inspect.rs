@@ -103,11 +103,22 @@ fn walk<D: Disk>(disk: &D, dir: &str, out: &mut String) -> Result<Vec<Finding>, 
     if files.meta {
         meta_line(&disk.read(&path_in(dir, meta::FILE))?, out, &mut findings);
     }
-    let segments = files.segments.iter().map(|(no, len)| (name(*no), *len));
     let seed = stored_crc_seed(disk, dir)?;
-    let mut expected = None;
-    for (file, len) in segments {
+    let (mut expected, mut merged_to) = (None, None);
+    for (no, len) in files.segments {
+        let file = name(no);
+        if Some(no) <= merged_to {
+            line(
+                out,
+                format_args!("{file}: {len} bytes, merged into an earlier segment"),
+            );
+            continue;
+        }
         let opened = disk.open(&path_in(dir, &file))?;
+        merged_to = read_header(&opened, len)
+            .ok()
+            .flatten()
+            .map(|it| it.last_no);
         expected = segment_lines(opened, &file, len, seed, expected, out, &mut findings)?;
     }
     for offset in files.snapshots {
@@ -129,6 +140,11 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
             out.pop();
             for (epoch, start) in meta.epochs.entries() {
                 let _ = write!(out, " {epoch}@{start}");
+            }
+            if let Some(basis) = meta.compaction.basis {
+                let (clean, purged) = (meta.compaction.clean, meta.compaction.purged);
+                let (epoch, end) = (basis.epoch, basis.end_offset);
+                let _ = write!(out, ", clean {clean}, purged {purged}, basis {epoch}@{end}");
             }
             out.push('\n');
         }
@@ -182,10 +198,16 @@ fn segment_lines<F: File>(
         }
     };
     let start = header.start_offset;
-    line(
-        out,
-        format_args!("{file_name}: {len} bytes, from offset {start}"),
-    );
+    let _ = write!(out, "{file_name}: {len} bytes, from offset {start}");
+    if header.generation > 0 {
+        let (generation, last) = (header.generation, header.last_no);
+        let _ = write!(
+            out,
+            ", generation {generation}, replaces up to {}",
+            name(last)
+        );
+    }
+    out.push('\n');
     if let Some(expected) = expected
         && expected < start
     {
@@ -250,6 +272,10 @@ fn batch_line(at: u64, head: &BatchHead, out: &mut String) {
             out,
             format_args!(", producer {id}/{epoch} sequence {first}..={last}"),
         );
+    }
+    if let Some(horizon) = facts.delete_horizon {
+        out.pop();
+        line(out, format_args!(", delete horizon {horizon}"));
     }
 }
 

@@ -9,6 +9,7 @@
 //! and leader epoch cache are rebuilt from them if lost or corrupt.
 
 mod checkpoint;
+mod cleaner;
 mod coding;
 mod config;
 mod content;
@@ -28,7 +29,11 @@ mod segment;
 mod verified;
 
 pub use checkpoint::LogCheckpoint;
-pub use config::{LogConfig, OpenOptions};
+pub use cleaner::{
+    CleanError, CleanerPass, GroupRewrite, PassInput, RewrittenSegment, SegmentId, SegmentWriter,
+    Tally,
+};
+pub use config::{CompactionConfig, LogConfig, OpenOptions};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
     DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
@@ -40,11 +45,11 @@ pub use inspect::{
     Comparison, Difference, DifferenceKind, Finding, Side, diff, dump, stored_crc_seed, verify,
 };
 pub use log::{
-    Appended, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended, ReplicaSlice,
-    RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob, SyncedReplacement,
-    UnverifiedSlice,
+    Appended, CleanLimits, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended,
+    ReplicaSlice, RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob,
+    SyncedReplacement, UnverifiedSlice,
 };
-pub use meta::stored_start;
+pub use meta::{stored_is_compacted, stored_start};
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,
 };

@@ -11,7 +11,9 @@
 //! Each operation is implemented in its own file under `log/`.
 
 mod append;
+mod clean;
 mod close;
+mod compaction;
 mod create;
 mod describe;
 mod follow;
@@ -30,6 +32,7 @@ mod scrub;
 mod seek;
 mod snapshots;
 mod state;
+mod swap;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -47,10 +50,12 @@ use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 
 pub(crate) use open::Files;
+pub(crate) use replace::TempFile;
 pub(crate) use snapshots::SUFFIX as SNAPSHOT_SUFFIX;
 pub(crate) use transactions::SegmentAborts;
 
 pub use append::Appended;
+pub use clean::CleanLimits;
 pub use describe::SegmentInfo;
 pub use read::{ReadSlice, UnverifiedSlice};
 pub use replace::{ReplaceError, Replacement, SyncedReplacement};
@@ -59,6 +64,7 @@ pub use retain::RetentionOutcome;
 pub use scrub::SegmentScrub;
 pub use sync::{SyncDone, SyncJob};
 
+use compaction::Compaction;
 use snapshots::Snapshots;
 use state::{Active, Leftover, LeftoverKind, PendingDelete, SyncPoint};
 
@@ -87,6 +93,7 @@ pub struct Log<R: Runtime> {
     epochs: LeaderEpochCache,
     producers: ProducerState,
     snapshots: Snapshots<FileOf<R>>,
+    compaction: Compaction,
     /// The point up to which the log is durable.
     synced: SyncPoint,
     /// The checkpoint that recovery started from, or the last one before a truncation whose batch

@@ -1,22 +1,26 @@
-//! `partition.meta`: a partition's topic id and index, log start offset and leader epochs.
+//! `partition.meta`: a partition's topic id and index, log start offset, leader epochs and
+//! compaction state.
 //!
 //! ```text
-//! "HWPM" | version u8 (2) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
-//!   | epoch_count u32 | (epoch u32 | start u64)* | crc u32
+//! "HWPM" | version u8 (3) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
+//!   | epoch_count u32 | (epoch u32 | start u64)*
+//!   | clean u64 | purged u64 | basis_end u64 (0: none) | basis_epoch u32
+//!   | tombstone_offset i64 (-1: none) | tombstone_horizon i64 | crc u32
 //! ```
 //!
 //! The file is first written no later than the second segment. A sync job replaces it atomically
-//! when the log start offset or the epochs change. Specified in `docs/format/log.md`.
+//! when the log start offset, the epochs or the compaction state change.
+//! Specified in `docs/format/log.md`.
 
 use bytes::{BufMut, Bytes};
-use highwater_types::{Offset, SegmentNo, TopicId};
+use highwater_types::{CompactionState, EpochEnd, LeaderEpoch, Offset, SegmentNo, TopicId};
 
 use crate::coding::{self, Decoder, Opened};
 use crate::epochs::LeaderEpochCache;
 
 pub(crate) const FILE: &str = "partition.meta";
 const MAGIC: [u8; 4] = *b"HWPM";
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionMeta {
@@ -26,6 +30,9 @@ pub(crate) struct PartitionMeta {
     /// The lowest segment number that was unused when the file was written.
     pub(crate) next_segment: SegmentNo,
     pub(crate) epochs: LeaderEpochCache,
+    pub(crate) compaction: CompactionState,
+    /// The offset and delete horizon of the first tombstone or marker below `compaction.clean`.
+    pub(crate) first_tombstone: Option<(Offset, i64)>,
 }
 
 /// The result of decoding the file.
@@ -47,6 +54,13 @@ pub fn stored_start(content: &[u8], topic: TopicId) -> Option<Offset> {
     }
 }
 
+/// Whether the content of a `partition.meta` says that its log holds compacted batches. Its segments
+/// then match no checksum in the cluster metadata.
+#[must_use]
+pub fn stored_is_compacted(content: &[u8]) -> bool {
+    matches!(PartitionMeta::decode(content), MetaRead::Good(meta) if meta.compaction.basis.is_some())
+}
+
 impl PartitionMeta {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = coding::begin(MAGIC, VERSION);
@@ -55,6 +69,13 @@ impl PartitionMeta {
         out.put_u64(self.log_start.0);
         out.put_u64(self.next_segment.0);
         self.epochs.encode(&mut out);
+        let compaction = &self.compaction;
+        out.put_u64(compaction.clean.0);
+        out.put_u64(compaction.purged.0);
+        out.put_u64(compaction.end().0);
+        out.put_u32(compaction.basis.map_or(0, |basis| basis.epoch.0));
+        out.put_i64(self.first_tombstone.map_or(-1, |(offset, _)| offset.wire()));
+        out.put_i64(self.first_tombstone.map_or(0, |(_, horizon)| horizon));
         coding::finish(out)
     }
 
@@ -73,13 +94,23 @@ impl PartitionMeta {
         let log_start = Offset(take.u64()?);
         let next_segment = SegmentNo(take.u64()?);
         let epochs = LeaderEpochCache::decode(&mut take)?;
+        let (clean, purged) = (Offset(take.u64()?), Offset(take.u64()?));
+        let (end_offset, epoch) = (Offset(take.u64()?), LeaderEpoch(take.u32()?));
+        let compaction = CompactionState {
+            clean,
+            purged,
+            basis: (end_offset > Offset::ZERO).then_some(EpochEnd { epoch, end_offset }),
+        };
+        let first_tombstone = Offset::from_wire(take.i64()?).zip(Some(take.i64()?));
         take.done()?;
-        Some(Self {
+        compaction.is_valid().then_some(Self {
             topic_id,
             partition,
             log_start,
             next_segment,
             epochs,
+            compaction,
+            first_tombstone,
         })
     }
 }

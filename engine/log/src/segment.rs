@@ -6,6 +6,7 @@ use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, File};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
+use crate::cleaner::SegmentId;
 use crate::index::PositionIndex;
 use crate::log::SegmentAborts;
 use crate::scan::ScanError;
@@ -28,6 +29,10 @@ pub(crate) struct Segment<F> {
     pub(crate) len: u64,
     /// The creation time, by the broker's wall clock.
     pub(crate) created_ms: i64,
+    /// How often the file was rewritten. Such a file is durable, and is never appended to.
+    pub(crate) generation: u32,
+    /// The file replaces the segments from `no` up to this number.
+    pub(crate) last_no: SegmentNo,
     /// Set if the header is unreadable, in which case the segment is not served.
     pub(crate) broken: Option<Corrupt>,
     cache: Mutex<Cache<F>>,
@@ -69,6 +74,8 @@ impl<F: File> Segment<F> {
             end: start,
             len,
             created_ms,
+            generation: 0,
+            last_no: no,
             broken: None,
             cache: Mutex::new(cache),
         }
@@ -85,6 +92,21 @@ impl<F: File> Segment<F> {
             start: self.start,
             created_ms: self.created_ms,
         }
+    }
+
+    pub(crate) fn id(&self) -> SegmentId {
+        SegmentId {
+            no: self.no,
+            generation: self.generation,
+            start: self.start,
+            end: self.end,
+            len: self.len,
+        }
+    }
+
+    /// Ties a summary in the index store to this version of the file.
+    pub(crate) fn summary_tag(&self) -> u64 {
+        u64::from(self.generation) << 32 | self.len
     }
 
     /// The file name, without its directory.

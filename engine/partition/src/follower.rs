@@ -16,7 +16,7 @@ use crate::role::Role;
 use crate::{Offsets, Partition, Status};
 
 /// The backoff before a follower refetches records that it could not append.
-const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
+pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The backoff while the disk is full. It is longer because the leader resends the records each
 /// time.
@@ -66,6 +66,8 @@ impl<R: Runtime> Partition<R> {
                 // Report a deletion only once it is durable.
                 false => state.log.durable_start().min(state.log.start()),
             },
+            compaction: state.log.compaction(),
+            replicas_clean: state.cleaning.replicas,
         })
     }
 
@@ -89,9 +91,17 @@ impl<R: Runtime> Partition<R> {
                 segment,
                 high_watermark,
                 log_start,
+                compaction,
+                replicas_clean,
                 bytes,
             } => {
                 if from != state.log.end() || self.refetch_lost_head(&mut state, log_start) {
+                    return;
+                }
+                state.cleaning.replicas = replicas_clean;
+                if !bytes.is_empty()
+                    && !self.prepare_for_compacted(&mut state, compaction, log_start)
+                {
                     return;
                 }
                 self.append_as_follower(&mut state, segment, &bytes);
@@ -183,7 +193,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Notifies subscribers after `pause`, so that the fetcher refetches the records that the log
     /// could not append.
-    fn notify_after(self: &Arc<Self>, pause: Duration) {
+    pub(crate) fn notify_after(self: &Arc<Self>, pause: Duration) {
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-again", async move {
             partition.runtime.sleep(pause).await;
@@ -292,7 +302,11 @@ impl<R: Runtime> Partition<R> {
 
     /// Discards the log and restarts it at `start`, because the leader's log starts after the local
     /// log end. Kafka: `truncateFullyAndStartAt`.
-    fn truncate_fully_and_start_at(self: &Arc<Self>, state: &mut State<R>, start: Offset) {
+    pub(crate) fn truncate_fully_and_start_at(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        start: Offset,
+    ) {
         let now_ms = self.runtime.wall_ms();
         match state.log.reset_to(start, now_ms) {
             Ok(()) => {

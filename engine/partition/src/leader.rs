@@ -43,6 +43,9 @@ impl<R: Runtime> Partition<R> {
         leader_state.update_follower(broker, incarnation, reached, end, now);
         let joins = !leader_state.isr_state().in_sync.contains(&broker);
         state.log.skip_segments(position.next_segment);
+        if state.log.is_compacted() {
+            self.update_follower_clean(&mut state, broker, position.compaction.clean);
+        }
         if state.follower_starts.insert(broker, position.log_start) != Some(position.log_start) {
             // `Partition::delete_records` may be waiting for this follower's log start offset to
             // advance.
@@ -94,6 +97,10 @@ impl<R: Runtime> Partition<R> {
                 None => return Some(FetchResult::OutOfRange { start, end }),
             }
         }
+        if let Some(ours) = state.diverged_basis(position) {
+            self.runtime.mark("replica.basis-diverged");
+            return Some(FetchResult::Diverged(ours));
+        }
         if position.end > end {
             return Some(FetchResult::OutOfRange { start, end });
         }
@@ -101,7 +108,8 @@ impl<R: Runtime> Partition<R> {
         let place = state.log.active_segment();
         let rolled = place.start == end && position.segment_start != end;
         let reported = high_watermark.min(position.end) <= position.high_watermark
-            && !position.requests_log_start();
+            && !position.requests_log_start()
+            && position.replicas_clean == state.cleaning.replicas;
         if position.end == end && !rolled && reported && start <= position.log_start {
             return None;
         }
@@ -135,6 +143,8 @@ impl<R: Runtime> Partition<R> {
             segment,
             high_watermark,
             log_start: start,
+            compaction: state.log.compaction(),
+            replicas_clean: state.cleaning.replicas,
             bytes,
         })
     }
@@ -180,6 +190,9 @@ impl<R: Runtime> State<R> {
     /// Whether the follower's log at `position` has not diverged: this log has the follower's
     /// latest epoch, and that epoch ends here at or after the follower's log end offset.
     fn agrees_with(&self, position: &ReplicaPosition) -> bool {
+        if self.diverged_basis(position).is_some() {
+            return false;
+        }
         let Some(last) = position.last_epoch else {
             return position.end <= self.log.end();
         };

@@ -9,6 +9,8 @@
 
 mod append;
 mod append_sizes;
+mod cleaner;
+mod compaction;
 mod delayed_fetch;
 mod delayed_produce;
 mod delete_records;
@@ -32,6 +34,8 @@ mod transactions;
 mod verification;
 
 pub use append::{Ack, Acks, Appended};
+pub use cleaner::PassReport;
+pub use compaction::CleaningPause;
 pub use delayed_fetch::{DelayedFetch, Woken};
 pub use error::{AckError, OffsetError, ProduceError};
 pub use offsets::Offsets;

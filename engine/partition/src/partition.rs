@@ -12,6 +12,7 @@ use highwater_runtime::{LogLimiter, Runtime};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPartition};
 
 use crate::append_sizes::AppendSizes;
+use crate::compaction::Cleaning;
 use crate::delayed_fetch::DelayedFetches;
 use crate::delayed_produce::DelayedProduces;
 use crate::read_replica::Redirect;
@@ -103,6 +104,7 @@ pub(crate) struct State<R: Runtime> {
     /// The log start offset that each follower last reported.
     pub(crate) follower_starts: BTreeMap<BrokerId, Offset>,
     pub(crate) tail: TailCache,
+    pub(crate) cleaning: Cleaning,
     pub(crate) verifications: Verifications,
     /// Whether the sync task is running. It exits when nothing is left to sync.
     pub(crate) syncing: bool,
@@ -185,6 +187,7 @@ impl<R: Runtime> Partition<R> {
             prefetches: BTreeMap::new(),
             tail: TailCache::new(&config.tails),
             verifications: Verifications::default(),
+            cleaning: Cleaning::default(),
             syncing: false,
             sync_began: None,
             failure_log: LogLimiter::default(),

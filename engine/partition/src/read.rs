@@ -60,7 +60,7 @@ pub struct ReadBudget {
 /// The batches returned by a read.
 #[derive(Debug)]
 pub enum Readable {
-    /// Consecutive stored batches, the first containing the requested offset. May be empty.
+    /// Consecutive stored batches, the first ending after the requested offset. May be empty.
     Stored {
         /// The bytes in the stored format.
         bytes: Bytes,
@@ -125,8 +125,8 @@ pub struct FoundTime {
 }
 
 impl<R: Runtime> Partition<R> {
-    /// Reads whole batches, starting with the one that contains `from`. Checks the leader epoch
-    /// unless `fence` is `None`.
+    /// Reads whole batches, starting with the one that contains `from`, or with the next record if
+    /// compaction has removed the rest of it. Checks the leader epoch unless `fence` is `None`.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -206,9 +206,17 @@ impl<R: Runtime> Partition<R> {
                 }));
             }
         }
-        if !stall && let Some(fetching) = state.log.prefetch(from, max_bytes) {
-            let fetching = Fetching(Box::pin(fetching));
-            return Ok(Lookup::Cold { fetching, offsets });
+        let mut from = from;
+        loop {
+            if !stall && let Some(fetching) = state.log.prefetch(from, max_bytes) {
+                let fetching = Fetching(Box::pin(fetching));
+                return Ok(Lookup::Cold { fetching, offsets });
+            }
+            let next = state.log.skip_removed(from, limit);
+            if std::mem::replace(&mut from, next) == next {
+                break;
+            }
+            self.runtime.mark("fetch.skipped-removed");
         }
         let found = state.log.find(from, limit, max_bytes, at_least_one);
         let found = found.and_then(|found| match aborts(&state, found.end()) {

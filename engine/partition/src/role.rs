@@ -90,6 +90,7 @@ impl<R: Runtime> Partition<R> {
                 leader_state.update_isr_state(self.isr_state(wanted));
                 self.mark_isr_change(&before, &leader_state.isr_state().in_sync);
                 self.advance_high_watermark(&mut state);
+                self.update_clean_offsets(&mut state);
             }
             Role::Resigned {
                 partition_epoch, ..
@@ -154,6 +155,7 @@ impl<R: Runtime> Partition<R> {
         state.abandoned_below = Offset::ZERO;
         // Log start offsets reported in an earlier epoch may be stale.
         state.follower_starts.clear();
+        state.cleaning.reset();
         state.verifications.clear();
         state.start_advanced_at = self.runtime.mono();
         let had_resigned = matches!(state.role, Role::Resigned { .. });
@@ -240,6 +242,7 @@ impl<R: Runtime> Partition<R> {
         }
         state.epoch = wanted.leader_epoch;
         state.role = Role::Following(wanted.leader);
+        state.cleaning.reset();
         state.unsynced_recovery_end = None;
         state.verifications.clear();
         state.tail.clear();

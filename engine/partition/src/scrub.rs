@@ -20,7 +20,7 @@ use crate::{OffsetError, Partition, Status};
 pub struct UnreportedSegments {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The log start offset.
+    /// The segments that end at or below this offset are removed from the metadata.
     pub start: Offset,
     /// Sealed segments, in order; empty when old segments were deleted and no new one is sealed.
     pub segments: Vec<SegmentNo>,
@@ -37,6 +37,14 @@ impl<R: Runtime> Partition<R> {
             matches!(&state.role, Role::Leading(leader_state) if !leader_state.is_sole_replica());
         if !leads || state.status != Status::Online {
             return None;
+        }
+        if state.log.is_compacted() {
+            // Each replica rewrites its segments alone, so the metadata keeps none of them.
+            return (!known.is_empty()).then_some(UnreportedSegments {
+                epoch: state.epoch,
+                start: Offset::MAX,
+                segments: Vec::new(),
+            });
         }
         let (start, committed) = (state.log.start(), state.offsets.high_watermark);
         let is_known = |(no, start, end): &(SegmentNo, Offset, Offset)| {

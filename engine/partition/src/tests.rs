@@ -1,5 +1,6 @@
 //! Tests partitions on simulated disks, standing in for the metadata and the other replicas.
 
+mod compaction;
 mod disks;
 
 use std::net::SocketAddr;

@@ -172,6 +172,13 @@ impl BatchFacts {
     /// Encodes the batch facts.
     pub(crate) fn encoded(&self) -> BytesMut {
         let mut out = BytesMut::with_capacity(FACTS_BYTES_MAX);
+        self.put(&mut out);
+        assert!(out.len() <= FACTS_BYTES_MAX);
+        out
+    }
+
+    /// Appends the encoded batch facts to `out`.
+    pub(crate) fn put(&self, out: &mut impl BufMut) {
         let mut present = 0;
         if self.producer.is_some() {
             present |= HAS_PRODUCER;
@@ -203,8 +210,6 @@ impl BatchFacts {
             out.put_u8(marker.outcome as u8);
             out.put_i32(marker.coordinator_epoch);
         }
-        assert!(out.len() <= FACTS_BYTES_MAX);
-        out
     }
 
     /// Decodes the batch facts at the start of `protocol_data`; also returns the kind-specific

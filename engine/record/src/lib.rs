@@ -22,6 +22,7 @@ mod stored;
 mod wire_len;
 
 pub use builder::{BatchBuilder, NewRecord};
+pub use compact::{BatchEdit, BatchRewriter, write_placeholder};
 pub use corrupt::{Corrupt, CorruptReason};
 pub use crc_seed::CrcSeed;
 pub use facts::{BatchFacts, BatchKind, Producer, TransactionMarker, TransactionOutcome};

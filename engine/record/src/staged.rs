@@ -7,8 +7,8 @@ use crate::builder::empty_facts;
 use crate::frame::{self, at};
 use crate::new_frame::NewFrame;
 use crate::{
-    BatchFacts, BatchKind, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, Flags, Frames, Producer,
-    StoredBatch, TransactionMarker, crc, wire_len,
+    BatchFacts, BatchKind, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, Flags, FrameView, Frames,
+    Producer, StoredBatch, TransactionMarker, crc, wire_len,
 };
 
 /// A complete batch without offsets. Its frames are valid only after [`StagedBatch::assign`].
@@ -246,14 +246,18 @@ impl StagedBatch {
         self.frames
     }
 
-    /// Computes `wire_len` from the frames, whose offsets need not be assigned yet.
-    fn compute_wire_len(&self) -> u32 {
+    /// Iterates over the frames. Their offsets are meaningful only after [`StagedBatch::assign`].
+    pub fn frames(&self) -> impl Iterator<Item = FrameView<'_>> {
         let frames = Frames {
             rest: &self.frames,
             at: Position(0),
         };
-        let frames = frames.zip(0..).map(|(frame, delta)| {
-            let mut frame = frame.expect("this module wrote complete frames");
+        frames.map(|frame| frame.expect("this module wrote complete frames"))
+    }
+
+    /// Computes `wire_len` from the frames, whose offsets need not be assigned yet.
+    fn compute_wire_len(&self) -> u32 {
+        let frames = self.frames().zip(0..).map(|(mut frame, delta)| {
             frame.offset = Offset(delta);
             frame
         });

@@ -551,10 +551,8 @@ fn facts_survive_compaction() {
             after.head.facts.last_sequence(),
             before.head.facts.last_sequence()
         );
-        assert_eq!(
-            after.head.facts.max_timestamp,
-            before.head.facts.max_timestamp
-        );
+        let newest = expected.iter().map(|(_, record)| record.timestamp);
+        assert_eq!(after.head.facts.max_timestamp, newest.fold(-1, i64::max));
         assert!(after.bytes.len() <= before.bytes.len() + 200 && !records.is_empty());
         // Removing the remaining records leaves a placeholder with the same batch facts.
         let gone = after.retain(None, |_| false).expect("verified");

@@ -217,7 +217,7 @@ fn invalid_topics_get_kafkas_error_codes() {
             (with_config(topic("x", 1), "retention.ms", None), 40),
             (with_config(topic("x", 1), "segment.bytes", Some("100")), 40),
             (
-                with_config(topic("x", 1), "cleanup.policy", Some("compact")),
+                with_config(topic("x", 1), "cleanup.policy", Some("compress")),
                 40,
             ),
             (

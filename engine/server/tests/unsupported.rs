@@ -164,7 +164,7 @@ fn unsupported_settings_of_a_new_topic_are_logged_but_invalid_values_are_not() {
     let events = logged_by(async |world, address| {
         let mut client = Client::connect(world, address).await;
         let settings = [
-            ("cleanup.policy", "compact"),
+            ("remote.storage.enable", "true"),
             ("retention.ms", "soon"),
             ("no.such.key", "1"),
         ];
@@ -181,7 +181,7 @@ fn unsupported_settings_of_a_new_topic_are_logged_but_invalid_values_are_not() {
             call(&mut client, ApiKey::CreateTopics, 7, &request).await;
         }
     });
-    assert_messages(&events, &["cleanup.policy", "no.such.key"]);
+    assert_messages(&events, &["remote.storage.enable", "no.such.key"]);
     assert_eq!(fields(&events, "client_id"), ["test"; 2]);
 }
 
@@ -193,8 +193,8 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
     let events = logged_by(async |world, address| {
         let mut client = Client::connect(world, address).await;
         let config = alter_configs_request::AlterableConfig::default()
-            .with_name(text("cleanup.policy"))
-            .with_value(Some(text("compact")));
+            .with_name(text("remote.storage.enable"))
+            .with_value(Some(text("true")));
         let resource = alter_configs_request::AlterConfigsResource::default()
             .with_resource_type(TOPIC)
             .with_resource_name(text("t"))
@@ -214,7 +214,7 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
     });
     assert_messages(
         &events,
-        &["cleanup.policy", "ssl.protocol", "resource type 8"],
+        &["remote.storage.enable", "ssl.protocol", "resource type 8"],
     );
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{LeaderEpoch, Offset, SegmentBoundary};
+use crate::{CleanOffsets, CompactionState, LeaderEpoch, Offset, SegmentBoundary};
 
 /// The leader's response to a follower fetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +18,10 @@ pub enum FetchResult {
         high_watermark: Offset,
         /// The leader's log start offset.
         log_start: Offset,
+        /// The compaction state of the leader's log.
+        compaction: CompactionState,
+        /// How far all replicas are compacted.
+        replicas_clean: CleanOffsets,
         /// Whole batches, exactly as in the leader's segment file. May be empty.
         bytes: Bytes,
     },

@@ -1,5 +1,6 @@
 //! The engine's basic types: newtypes for all numbers that could be confused with each other.
 
+mod compaction;
 mod fetch_result;
 mod ids;
 mod isr_change;
@@ -8,6 +9,7 @@ mod replica;
 mod sealed;
 mod transaction;
 
+pub use compaction::{CleanOffsets, CompactionState};
 pub use fetch_result::{EpochEnd, FetchResult};
 pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,

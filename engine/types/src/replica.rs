@@ -1,6 +1,6 @@
 //! Follower fetch positions, and the segment boundaries that leaders send to followers.
 
-use crate::{LeaderEpoch, Offset, SegmentNo, TopicId};
+use crate::{CleanOffsets, CompactionState, LeaderEpoch, Offset, SegmentNo, TopicId};
 
 /// The per-partition state that a follower reports to its leader in a follower fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,10 @@ pub struct ReplicaPosition {
     pub high_watermark: Offset,
     /// The follower's log start offset.
     pub log_start: Offset,
+    /// The compaction state of the follower's log.
+    pub compaction: CompactionState,
+    /// What the leader last told the follower about the compaction of all replicas.
+    pub replicas_clean: CleanOffsets,
 }
 
 impl ReplicaPosition {

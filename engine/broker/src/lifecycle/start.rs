@@ -13,6 +13,7 @@ use highwater_runtime::{DiskError, KvError, LogLimiter, Net, NetError, Runtime, 
 use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::catalog::Catalog;
+use crate::cleaner::LogCleaner;
 use crate::cluster::{Cluster, ClusterConfig, QuorumTransport};
 use crate::frontend::{Frontend, Frontends};
 use crate::lifecycle::log_dirs::any_partition_dir;
@@ -232,6 +233,8 @@ impl<R: Runtime> Broker<R> {
         let sweeper = Arc::clone(self);
         self.runtime
             .spawn("scheduler", async move { sweeper.run_scheduler().await });
+        self.runtime
+            .spawn("log-cleaner", LogCleaner::run(Arc::clone(self)));
     }
 
     /// Whether no data was lost since the previous run, including records acknowledged before an

@@ -13,6 +13,7 @@ use highwater_types::IsrChange;
 use crate::controller::commit_rejection;
 use crate::membership::bootstrap::PeerDispatcher;
 use crate::peer::{Caller, Service};
+use crate::repair;
 use crate::{Broker, access};
 
 impl<R: Runtime> Service for PeerDispatcher<R> {
@@ -72,6 +73,7 @@ impl<R: Runtime> Broker<R> {
                 | Call::Forward { .. }
                 | Call::Segment(_)
                 | Call::Records { .. }
+                | Call::CompactedRecords { .. }
                 | Call::LogEndOffsets(_)
                 | Call::Append { .. }
                 | Call::Read { .. }
@@ -131,6 +133,11 @@ impl<R: Runtime> Broker<R> {
             Call::Fetch(fetch) => self.handle_follower_fetch(from, &fetch).await,
             Call::Sealed(reports) => self.handle_sealed_reports(from, reports).await,
             Call::Segment(fetch) => self.handle_segment_fetch(fetch).await,
+            Call::CompactedRecords {
+                partition,
+                from,
+                resolve_below,
+            } => repair::compacted::handle_fetch(self, partition, from, resolve_below),
             Call::Records {
                 topic,
                 partition,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_log::LogConfig;
+use highwater_log::{CompactionConfig, LogConfig};
 use highwater_metadata::Commit;
 use highwater_metadata::settings::{Durability, TopicSettings};
 use highwater_metadata::state::{MetadataRecord, PartitionState, Topic};
@@ -325,16 +325,25 @@ impl<R: Runtime> Broker<R> {
     }
 
     pub(crate) fn partition_config(&self, settings: &TopicSettings) -> PartitionConfig {
+        let compaction = settings.cleanup_policy.compact.then_some(CompactionConfig {
+            delete_retention_ms: settings.delete_retention_ms,
+            lag_ms_min: settings.compaction_lag_ms_min,
+            lag_ms_max: settings.compaction_lag_ms_max,
+            dirty_ppm_min: settings.dirty_ppm_min,
+        });
+        // Only sealed segments are cleaned, so `max.compaction.lag.ms` also rolls them (KIP-354).
+        let lag_ms_max = compaction.and_then(|it| it.lag_ms_max);
         PartitionConfig {
             log: LogConfig {
                 segment_bytes: settings.segment_bytes,
-                segment_ms: settings.segment_ms,
+                segment_ms: settings.segment_ms.min(lag_ms_max.unwrap_or(u64::MAX)),
                 retention_ms: settings.retention_ms,
                 retention_bytes: settings.retention_bytes,
                 index_bytes: settings.index_interval_bytes,
                 timestamp_after_max_ms: settings.timestamp_after_max_ms,
                 producer_expiry_ms: self.settings().producer_id_expiration_ms,
                 file_delete_delay_ms: settings.file_delete_delay_ms,
+                compaction,
             },
             fsync: settings.durability == Durability::Fsync,
             min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),

@@ -10,10 +10,11 @@
 //!
 //! A segment may be absent from the metadata: its leader has not reported it yet, or this replica
 //! has different segment boundaries. It is then rebuilt from another replica's batches: see
-//! [`Source`].
+//! [`Source`]. If either log is compacted, see [`compacted`].
 //!
 //! A single task repairs segments one at a time, so a segment never has two replacement files.
 
+pub(crate) mod compacted;
 pub(crate) mod rebuild;
 pub(crate) mod report_sealed;
 pub(crate) mod scrub;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{Corruption, CorruptionKind, ReplaceError, SyncedReplacement};
+use highwater_log::{CleanError, Corruption, CorruptionKind, Log, ReplaceError, SyncedReplacement};
 use highwater_partition::{Partition, PartitionKey};
 use highwater_protocol_peer::{Call, PeerRejection, Reply, SegmentFetch};
 use highwater_runtime::task::timeout;
@@ -77,6 +78,12 @@ pub(crate) enum CopyError {
     Uncommitted,
     #[error("the replica's copy is {0}")]
     Corrupt(#[from] Corruption),
+    #[error("the replica's log is compacted")]
+    Compacted,
+    #[error("one of the two replicas has removed tombstones that the other has not applied")]
+    OtherCompaction,
+    #[error(transparent)]
+    Rewrite(#[from] CleanError),
     #[error(transparent)]
     Replace(#[from] ReplaceError),
 }
@@ -295,14 +302,34 @@ impl<R: Runtime> Broker<R> {
             partition,
             prefix: front,
         };
-        if front == DeletedPrefix::Optional {
+        let copied = match partition.with_log(|log| log.is_compacted()) {
+            true => Err(CopyError::Compacted),
+            false => self.copy_original(&source, no, record).await,
+        };
+        if !matches!(copied, Err(CopyError::Compacted)) {
+            return copied;
+        }
+        compacted::copy_segment(&link, partition, no).await?;
+        self.runtime.mark("segment.compacted-repaired");
+        Ok(())
+    }
+
+    /// Like [`Broker::copy_segment`], if both replicas have all batches as they were appended.
+    async fn copy_original(
+        self: &Arc<Self>,
+        source: &Source<'_, R>,
+        no: SegmentNo,
+        record: Option<SealedSegment>,
+    ) -> Result<(), CopyError> {
+        let (link, partition) = (source.link, source.partition);
+        if source.prefix == DeletedPrefix::Optional {
             self.runtime.mark("segment.head-skipped");
             return self
-                .rebuild_with_new_checksum(&source, no, record.is_some())
+                .rebuild_with_new_checksum(source, no, record.is_some())
                 .await;
         }
         let same = match record {
-            Some(record) => download_segment(&link, partition, record).await,
+            Some(record) => download_segment(link, partition, record).await,
             None => Err(CopyError::Absent),
         };
         let new = match (same, record) {
@@ -316,7 +343,7 @@ impl<R: Runtime> Broker<R> {
                         if lacks_creation_time(partition, no) =>
                     {
                         self.runtime.mark("segment.header-rebuilt");
-                        return self.rebuild_with_new_checksum(&source, no, true).await;
+                        return self.rebuild_with_new_checksum(source, no, true).await;
                     }
                     found => found,
                 }
@@ -354,9 +381,14 @@ impl<R: Runtime> Broker<R> {
     /// boundaries.
     pub(crate) fn handle_records_fetch(&self, key: PartitionKey, from: Offset) -> Reply {
         let partition = self.catalog().with_key(key).cloned();
-        let found = partition.map(|one| one.with_log(|log| log.repair_read(from, RECORDS_BYTES)));
+        let found = partition.map(|one| {
+            one.with_log(|log| match compacted_reply(log) {
+                Some(reply) => Ok(reply),
+                None => log.repair_read(from, RECORDS_BYTES).map(Reply::Chunk),
+            })
+        });
         match found {
-            Some(Ok(bytes)) => Reply::Chunk(bytes),
+            Some(Ok(reply)) => reply,
             Some(Err(error)) => Reply::Rejected(PeerRejection::Unavailable(error.to_string())),
             None => {
                 let why = "there is no such partition".to_owned();
@@ -375,6 +407,12 @@ impl<R: Runtime> Broker<R> {
         let key = (fetch.topic, fetch.partition);
         let place = (fetch.no, fetch.start, fetch.end);
         let partition = self.catalog().with_key(key).cloned();
+        if let Some(reply) = partition
+            .as_ref()
+            .and_then(|one| one.with_log(compacted_reply))
+        {
+            return reply;
+        }
         let piece = partition.map(|one| one.with_log(|log| log.read_chunk(place, fetch.at)));
         match piece {
             Some(Ok(Some(piece))) => match piece.await {
@@ -388,6 +426,14 @@ impl<R: Runtime> Broker<R> {
             }
         }
     }
+}
+
+/// The reply that redirects a caller to [`Call::CompactedRecords`], if `log` holds compacted batches.
+fn compacted_reply<R: Runtime>(log: &Log<R>) -> Option<Reply> {
+    let (compaction, bytes) = (log.compaction(), Bytes::new());
+    compaction
+        .basis
+        .map(|_| Reply::CompactedRecords { compaction, bytes })
 }
 
 /// Builds a replacement for the segment described by `record` from another replica's segment file.
@@ -446,6 +492,7 @@ pub(crate) async fn request_chunk<R: Runtime>(
     match link.call(call, CHUNK_TIMEOUT).await? {
         Reply::Chunk(bytes) if !bytes.is_empty() => Ok(bytes),
         Reply::Rejected(PeerRejection::Unavailable(why)) => Err(CopyError::Rejected(why)),
+        Reply::CompactedRecords { .. } => Err(CopyError::Compacted),
         _ => Err(CopyError::Absent),
     }
 }

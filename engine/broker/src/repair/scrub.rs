@@ -103,13 +103,17 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// The metadata entry for segment `no`. Returns `None` also if the local segment has a
-    /// different number or offset range; only its frame checksums can then reveal corruption.
+    /// different number or offset range, or the log is compacted;
+    /// only its frame checksums can then reveal corruption.
     pub(crate) fn recorded_segment(
         &self,
         partition: &Partition<R>,
         no: SegmentNo,
     ) -> Option<SealedSegment> {
         let (start, end) = partition.sealed_range(no)?;
+        if partition.with_log(|log| log.is_compacted()) {
+            return None;
+        }
         let (topic, number) = partition.key();
         let state = self.metadata.state();
         let mut known = state.sealed(topic, number).iter();

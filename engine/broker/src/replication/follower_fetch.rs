@@ -287,6 +287,8 @@ mod tests {
             next_segment: SegmentNo(1),
             high_watermark: Offset(5),
             log_start: Offset(0),
+            compaction: Default::default(),
+            replicas_clean: Default::default(),
         };
         let mut positions = Positions::default();
         positions

@@ -185,6 +185,7 @@ impl WireCode for BatchError {
             | Self::UnknownCodec(_)
             | Self::Inflate { .. }
             | Self::TrailingBytes(_)
+            | Self::NullKeys(_)
             | Self::Record(_) => ResponseError::InvalidRecord,
         }
     }

@@ -78,17 +78,16 @@ impl Feature {
 pub(crate) fn is_unsupported_setting(error: &AlterConfigError) -> bool {
     matches!(
         error,
-        AlterConfigError::Compact { .. }
-            | AlterConfigError::Setting(
-                SettingError::UnknownKey { .. }
-                    | SettingError::KafkaOnly { .. }
-                    | SettingError::BadValue {
-                        why: BadValue::Unsupported { .. }
-                            | BadValue::NotOnly { .. }
-                            | BadValue::Protocol { .. },
-                        ..
-                    }
-            )
+        AlterConfigError::Setting(
+            SettingError::UnknownKey { .. }
+                | SettingError::KafkaOnly { .. }
+                | SettingError::BadValue {
+                    why: BadValue::Unsupported { .. }
+                        | BadValue::NotOnly { .. }
+                        | BadValue::Protocol { .. },
+                    ..
+                }
+        )
     )
 }
 

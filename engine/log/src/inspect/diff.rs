@@ -1,9 +1,12 @@
 //! Read-only, record-by-record comparison of two replicas of a partition.
+//!
+//! Where either log is compacted, the records that both have are compared without their batch
+//! headers, and a record that one lacks must be superseded, a tombstone, or transactional.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use highwater_record::{CrcSeed, FrameView, StoredBatch};
+use highwater_record::{BatchKind, CrcSeed, Flags, FrameView, StoredBatch};
 use highwater_runtime::{Disk, DiskError, File};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
@@ -31,7 +34,8 @@ pub struct Comparison {
     pub end: Offset,
     /// The first record that differs; `None` if all compared records are equal.
     pub difference: Option<Difference>,
-    /// Offsets in `(start, end]` at which a segment starts in only one of the logs.
+    /// Offsets in `(start, end]` at which a segment starts in only one of the logs, except
+    /// where they are compacted.
     pub boundaries: Vec<(Offset, Side)>,
 }
 
@@ -69,8 +73,15 @@ pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, dir: &str) -> Result<Comparis
     let (left, right) = (Replica::open(left, dir)?, Replica::open(right, dir)?);
     let start = left.start.max(right.start);
     let end = left.end.min(right.end);
-    let borders = boundaries(&left.boundaries(start, end), &right.boundaries(start, end));
-    let difference = first_difference(left.records(start, end), right.records(start, end))?;
+    let compacted = [left.compacted_end, right.compacted_end];
+    let compacted_end = compacted[0].max(compacted[1]);
+    let original = start.max(compacted_end);
+    let borders = boundaries(
+        &left.boundaries(original, end),
+        &right.boundaries(original, end),
+    );
+    let left = left.records(start, end, compacted_end);
+    let difference = first_difference(left, right.records(start, end, compacted_end), compacted)?;
     Ok(Comparison {
         start,
         end,
@@ -79,31 +90,59 @@ pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, dir: &str) -> Result<Comparis
     })
 }
 
+/// `compacted` has the offset up to which each log may lack records.
 fn first_difference<L: File, R: File>(
     mut left: Records<L>,
     mut right: Records<R>,
+    compacted: [Offset; 2],
 ) -> Result<Option<Difference>, DiskError> {
+    // By key, the records that one log lacks and that are not superseded so far.
+    let mut unexplained: BTreeMap<Vec<u8>, Difference> = BTreeMap::new();
+    let (mut next_left, mut next_right) = (left.next()?, right.next()?);
     loop {
-        let (offset, what) = match (left.next()?, right.next()?) {
-            (None, None) => return Ok(None),
-            (Some(left), None) => (left.offset, DifferenceKind::Missing(Side::Right)),
-            (None, Some(right)) => (right.offset, DifferenceKind::Missing(Side::Left)),
-            (Some(left), Some(right)) if left == right => continue,
-            (Some(left), Some(right)) if left.offset < right.offset => {
-                (left.offset, DifferenceKind::Missing(Side::Right))
-            }
-            (Some(left), Some(right)) if left.offset > right.offset => {
-                (right.offset, DifferenceKind::Missing(Side::Left))
-            }
-            (Some(left), Some(right)) if left.epoch == right.epoch => {
-                (left.offset, DifferenceKind::Bytes)
+        let offsets = [&next_left, &next_right].into_iter().flatten();
+        let Some(offset) = offsets.map(|record| record.offset).min() else {
+            return Ok(unexplained.into_values().min_by_key(|it| it.offset));
+        };
+        let is_next = |record: &mut Record| record.offset == offset;
+        let (record, kind) = match (next_left.take_if(is_next), next_right.take_if(is_next)) {
+            (Some(left), Some(right)) if left.epoch != right.epoch => {
+                let kind = DifferenceKind::Epoch {
+                    left: left.epoch,
+                    right: right.epoch,
+                };
+                (left, Some(kind))
             }
             (Some(left), Some(right)) => {
-                let (offset, left, right) = (left.offset, left.epoch, right.epoch);
-                (offset, DifferenceKind::Epoch { left, right })
+                let is_same = left.bytes == right.bytes
+                    || (offset < compacted[0].max(compacted[1]) && left.has_content_of(&right));
+                (left, (!is_same).then_some(DifferenceKind::Bytes))
             }
+            (Some(left), None) => (left, Some(DifferenceKind::Missing(Side::Right))),
+            (None, Some(right)) => (right, Some(DifferenceKind::Missing(Side::Left))),
+            (None, None) => unreachable!("one of them has the smallest offset"),
         };
-        return Ok(Some(Difference { offset, kind: what }));
+        let frame = record.frame();
+        frame.key.and_then(|key| unexplained.remove(key));
+        match kind {
+            Some(kind @ DifferenceKind::Missing(side)) if offset < compacted[side as usize] => {
+                // The record that supersedes this one may lie beyond the compared range.
+                let is_checked = compacted[side as usize] <= left.end
+                    && frame.value.is_some()
+                    && !frame.flags.has(Flags::TRANSACTIONAL);
+                if let Some(key) = frame.key.filter(|_| is_checked) {
+                    unexplained.insert(key.to_vec(), Difference { offset, kind });
+                }
+            }
+            Some(kind) => return Ok(Some(Difference { offset, kind })),
+            None => {}
+        }
+        if next_left.is_none() {
+            next_left = left.next()?;
+        }
+        if next_right.is_none() {
+            next_right = right.next()?;
+        }
     }
 }
 
@@ -120,6 +159,8 @@ struct Replica<F> {
     seed: CrcSeed,
     start: Offset,
     end: Offset,
+    /// The log may lack records below this offset.
+    compacted_end: Offset,
     segments: Vec<Part<F>>,
 }
 
@@ -135,10 +176,17 @@ impl<F: File> Replica<F> {
         let files = Files::of(&disk.list(dir)?);
         let seed = stored_crc_seed(disk, dir)?;
         let mut segments: Vec<Part<F>> = Vec::new();
+        let mut merged_to = None;
         for (no, len) in &files.segments {
+            if Some(*no) <= merged_to {
+                continue;
+            }
             let file = disk.open(&path_in(dir, &name(*no)))?;
             let start = match read_header(&file, *len) {
-                Ok(Some(header)) => header.start_offset,
+                Ok(Some(header)) => {
+                    merged_to = Some(header.last_no);
+                    header.start_offset
+                }
                 Err(ScanError::Disk(error)) => return Err(error),
                 // A segment without a readable header counts as missing.
                 Ok(None) | Err(ScanError::Corrupt(_)) => continue,
@@ -154,11 +202,13 @@ impl<F: File> Replica<F> {
             segments.push(Part { file, start, end });
         }
         let mut start = segments.first().map_or(Offset::ZERO, |first| first.start);
+        let mut compacted_end = Offset::ZERO;
         if files.meta
             && let MetaRead::Good(meta) =
                 PartitionMeta::decode(&disk.read(&path_in(dir, meta::FILE))?)
         {
             start = start.max(meta.log_start);
+            compacted_end = meta.compaction.end();
         }
         let end = match segments.last() {
             Some(last) => end_of(last, seed)?.max(start),
@@ -168,6 +218,7 @@ impl<F: File> Replica<F> {
             seed,
             start,
             end,
+            compacted_end,
             segments,
         })
     }
@@ -177,13 +228,14 @@ impl<F: File> Replica<F> {
         starts.filter(|at| *at > start && *at <= end).collect()
     }
 
-    fn records(self, start: Offset, end: Offset) -> Records<F> {
+    fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records<F> {
         let segments = self.segments.into_iter();
         let segments = segments.filter(|segment| segment.end > start && segment.start < end);
         Records {
             seed: self.seed,
             start,
             end,
+            compacted_end,
             segments: segments.collect::<Vec<_>>().into_iter(),
             scanner: None,
             frames: Vec::new().into_iter(),
@@ -205,11 +257,24 @@ fn end_of<F: File>(segment: &Part<F>, seed: CrcSeed) -> Result<Offset, DiskError
 }
 
 /// One record in its on-disk form.
-#[derive(PartialEq, Eq)]
 struct Record {
     offset: Offset,
     epoch: LeaderEpoch,
     bytes: Bytes,
+}
+
+impl Record {
+    fn frame(&self) -> FrameView<'_> {
+        let frame = FrameView::decode(&self.bytes, Position(0)).ok().flatten();
+        frame.expect("the frame was verified")
+    }
+
+    /// Whether the records are equal apart from what compaction changes.
+    fn has_content_of(&self, other: &Self) -> bool {
+        let (own, other) = (self.frame(), other.frame());
+        (own.timestamp, own.key, own.value) == (other.timestamp, other.key, other.value)
+            && (own.headers, own.mqtt()) == (other.headers, other.mqtt())
+    }
 }
 
 /// Iterates in order over the records in `[start, end)`, skipping corrupt ones.
@@ -217,6 +282,8 @@ struct Records<F> {
     seed: CrcSeed,
     start: Offset,
     end: Offset,
+    /// Placeholders below this offset are skipped.
+    compacted_end: Offset,
     segments: std::vec::IntoIter<Part<F>>,
     scanner: Option<BatchScanner<F>>,
     frames: std::vec::IntoIter<Record>,
@@ -239,6 +306,9 @@ impl<F: File> Records<F> {
             };
             match hops.next() {
                 Ok(Some((_, head))) if head.end_offset() <= self.start => {}
+                Ok(Some((_, head)))
+                    if head.facts.kind == BatchKind::Placeholder
+                        && head.base_offset() < self.compacted_end => {}
                 Ok(Some((at, head))) => {
                     let bytes = hops.file().view(at, head.len())?;
                     let epoch = head.facts.leader_epoch;

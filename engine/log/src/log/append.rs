@@ -126,6 +126,7 @@ impl<R: Runtime> Log<R> {
                 requested: epoch,
             });
         }
+        self.clamp_compaction(self.end());
         self.assign_epoch(epoch, self.end());
         Ok(())
     }

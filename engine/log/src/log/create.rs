@@ -4,7 +4,7 @@ use highwater_record::{CrcSeed, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
-use super::{Active, FileOf, Log, Snapshots, SyncPoint, dir_of};
+use super::{Active, Compaction, FileOf, Log, Snapshots, SyncPoint, dir_of};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
@@ -92,6 +92,7 @@ impl<R: Runtime> Log<R> {
             epochs: LeaderEpochCache::default(),
             producers: ProducerState::default(),
             snapshots: Snapshots::default(),
+            compaction: Compaction::default(),
             synced: SyncPoint::initial(),
             start_published: Offset::ZERO,
             synced_below: SegmentNo(0),

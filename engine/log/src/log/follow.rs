@@ -1,5 +1,7 @@
 //! Follower operations: adopting the leader's log start offset, and resetting the log to it.
 
+use std::sync::Arc;
+
 use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
 use highwater_types::{Offset, SegmentNo};
 
@@ -27,6 +29,7 @@ impl<R: Runtime> Log<R> {
             self.awaits_sync = true;
         }
         self.clear_derived_state();
+        self.clamp_compaction(Offset::ZERO);
         self.check();
         Ok(())
     }
@@ -80,6 +83,7 @@ impl<R: Runtime> Log<R> {
             has_records: true,
         }));
         self.truncations += 1;
+        self.compaction.version = Arc::default();
         if self.start_published != start {
             self.synced_before_reset.get_or_insert(self.synced);
         }

@@ -44,7 +44,7 @@ impl<R: Runtime> Log<R> {
         let last = self.segments.len() - 1;
         let (len, is_broken) = (self.last().len, self.last().broken.is_some());
         let is_whole = self.file_len(last) == len && recovery.report.truncated_segments == 0;
-        if is_whole && !is_broken && lost.is_none() {
+        if is_whole && !is_broken && lost.is_none() && self.last().generation == 0 {
             return Ok(());
         }
         let (active, start) = (self.active, lost.unwrap_or(self.end()));

@@ -24,8 +24,8 @@ pub(crate) struct Files {
     pub(crate) segments: Vec<(SegmentNo, u64)>,
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) meta: bool,
-    /// Temporary files of segment repairs that a crash interrupted.
-    pub(crate) repairs: Vec<String>,
+    /// Temporary files of repairs and cleaning passes that a crash interrupted.
+    pub(crate) temporaries: Vec<String>,
 }
 
 impl Files {
@@ -39,8 +39,10 @@ impl Files {
                 files.snapshots.push(Offset(offset));
             } else if name == meta::FILE {
                 files.meta = true;
-            } else if parse_name(name, super::replace::SUFFIX).is_some() {
-                files.repairs.push(name.to_owned());
+            } else if parse_name(name, super::replace::SUFFIX).is_some()
+                || parse_name(name, crate::cleaner::SUFFIX).is_some()
+            {
+                files.temporaries.push(name.to_owned());
             }
         }
         files.segments.sort_unstable();
@@ -78,8 +80,8 @@ impl<R: Runtime> Log<R> {
         } = options;
         let mut log = Self::without_segments(rt, kv, name, topic_id, config);
         let mut report = RecoveryReport::default();
-        let files = Files::of(&log.disk.list(&log.dir)?);
-        for name in &files.repairs {
+        let mut files = Files::of(&log.disk.list(&log.dir)?);
+        for name in &files.temporaries {
             // A failed removal is harmless; the next startup retries.
             super::retain::try_remove(&log.disk, &format!("{}/{name}", log.dir));
         }
@@ -113,9 +115,14 @@ impl<R: Runtime> Log<R> {
             // The log ends before its start offset: reset it to an empty log there (kafka rule 24).
             log.reset_segments(log.next_segment, log.start, now_ms)?;
         }
-        log.load_epochs(meta, &mut recovery);
+        log.load_epochs(meta.as_ref(), &mut recovery);
+        log.load_compaction(meta.as_ref(), &mut files, recovery.report.clean);
         log.load_producers(&files, &mut recovery)?;
         log.replay(&mut recovery)?;
+        if meta.is_none() && log.compaction.state.basis.is_some() {
+            // The epochs were unknown until the replay.
+            log.compaction.state.basis = Some(log.epoch_end_at(log.compaction.state.end()));
+        }
         log.reconcile_start(&mut recovery);
         for segment in log
             .segments
@@ -223,6 +230,16 @@ impl<R: Runtime> Log<R> {
         let epochs = meta.map(|meta| &meta.epochs);
         let epochs = epochs.filter(|epochs| epochs.newest() >= newest);
         for (no, len) in &files.segments {
+            if self.segments.last().is_some_and(|last| *no <= last.last_no) {
+                // The cleaner merged this segment into the previous one: see `swap`.
+                let path = crate::segment::path(&self.dir, *no);
+                self.leftovers.push(Leftover {
+                    kind: LeftoverKind::Segment { path },
+                    has_records: false,
+                });
+                self.dir_dirty = true;
+                continue;
+            }
             let is_last = files.segments.last().is_some_and(|(last, _)| last == no);
             let synced = checkpoint.filter(|point| point.position > 0);
             let synced = synced.map(|point| point.segment);
@@ -366,6 +383,7 @@ impl<R: Runtime> Log<R> {
         }
         let (start, created_ms) = (header.start_offset, header.created_ms);
         let mut segment = Segment::new(no, start, created_ms, len, file);
+        (segment.generation, segment.last_no) = (header.generation, header.last_no);
         // Set later to the start of the next segment, or to the log end.
         segment.end = Offset::MAX;
         Ok(Ok(segment))
@@ -463,7 +481,7 @@ impl<R: Runtime> Log<R> {
     /// Loads the epoch cache from `partition.meta`; the replay adds the batches that recovery
     /// scanned. If the cache is missing or older than the checkpoint, the replay rebuilds it from
     /// the whole log, unless the checkpoint shows that 0 was the only epoch.
-    fn load_epochs(&mut self, meta: Option<PartitionMeta>, recovery: &mut Recovery) {
+    fn load_epochs(&mut self, meta: Option<&PartitionMeta>, recovery: &mut Recovery) {
         let newest = recovery
             .checkpoint
             .and_then(|checkpoint| checkpoint.epoch_newest);
@@ -476,7 +494,7 @@ impl<R: Runtime> Log<R> {
         };
         let is_there = meta.is_some();
         self.epochs = match meta.filter(|meta| !is_stale(meta)) {
-            Some(meta) => meta.epochs,
+            Some(meta) => meta.epochs.clone(),
             None if is_there
                 || recovery.checkpoint.is_none()
                 || newest.is_some_and(|newest| newest.0 > 0)

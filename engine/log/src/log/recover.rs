@@ -246,6 +246,16 @@ impl<R: Runtime> Log<R> {
     }
 
     fn recovery_point(&self, recovery: &Recovery) -> RecoveryPoint {
+        let point = self.checkpointed_point(recovery);
+        // A rewritten segment is durable, and so is everything before it. The checkpoint's position
+        // may be one in the file that it replaced.
+        match self.segments.iter().rposition(|it| it.generation > 0) {
+            Some(at) if at >= point.at => self.start_point((at + 1).min(self.segments.len() - 1)),
+            _ => point,
+        }
+    }
+
+    fn checkpointed_point(&self, recovery: &Recovery) -> RecoveryPoint {
         let start_of = |at| self.start_point(at);
         if let Some(at) = recovery.truncated_at {
             return start_of(at);

@@ -61,10 +61,12 @@ pub struct SyncedReplacement<D: Disk> {
     temporary: TempFile<D>,
 }
 
-struct TempFile<D: Disk> {
+/// The name of a file that is to replace segment `no`. Dropping it removes the file.
+pub(crate) struct TempFile<D: Disk> {
     disk: D,
     dir: String,
     no: SegmentNo,
+    suffix: &'static str,
     exists: bool,
 }
 
@@ -81,19 +83,7 @@ impl<D: Disk> Replacement<D> {
         wanted: SealedSegment,
         seed: CrcSeed,
     ) -> Result<Self, DiskError> {
-        let mut temporary = TempFile {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            no: wanted.no,
-            exists: false,
-        };
-        let name = temporary.path();
-        match disk.remove(&name) {
-            Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let file = disk.create(&name)?;
-        temporary.exists = true;
+        let (temporary, file) = TempFile::create(disk, dir, wanted.no, SUFFIX)?;
         Ok(Self {
             topic_id,
             partition,
@@ -166,17 +156,44 @@ impl<D: Disk> SyncedReplacement<D> {
     /// # Errors
     /// An I/O error. Either the old or the new file has the name.
     pub fn publish(mut self) -> Result<(), DiskError> {
-        let temporary = &mut self.temporary;
-        let to = path(&temporary.dir, temporary.no);
-        temporary.disk.rename(&temporary.path(), &to)?;
-        temporary.exists = false;
-        Ok(())
+        self.temporary.rename()
     }
 }
 
 impl<D: Disk> TempFile<D> {
+    /// Creates the empty file `{no}{suffix}`, in place of any that an earlier attempt left.
+    pub(crate) fn create(
+        disk: &D,
+        dir: &str,
+        no: SegmentNo,
+        suffix: &'static str,
+    ) -> Result<(Self, D::File), DiskError> {
+        let mut temporary = Self {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            no,
+            suffix,
+            exists: false,
+        };
+        let name = temporary.path();
+        match disk.remove(&name) {
+            Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let file = disk.create(&name)?;
+        temporary.exists = true;
+        Ok((temporary, file))
+    }
+
+    /// Gives the file the segment's name.
+    pub(crate) fn rename(&mut self) -> Result<(), DiskError> {
+        self.disk.rename(&self.path(), &path(&self.dir, self.no))?;
+        self.exists = false;
+        Ok(())
+    }
+
     fn path(&self) -> String {
-        format!("{}/{}{SUFFIX}", self.dir, self.no)
+        format!("{}/{}{}", self.dir, self.no, self.suffix)
     }
 }
 
@@ -261,7 +278,7 @@ impl<R: Runtime> Log<R> {
     /// Merges the epochs of segment `no`, `[start, end)`, into the epoch cache. A sync job writes
     /// the cache after it fsyncs the directory, so after a crash the cache never has the epochs of
     /// a lost replacement file.
-    fn merge_epochs(
+    pub(super) fn merge_epochs(
         &mut self,
         found: &[(LeaderEpoch, Offset)],
         no: SegmentNo,
@@ -296,6 +313,7 @@ impl<R: Runtime> Log<R> {
         {
             segment.broken = None;
             segment.created_ms = header.created_ms;
+            segment.generation = header.generation;
             segment.len = len;
         }
         let cache = segment.cache_mut();
@@ -308,12 +326,16 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Whether `wanted` is a sealed segment of this log that recovery will not scan again and that
-    /// has no pending truncation.
+    /// has no pending truncation. A compacted log is repaired through [`Log::swap_segment`].
     fn may_replace_file(&self, wanted: &SealedSegment) -> bool {
         let same = self
             .sealed(wanted.no)
             .is_some_and(|segment| wanted.is(segment.no, segment.start, segment.end));
         let is_settled = self.leftovers.is_empty() && !self.truncated_files.contains(&wanted.no);
-        same && is_settled && self.failed.is_none() && wanted.no < self.synced.segment
+        let is_original = self.compaction.state.basis.is_none();
+        same && is_settled
+            && is_original
+            && self.failed.is_none()
+            && wanted.no < self.synced.segment
     }
 }

@@ -64,7 +64,9 @@ impl<R: Runtime> Log<R> {
         self.snapshots.durable.sort_unstable();
         // The log does not start at 0 and no snapshot covers the earlier records, so any producer
         // may have written.
-        if !loaded && from > Offset::ZERO && !is_empty_at_from {
+        // Compaction also removes the batches of expired producers.
+        let is_partial = from > Offset::ZERO && !is_empty_at_from;
+        if !loaded && (is_partial || from < self.compaction.state.end()) {
             self.producers.forget_up_to(producer_state::ALL_FORGOTTEN);
         }
         if from < self.transactions_start() {
@@ -97,6 +99,10 @@ impl<R: Runtime> Log<R> {
         let Some(segment) = after.checked_sub(1).map(|at| &self.segments[at]) else {
             return true;
         };
+        if segment.generation > 0 {
+            // The batch may have changed. It was committed, so no truncation has replaced it.
+            return true;
+        }
         let Ok(found) = self.seek(segment, last) else {
             return is_deleted || known;
         };
@@ -133,7 +139,9 @@ impl<R: Runtime> Log<R> {
             ))
         });
         let (from, mut producers) = newest.unwrap_or_else(|| match first {
-            Offset::ZERO => (first, ProducerState::default()),
+            Offset::ZERO if self.compaction.state.basis.is_none() => {
+                (first, ProducerState::default())
+            }
             _ => (first, ProducerState::unknown()),
         });
         if from < self.transactions_start() {

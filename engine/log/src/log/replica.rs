@@ -120,6 +120,8 @@ impl<R: Runtime> Log<R> {
         if self.awaits_sync {
             return Err(ReplicaError::Unsynced);
         }
+        let cut = self.cut_leading_gap(bytes);
+        let bytes = cut.as_deref().unwrap_or(bytes);
         let heads = check_batches(bytes, epoch_max, self.crc_seed)?;
         let start = self.start;
         let rolled = self.prepare_segment(segment, &heads, bytes.len(), now_ms)?;

@@ -218,7 +218,8 @@ impl<R: Runtime> Log<R> {
             return Ok(max);
         }
         let stored = self.kv.as_ref();
-        if let Some(max) = stored.and_then(|kv| self.kv_index.summary(kv, segment.no, segment.len))
+        if let Some(max) =
+            stored.and_then(|kv| self.kv_index.summary(kv, segment.no, segment.summary_tag()))
         {
             segment.cache().max_timestamp = Some(max);
             return Ok(max);

@@ -164,7 +164,10 @@ impl<R: Runtime> Log<R> {
                 log_start,
                 next_segment: self.next_segment,
                 epochs: self.epochs.clone(),
+                compaction: self.compaction.state,
+                first_tombstone: self.compaction.first_tombstone,
             };
+            self.compaction.in_flight = Some(meta.compaction);
             (meta.encode(), log_start, self.next_segment)
         });
         self.sync_in_flight = true;
@@ -180,7 +183,8 @@ impl<R: Runtime> Log<R> {
             files,
             snapshots: self.snapshots.pending.clone(),
             meta,
-            needs_meta: self.synced_before_reset.is_some(),
+            needs_meta: self.synced_before_reset.is_some()
+                || (self.awaits_sync && self.compaction.is_overstated()),
             kv_ops: std::mem::take(&mut self.kv_pending),
             point: self.point_at_end(),
             truncations: self.truncations,
@@ -192,7 +196,9 @@ impl<R: Runtime> Log<R> {
         assert!(self.sync_in_flight, "no sync job is in progress");
         self.sync_in_flight = false;
         self.syncs_done += 1;
+        let compaction = self.compaction.in_flight.take();
         if let Some((start, next_segment)) = done.meta {
+            self.compaction.published = compaction;
             (self.start_published, self.synced_below) = (start, next_segment);
         }
         self.epochs_lag = done.meta_full || (self.epochs_lag && done.meta.is_none());

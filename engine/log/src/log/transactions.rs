@@ -86,7 +86,7 @@ impl<R: Runtime> Log<R> {
 
     /// The offset below which batches do not count for the transaction state.
     pub(super) fn transactions_start(&self) -> Offset {
-        self.segments[0].start
+        self.segments[0].start.max(self.compaction().clean)
     }
 
     fn check_known(&self, index: &AbortIndex, from: Offset, end: Offset) -> Result<(), ReadError> {

@@ -10,6 +10,8 @@
 //! are removed once that segment is durable, so a power loss leaves either the old log or the new
 //! one. The new segment also shows recovery that a checkpoint predates the truncation.
 
+use std::sync::Arc;
+
 use highwater_runtime::{DiskErrorKind, File, Runtime};
 use highwater_types::Offset;
 
@@ -47,7 +49,8 @@ impl<R: Runtime> Log<R> {
     /// corruption hides that boundary. Returns the new log end offset.
     ///
     /// If that is before the log start, the log is reset to an empty log at `end`: see
-    /// [`Log::reset_to`]. Epochs that start at or after the new end are removed even if no record
+    /// [`Log::reset_to`]. If compaction has relied on the records after `end`, the log is reset to
+    /// its start. Epochs that start at or after the new end are removed even if no record
     /// is (kafka rule 30). Durable after the next sync job. Appends may usually continue before
     /// then, and are rejected when that is unsafe.
     ///
@@ -77,10 +80,16 @@ impl<R: Runtime> Log<R> {
         may_shorten: bool,
     ) -> Result<Offset, LogError> {
         self.ensure_writable("truncate")?;
+        if end < self.compaction.state.end() {
+            // Records were removed in favour of those that are lost now.
+            self.reset_to(end.min(self.start), now_ms)?;
+            return Ok(self.end());
+        }
         if end >= self.end() {
             self.meta_dirty |= self.epochs.truncate_end(end);
             return Ok(self.end());
         }
+        self.compaction.version = Arc::default();
         let done = self.truncate_below_end(end, now_ms, may_shorten);
         self.offline_unless_full(done)?;
         self.check();

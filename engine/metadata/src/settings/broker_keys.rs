@@ -6,6 +6,7 @@ use super::kind::Kind;
 use super::topic_keys::{
     COMPRESSION, DURABILITY, LONG_MAX, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
     ZSTD_LEVEL,
+RATIO,
 };
 
 /// The broker keys that have an effect, sorted by name.
@@ -160,7 +161,24 @@ pub static BROKER_KEYS: &[Key] = &[
         "The addresses to listen on for Kafka clients. Port 0 picks a free port.",
     )
     .at_start(),
-    key("log.cleanup.policy", Kind::CleanupPolicy { compact: false }, Some("delete"), "Default of the topic setting `cleanup.policy`."),
+    key("log.cleaner.backoff.ms", long(0), Some("15000"), "How long the log cleaner sleeps when no partition needs compaction."),
+    key(
+        "log.cleaner.dedupe.buffer.size",
+        long(48),
+        Some("33554432"),
+        "The maximum size of the log cleaner's offset map, which takes about 27 bytes per key. A partition with more new keys is compacted in several passes. Kafka's default is 134217728.",
+    ),
+    key("log.cleaner.delete.retention.ms", long(0), Some("86400000"), "Default of the topic setting `delete.retention.ms`."),
+    key(
+        "log.cleaner.enable",
+        bool(),
+        Some("true"),
+        "Whether this broker compacts its replicas. If not, compacted topics, including the internal ones, grow without bound, and the other replicas keep their tombstones.",
+    ),
+    key("log.cleaner.max.compaction.lag.ms", long(1), Some(LONG_MAX), "Default of the topic setting `max.compaction.lag.ms`."),
+    key("log.cleaner.min.cleanable.ratio", RATIO, Some("0.5"), "Default of the topic setting `min.cleanable.dirty.ratio`."),
+    key("log.cleaner.min.compaction.lag.ms", long(0), Some("0"), "Default of the topic setting `min.compaction.lag.ms`."),
+    key("log.cleanup.policy", Kind::CleanupPolicy, Some("delete"), "Default of the topic setting `cleanup.policy`."),
     key(
         "log.flush.interval.messages",
         long(1),

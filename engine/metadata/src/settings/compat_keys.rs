@@ -7,8 +7,9 @@
 
 use super::key::{Key, Support, Synonym, bool, int, key, long, same, scaled};
 use super::kind::Kind;
-use super::topic_keys::{HOUR_MS, LONG_MAX};
+use super::topic_keys::{HOUR_MS, LONG_MAX, RATIO};
 
+const CLEANER: &str = "the log cleaner compacts one partition at a time, without a throttle";
 const CONNECTIONS: &str = "the only connection limit is `max.connections`";
 const FILES: &str = "the broker decides how to allocate segment files, size indexes and time rolls";
 const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements differently";
@@ -173,6 +174,11 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("initial.broker.registration.timeout.ms", int(-1), Some("60000"), QUORUM).at_start(),
     no_effect("kafka.metrics.polling.interval.secs", int(1), Some("10"), NO_METRICS).at_start(),
     only("kafka.metrics.reporters", Kind::List, "", NO_METRICS).at_start(),
+    no_effect("log.cleaner.io.buffer.load.factor", RATIO, Some("0.9"), INTERNALS),
+    no_effect("log.cleaner.io.buffer.size", int(0), Some("524288"), INTERNALS),
+    no_effect("log.cleaner.io.max.bytes.per.second", Kind::Double { is_ratio: false },
+        Some("1.7976931348623157E308"), CLEANER),
+    no_effect("log.cleaner.threads", int(1), Some("1"), CLEANER),
     no_effect("log.dir.failure.timeout.ms", long(1), Some("30000"), INTERNALS).at_start(),
     no_effect("log.flush.scheduler.interval.ms", long(-1), Some(LONG_MAX), INTERNALS).at_start(),
     no_effect("log.flush.start.offset.checkpoint.interval.ms", int(0), Some("60000"), INTERNALS)

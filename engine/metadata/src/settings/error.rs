@@ -64,6 +64,12 @@ fn and(why: &str) -> String {
 /// The reason why a value is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadValue {
+    /// Not a decimal number within the bounds.
+    #[error("expected a number {}", if *.is_ratio { "from 0.0 to 1.0" } else { "of 0.0 or more" })]
+    NotDecimal {
+        /// Whether the upper bound is 1.
+        is_ratio: bool,
+    },
     /// The value is not an integer.
     #[error("it must be a whole number from {min} to {max}")]
     NotNumber {

@@ -11,7 +11,6 @@ const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in Z
 const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
 const NO_AUTH: Reason = "authentication and TLS are not implemented yet";
 const NO_ACLS: Reason = "there are no ACLs yet";
-const NO_COMPACTION: Reason = "compaction is not implemented";
 const NO_TRANSACTIONS: Reason = "transactions are not implemented";
 const NO_REPLICATION: Reason = "replication does not need it";
 const NO_QUOTAS: Reason = "there are no quotas";
@@ -55,7 +54,6 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
     ("delegation.token.", NO_AUTH),
     ("follower.replication.", NO_QUOTAS),
     ("leader.replication.", NO_QUOTAS),
-    ("log.cleaner.", NO_COMPACTION),
     (
         "metadata.log.dir",
         "metadata is stored in the data directory",
@@ -71,8 +69,6 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
 
 /// Topic keys, sorted.
 const TOPIC: &[(&str, Reason)] = &[
-    ("delete.retention.ms", NO_COMPACTION),
-    ("max.compaction.lag.ms", NO_COMPACTION),
     (
         "message.downconversion.enable",
         "old formats are converted on demand",
@@ -82,8 +78,6 @@ const TOPIC: &[(&str, Reason)] = &[
         "message.timestamp.difference.max.ms",
         "use `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`",
     ),
-    ("min.cleanable.dirty.ratio", NO_COMPACTION),
-    ("min.compaction.lag.ms", NO_COMPACTION),
 ];
 
 /// Returns why Highwater lacks the Kafka broker key `name`, or `None` if Kafka has no such key.

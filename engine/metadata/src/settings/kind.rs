@@ -30,10 +30,12 @@ pub enum Kind {
         /// The supported values.
         supported: &'static [&'static str],
     },
-    /// `delete` or the empty list.
-    CleanupPolicy {
-        /// Whether `compact` passes this check. A later check restricts it to internal topics.
-        compact: bool,
+    /// A list of `delete` and `compact`; may be empty.
+    CleanupPolicy,
+    /// A non-negative decimal number.
+    Double {
+        /// Whether the value is at most 1.
+        is_ratio: bool,
     },
     /// Addresses to bind or advertise, such as `PLAINTEXT://127.0.0.1:9092`.
     Listeners,
@@ -60,6 +62,8 @@ pub enum ValueType {
     Int = 3,
     /// 64 bits.
     Long = 5,
+    /// A floating-point number.
+    Double = 6,
     /// A comma-separated list.
     List = 7,
 }
@@ -72,7 +76,8 @@ impl Kind {
             Self::Bool => ValueType::Boolean,
             Self::Int { .. } | Self::GzipLevel => ValueType::Int,
             Self::Long { .. } => ValueType::Long,
-            Self::CleanupPolicy { .. } | Self::Listeners | Self::Nodes => ValueType::List,
+            Self::Double { .. } => ValueType::Double,
+            Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
             Self::List => ValueType::List,
         }
@@ -110,7 +115,15 @@ impl Kind {
             },
             Self::Choice { supported } if supported.contains(&value) => Ok(value.to_owned()),
             Self::Choice { supported } => Err(BadValue::NotOneOf { supported }),
-            Self::CleanupPolicy { compact } => check_cleanup_policy(value, compact),
+            Self::CleanupPolicy => check_cleanup_policy(value),
+            Self::Double { is_ratio } => {
+                let max = if is_ratio { 1.0 } else { f64::MAX };
+                let number = value.parse::<f64>().ok();
+                let number = number.filter(|number| (0.0..=max).contains(number));
+                let number = number.ok_or(BadValue::NotDecimal { is_ratio })?;
+                // As Java prints a double: `0.5`, `1.0`.
+                Ok(format!("{number:?}").replace('e', "E"))
+            }
             Self::Listeners => {
                 super::listeners::parse(value)?;
                 Ok(value.to_owned())
@@ -158,7 +171,9 @@ impl Kind {
                 .map(|word| format!("`{word}`"))
                 .collect::<Vec<_>>()
                 .join(", "),
-            Self::CleanupPolicy { .. } => "`delete`, or empty".to_owned(),
+            Self::CleanupPolicy => "`delete`, `compact`, both, or empty".to_owned(),
+            Self::Double { is_ratio: true } => "0.0 to 1.0".to_owned(),
+            Self::Double { is_ratio: false } => "0.0 or more".to_owned(),
             Self::Listeners => "comma-separated `PLAINTEXT://HOST:PORT` or `HOST:PORT`".to_owned(),
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
@@ -175,10 +190,7 @@ impl Kind {
     }
 }
 
-/// The error message for `compact`.
-pub(crate) const NO_COMPACTION: &str = "compaction is not implemented; use 'delete'";
-
-fn check_cleanup_policy(value: &str, compact: bool) -> Result<String, BadValue> {
+fn check_cleanup_policy(value: &str) -> Result<String, BadValue> {
     let words: Vec<&str> = value
         .split(',')
         .map(str::trim)
@@ -189,11 +201,8 @@ fn check_cleanup_policy(value: &str, compact: bool) -> Result<String, BadValue> 
         .any(|word| *word != "delete" && *word != "compact")
     {
         return Err(BadValue::NotOneOf {
-            supported: &["delete"],
+            supported: &["compact", "delete"],
         });
-    }
-    if words.contains(&"compact") && !compact {
-        return Err(BadValue::Unsupported { why: NO_COMPACTION });
     }
     let mut once: Vec<&str> = Vec::new();
     for word in words {

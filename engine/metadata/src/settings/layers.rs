@@ -160,10 +160,16 @@ impl<'a> Layers<'a> {
 
     /// Returns the first conflict between two effective settings.
     pub(crate) fn find_conflict(&self) -> Option<SettingError> {
-        const ORDERED: &[(&str, &str)] = &[(
-            "group.min.session.timeout.ms",
-            "group.max.session.timeout.ms",
-        )];
+        const ORDERED: &[(&str, &str)] = &[
+            (
+                "group.min.session.timeout.ms",
+                "group.max.session.timeout.ms",
+            ),
+            (
+                "log.cleaner.min.compaction.lag.ms",
+                "log.cleaner.max.compaction.lag.ms",
+            ),
+        ];
         ORDERED.iter().find_map(|(low_key, high_key)| {
             let (low, high) = (self.number(low_key), self.number(high_key));
             (low > high).then_some(SettingError::Conflict {

@@ -26,7 +26,6 @@ pub use describe::SettingDescription;
 pub use documentation::configuration_page;
 pub use error::{BadValue, SettingError};
 pub use key::{Key, SettingsLimits, Support, Synonym, Update};
-pub(crate) use kind::NO_COMPACTION;
 pub use kind::{Kind, ValueType};
 pub use layers::{Layers, Source, SourcedValue};
 pub use listeners::{Address, Listener, Protocol, parse as parse_listeners};
@@ -38,5 +37,6 @@ pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;
 pub use view::{
     BrokerSettings, CleanupPolicy, Compression, Durability, MqttSettings, TimestampType,
+CleanerSettings,
     TopicSettings,
 };

@@ -120,9 +120,9 @@ fn errors_explain_the_problem_and_suggest_the_nearest_key() {
             "Invalid value \"0\" for setting compression.gzip.level: it must be from 1 to 9, or -1 for the default",
         ),
         (
-            "log.cleanup.policy",
-            "delete,compact",
-            "Invalid value \"delete,compact\" for setting log.cleanup.policy: compaction is not implemented; use 'delete'",
+            "log.cleaner.min.cleanable.ratio",
+            "NaN",
+            "Invalid value \"NaN\" for setting log.cleaner.min.cleanable.ratio: expected a number from 0.0 to 1.0",
         ),
         (
             "data_dir",

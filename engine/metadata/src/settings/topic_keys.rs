@@ -13,6 +13,8 @@ pub(super) const TIMESTAMP_TYPE: Kind = Kind::Choice {
     supported: &["CreateTime", "LogAppendTime"],
 };
 
+pub(super) const RATIO: Kind = Kind::Double { is_ratio: true };
+
 pub(super) const DURABILITY: Kind = Kind::Choice {
     supported: &["fsync", "replicated"],
 };
@@ -39,9 +41,9 @@ pub(super) const ROLL_SYNONYMS: &[Synonym] =
 pub static TOPIC_KEYS: &[Key] = &[
     key(
         "cleanup.policy",
-        Kind::CleanupPolicy { compact: true },
+        Kind::CleanupPolicy,
         Some("delete"),
-        "The retention policy. `delete` removes whole segments according to `retention.ms` and `retention.bytes`; an empty value keeps all records. `compact` is rejected, except on internal topics, whose records never expire.",
+        "The retention policy. `delete` removes whole segments according to `retention.ms` and `retention.bytes`. `compact` keeps the newest record of each key, and rejects records without a key. `compact,delete` does both; an empty value keeps all records.",
     )
     .synonyms(&[same("log.cleanup.policy")]),
     key(
@@ -65,6 +67,13 @@ pub static TOPIC_KEYS: &[Key] = &[
         "The compression level with `compression.type=zstd`.",
     )
     .synonyms(&[same("compression.zstd.level")]),
+    key(
+        "delete.retention.ms",
+        long(0),
+        Some("86400000"),
+        "How long a tombstone or transaction marker stays in a compacted topic after it was first cleaned. It also stays until every replica has cleaned past it. A consumer that reads from the start must finish within this time.",
+    )
+    .synonyms(&[same("log.cleaner.delete.retention.ms")]),
     key(
         "durability",
         DURABILITY,
@@ -107,6 +116,13 @@ pub static TOPIC_KEYS: &[Key] = &[
     )
     .synonyms(&[same("inflated.batch.bytes.max")]),
     key(
+        "max.compaction.lag.ms",
+        long(1),
+        Some(LONG_MAX),
+        "The age at which a record is compacted regardless of `min.cleanable.dirty.ratio`. Also an upper bound for `segment.ms` on a compacted topic.",
+    )
+    .synonyms(&[same("log.cleaner.max.compaction.lag.ms")]),
+    key(
         "max.message.bytes",
         int(0),
         Some("1048588"),
@@ -134,6 +150,20 @@ pub static TOPIC_KEYS: &[Key] = &[
         "The source of record timestamps. `CreateTime` keeps the producer's timestamps; `LogAppendTime` replaces them with the broker's time.",
     )
     .synonyms(&[same("log.message.timestamp.type")]),
+    key(
+        "min.cleanable.dirty.ratio",
+        RATIO,
+        Some("0.5"),
+        "A partition is compacted when more than this share of its sealed segments has not been compacted yet.",
+    )
+    .synonyms(&[same("log.cleaner.min.cleanable.ratio")]),
+    key(
+        "min.compaction.lag.ms",
+        long(0),
+        Some("0"),
+        "A segment is not compacted before its newest record reaches this age.",
+    )
+    .synonyms(&[same("log.cleaner.min.compaction.lag.ms")]),
     key(
         "min.insync.replicas",
         int(1),

@@ -68,6 +68,14 @@ pub struct TopicSettings {
     pub cleanup_policy: CleanupPolicy,
     /// `compression.type`, with the level of that codec.
     pub compression: Compression,
+    /// `max.compaction.lag.ms`; `None` for no limit.
+    pub compaction_lag_ms_max: Option<u64>,
+    /// `min.compaction.lag.ms`.
+    pub compaction_lag_ms_min: u64,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: u64,
+    /// `min.cleanable.dirty.ratio`, in parts per million.
+    pub dirty_ppm_min: u32,
     /// `durability`.
     pub durability: Durability,
     /// `file.delete.delay.ms`.
@@ -119,6 +127,8 @@ pub struct BrokerSettings {
     pub rack: Option<String>,
     /// `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
+    /// The settings of the log cleaner.
+    pub cleaner: CleanerSettings,
     /// `cluster.nodes`, sorted by id; empty if the setting is absent.
     pub cluster_nodes: Vec<ClusterNode>,
     /// `cluster.secret.file`.
@@ -183,6 +193,17 @@ pub struct BrokerSettings {
     pub request_bytes_max: u64,
 }
 
+/// The settings of a broker's log cleaner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanerSettings {
+    /// `log.cleaner.enable`.
+    pub is_enabled: bool,
+    /// `log.cleaner.backoff.ms`.
+    pub backoff_ms: u64,
+    /// `log.cleaner.dedupe.buffer.size`.
+    pub map_bytes_max: u64,
+}
+
 /// The settings of the MQTT front end, fixed at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MqttSettings {
@@ -213,6 +234,8 @@ impl Layers<'_> {
             compact: policy.split(',').any(|word| word == "compact"),
         };
         let deletes = cleanup_policy.delete;
+        let dirty_ratio = text("min.cleanable.dirty.ratio").parse::<f64>();
+        let dirty_ratio = dirty_ratio.expect("values are checked when they are set");
         TopicSettings {
             cleanup_policy,
             compression: match text("compression.type").as_str() {
@@ -227,6 +250,11 @@ impl Layers<'_> {
                 },
                 _ => Compression::Producer,
             },
+            compaction_lag_ms_max: limit("max.compaction.lag.ms")
+                .filter(|ms| *ms < i64::MAX as u64),
+            compaction_lag_ms_min: count("min.compaction.lag.ms"),
+            delete_retention_ms: count("delete.retention.ms"),
+            dirty_ppm_min: (dirty_ratio * 1e6).round() as u32,
             durability: durability(&text("durability")),
             file_delete_delay_ms: count("file.delete.delay.ms"),
             flush_ms: overrides
@@ -275,6 +303,11 @@ impl Layers<'_> {
             heartbeat_interval_ms: count("broker.heartbeat.interval.ms"),
             rack: self.broker_value("broker.rack").map(|rack| rack.value),
             session_timeout_ms: count("broker.session.timeout.ms"),
+            cleaner: CleanerSettings {
+                is_enabled: flag("log.cleaner.enable"),
+                backoff_ms: count("log.cleaner.backoff.ms"),
+                map_bytes_max: count("log.cleaner.dedupe.buffer.size"),
+            },
             cluster_nodes: cluster_nodes.unwrap_or_default(),
             cluster_secret_file: secret_file.map(|file| file.value),
             connections_max_idle_ms: count("connections.max.idle.ms"),

@@ -10,7 +10,7 @@ use super::error::{AlterConfigError, UnknownTopic};
 use super::flush_messages::translate_flush_messages;
 use super::record::{ConfigChange, MetadataRecord};
 use crate::settings::{
-    Configs, Key, Kind, SettingsLimits, StaticSettings, Update, broker_key, topic_key,
+    Configs, Key, SettingError, SettingsLimits, StaticSettings, Update, broker_key, topic_key,
 };
 
 /// The type of an IncrementalAlterConfigs operation. Source: KIP-339.
@@ -64,6 +64,7 @@ impl MetadataState {
         let topic = self.topic(name).ok_or(UnknownTopic)?;
         let changes = checked_changes(&topic.configs, ops, limits, topic.internal)?;
         let changes = translate_flush_messages(&topic.configs, changes)?;
+        check_compaction_lags(&topic.configs, &changes)?;
         Ok(MetadataRecord::TopicConfigured {
             id: topic.id,
             changes,
@@ -88,6 +89,7 @@ impl MetadataState {
         let changes = checked_changes(&topic.configs, &ops, limits, topic.internal)?;
         let changes = with_the_rest_deleted(&topic.configs, changes, topic.internal);
         let changes = translate_flush_messages(&topic.configs, changes)?;
+        check_compaction_lags(&topic.configs, &changes)?;
         Ok(MetadataRecord::TopicConfigured {
             id: topic.id,
             changes,
@@ -181,6 +183,28 @@ pub(super) fn checked_changes(
     )
 }
 
+/// Rejects `changes` to a topic's `present` overrides if `min.compaction.lag.ms` would exceed
+/// `max.compaction.lag.ms`. As in Kafka, broker defaults are not compared.
+pub(super) fn check_compaction_lags(
+    present: &Configs,
+    changes: &[ConfigChange],
+) -> Result<(), AlterConfigError> {
+    let number = |key: &str| match changes.iter().find(|change| change.key == key) {
+        Some(change) => change.value.as_ref()?.parse::<i64>().ok(),
+        None => present.get(key)?.parse().ok(),
+    };
+    let (low_key, high_key) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+    match number(low_key).zip(number(high_key)) {
+        Some((low, high)) if low > high => Err(AlterConfigError::Setting(SettingError::Conflict {
+            low_key,
+            low,
+            high_key,
+            high,
+        })),
+        _ => Ok(()),
+    }
+}
+
 fn checked_broker_changes(
     present: &Configs,
     ops: &[ConfigOp],
@@ -267,14 +291,6 @@ fn changed(
     };
     if is_kept && value.split(',').any(|word| word == "delete") {
         return Err(AlterConfigError::Internal {
-            key: key.name,
-            value,
-        });
-    }
-    let compacts = matches!(key.kind, Kind::CleanupPolicy { .. })
-        && value.split(',').any(|word| word == "compact");
-    if compacts && !internal {
-        return Err(AlterConfigError::Compact {
             key: key.name,
             value,
         });

@@ -151,6 +151,7 @@ impl MetadataState {
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
         let changes = checked_changes(&Configs::new(), &ops, rules.settings, internal)?;
+        super::configs::check_compaction_lags(&Configs::new(), &changes)?;
         let mut configs: Configs = translate_flush_messages(&Configs::new(), changes)?
             .into_iter()
             .filter_map(|change| Some((change.key, change.value?)))

@@ -4,7 +4,7 @@ use highwater_types::BrokerId;
 use thiserror::Error;
 
 use super::CapacityError;
-use crate::settings::{NO_COMPACTION, SettingError};
+use crate::settings::SettingError;
 
 /// Why a topic name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -257,14 +257,6 @@ pub enum AlterConfigError {
     /// The key or the value is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
-    /// Compaction was requested for a topic that is not internal.
-    #[error("Invalid value {value:?} for setting {key}: {NO_COMPACTION}")]
-    Compact {
-        /// The key.
-        key: &'static str,
-        /// The value as given.
-        value: String,
-    },
     /// A value that internal topics must not have.
     #[error("Invalid value {value:?} for setting {key}: nothing in an internal topic may expire")]
     Internal {

@@ -229,8 +229,8 @@ fn invalid_topics_are_rejected_with_a_reason() {
         (configured("retention.ms", Some("x")), "whole number"),
         (configured("retention.ms", None), "Null value not supported"),
         (
-            configured("cleanup.policy", Some("compact")),
-            "compaction is not implemented",
+            configured("cleanup.policy", Some("compress")),
+            "compact, delete",
         ),
     ] {
         let text = rejection(new);
@@ -353,8 +353,11 @@ fn settings_change_one_by_one_and_as_a_whole() {
     );
     for (ops, part) in [
         (
-            vec![op("cleanup.policy", ConfigOpKind::Append, "compact")],
-            "compaction is not implemented",
+            vec![
+                op("min.compaction.lag.ms", ConfigOpKind::Set, "2"),
+                op("max.compaction.lag.ms", ConfigOpKind::Set, "1"),
+            ],
+            "must not be larger than max.compaction.lag.ms",
         ),
         (
             vec![op("retention.ms", ConfigOpKind::Append, "1")],

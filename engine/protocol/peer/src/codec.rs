@@ -7,6 +7,7 @@
 use highwater_types::{
     BrokerId, EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
     ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo, TopicId, TransactionSequence,
+CleanOffsets, CompactionState,
 };
 
 use super::fields::{Field, Input, Output, Tagged};
@@ -94,6 +95,7 @@ tagged!(Call {
     19 CommittedEnd(partition),
     20 Mqtt(call),
     21 Transaction(call),
+    22 CompactedRecords { partition, from, resolve_below },
 });
 
 tagged!(Reply {
@@ -115,6 +117,7 @@ tagged!(Reply {
     79 Claimed(outcomes),
     80 Retained { frames, next },
     81 Verified(verdict),
+    82 CompactedRecords { compaction, bytes },
 });
 
 tagged!(TransactionCall {
@@ -202,7 +205,7 @@ fields!(EpochEnd {
 });
 
 tagged!(FetchResult {
-    1 Records { from, segment, high_watermark, log_start, bytes },
+    1 Records { from, segment, high_watermark, log_start, compaction, replicas_clean, bytes },
     2 Diverged(leader),
     3 OutOfRange { start, end },
     4 NotLeader,
@@ -246,6 +249,19 @@ fields!(ReplicaPosition {
     next_segment: SegmentNo,
     high_watermark: Offset,
     log_start: Offset,
+    compaction: CompactionState,
+    replicas_clean: CleanOffsets,
+});
+
+fields!(CompactionState {
+    clean: Offset,
+    purged: Offset,
+    basis: Option<EpochEnd>,
+});
+
+fields!(CleanOffsets {
+    lowest: Offset,
+    highest: Offset,
 });
 
 fields!(ReplicaFetch {

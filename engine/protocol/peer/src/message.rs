@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport, SegmentNo, TopicId,
+    BrokerId, CompactionState, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport,
+    SegmentNo, TopicId,
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
@@ -56,6 +57,16 @@ pub enum Call {
         partition: u32,
         /// The base offset of the first requested batch.
         from: Offset,
+    },
+    /// Like [`Call::Records`], if the log of the sender or the receiver is compacted.
+    CompactedRecords {
+        /// The topic and partition.
+        partition: (TopicId, u32),
+        /// An offset in the first requested batch.
+        from: Offset,
+        /// Below this offset, the receiver removes aborted records and clears the transactional
+        /// flag of committed ones.
+        resolve_below: Offset,
     },
     /// Reports that the sender lost, or may have lost, fsynced records of these partitions: its
     /// replicas no longer count as having all committed records.
@@ -163,6 +174,14 @@ pub enum Reply {
     /// to [`Call::Records`]: about 1 MiB of whole stored batches, at least one; empty at the log
     /// end. Response to [`Call::Read`]: whole stored batches, none if the wait time expired.
     Chunk(Bytes),
+    /// Response to [`Call::CompactedRecords`]. Without batches, also the response of a compacted
+    /// replica to [`Call::Segment`] and [`Call::Records`].
+    CompactedRecords {
+        /// The compaction state of the batches.
+        compaction: CompactionState,
+        /// About 1 MiB of whole stored batches; none if their transaction is still open.
+        bytes: Bytes,
+    },
     /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline,
     /// or missing records.
     LogEndOffsets(Vec<Option<Offset>>),

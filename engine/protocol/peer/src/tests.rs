@@ -166,6 +166,8 @@ fn records_are_not_copied_by_encode_or_decode() {
         partition: 0,
         leader_epoch: LeaderEpoch(0),
         result: FetchResult::Records {
+            compaction: Default::default(),
+            replicas_clean: Default::default(),
             from: Offset(0),
             segment: SegmentBoundary {
                 no: SegmentNo(0),

@@ -81,7 +81,7 @@ fn invalid_config_changes_get_kafkas_error_codes_and_change_nothing() {
                 42,
             ),
             (
-                change(TOPIC, "t", &[("cleanup.policy", 2, Some("compact"))]),
+                change(TOPIC, "t", &[("cleanup.policy", 2, Some("compress"))]),
                 40,
             ),
             (set(BROKER, "1", "nope", Some("1")), 42),

@@ -129,7 +129,6 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::UnknownTopic(error) => error.wire(),
         AlterConfigError::Setting(_)
-        | AlterConfigError::Compact { .. }
         | AlterConfigError::Internal { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
         AlterConfigError::UnknownBroker { .. }
@@ -144,7 +143,6 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
 pub(crate) fn broker_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::Setting(_)
-        | AlterConfigError::Compact { .. }
         | AlterConfigError::Internal { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidRequest,
         other => topic_config(other),

@@ -94,6 +94,13 @@ async fn delete_one<R: Runtime>(
     if broker.is_internal(topic) {
         return Err(ResponseError::InvalidTopicException);
     }
+    let policy = broker
+        .catalog()
+        .named(topic)
+        .map(|it| it.settings.cleanup_policy);
+    if policy.is_some_and(|policy| policy.compact && !policy.delete) {
+        return Err(ResponseError::PolicyViolation);
+    }
     let to = match (offset, Offset::from_wire(offset)) {
         (HIGH_WATERMARK, _) => None,
         (_, Some(offset)) => Some(offset),

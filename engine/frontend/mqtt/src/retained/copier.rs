@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
-use highwater_partition::{Ack, Partition, PartitionKey};
+use highwater_partition::{Ack, CleaningPause, Partition, PartitionKey};
 use highwater_protocol_peer::{Reply, RetainedQuery};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
@@ -60,6 +60,8 @@ struct State {
     replayed: Offset,
     /// Whether `index` reflects everything that earlier leaders appended.
     is_loaded: bool,
+    /// Held from the first attempt to load until `is_loaded`, or a cleared message could stay.
+    pause: Option<CleaningPause>,
     /// For each source partition that has a task, the offset below which all retained records are
     /// committed to the log and are in `index`.
     copied: BTreeMap<PartitionKey, Offset>,
@@ -187,8 +189,11 @@ impl<R: Runtime> RetainedCopier<R> {
     async fn load(&self) -> Option<()> {
         if !lock(&self.state).is_loaded {
             let (offsets, _) = self.replica.watermarks(Some(self.epoch)).ok()?;
+            let pause = self.replica.pause_cleaning();
+            lock(&self.state).pause = Some(pause);
             self.replay(offsets.start, offsets.end).await?;
-            lock(&self.state).is_loaded = true;
+            let mut state = lock(&self.state);
+            (state.is_loaded, state.pause) = (true, None);
         }
         Some(())
     }
@@ -256,7 +261,11 @@ impl<R: Runtime> RetainedCopier<R> {
             if batch.as_ref().and_then(|it| it.frame_at(offset)).is_none() {
                 batch = read_local(&self.broker, &self.replica, offset, 1, Duration::ZERO).await;
             }
-            let (frame, bytes) = batch.as_ref()?.frame_at(offset)?;
+            let Some((frame, bytes)) = batch.as_ref()?.frame_at(offset) else {
+                // Compaction has removed the message. The retry finds the one that superseded it.
+                runtime.mark("mqtt.retained-superseded");
+                return None;
+            };
             frames.extend_from_slice(bytes);
             if frames.len() >= PAGE_BYTES {
                 next = Some(str::from_utf8(frame.key?).ok()?.to_owned());

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! message     key = topic name, value = payload or null if cleared, MQTT fields, user properties
-//! checkpoint  key = 0x00 | partition u32, value = empty, or 0x01 after a truncation of the source
-//! both        last header "mqtt.source" = topic id [16] | partition u32 | offset u64
+//! checkpoint  key = 0x00 | partition u32, value = empty
+//! truncation  key = 0x00 | partition u32 | topic id [16] | offset u64, value = 0x01
+//! all         last header "mqtt.source" = topic id [16] | partition u32 | offset u64
 //! ```
 //!
 //! A message has the offset of its source record. A checkpoint has the offset up to which its
-//! source partition is copied. No topic name starts with 0x00, so compaction keeps the two kinds
-//! apart.
+//! source partition is copied. No topic name starts with 0x00, so compaction keeps the kinds
+//! apart. A truncation affects earlier messages, so later checkpoints must not supersede it.
 
 use highwater_partition::PartitionKey;
 use highwater_record::{
@@ -95,7 +96,11 @@ impl RetainedBatches {
         is_truncated: bool,
         now_ms: i64,
     ) -> Vec<StagedBatch> {
-        let key = [&[0][..], &copied.partition.1.to_be_bytes()].concat();
+        let mut key = [&[0][..], &copied.partition.1.to_be_bytes()].concat();
+        if is_truncated {
+            key.extend(copied.partition.0.0);
+            key.extend(copied.offset.0.to_be_bytes());
+        }
         let value: &[u8] = if is_truncated { &[1] } else { &[] };
         self.headers.start(&[]);
         self.push((&key, Some(value)), now_ms, &MqttFields::default(), copied);
@@ -134,6 +139,20 @@ mod tests {
     use highwater_types::Position;
 
     use super::*;
+
+    #[test]
+    fn compaction_keeps_a_truncation_and_the_newest_checkpoint() {
+        let key = |offset, is_truncated| {
+            let (partition, offset) = ((TopicId([7; 16]), 3), Offset(offset));
+            let round = RetainedBatches::default();
+            let batches = round.finish(Source { partition, offset }, is_truncated, 0);
+            let frame = batches[0].frames().next().expect("a checkpoint");
+            frame.key.map(<[u8]>::to_vec)
+        };
+        assert_eq!(key(5, false), key(9, false));
+        assert_ne!(key(5, true), key(9, false));
+        assert_ne!(key(5, true), key(9, true));
+    }
 
     #[test]
     fn every_kind_of_record_round_trips_and_a_forged_source_header_is_not_copied() {

@@ -89,6 +89,23 @@ pub struct Decoded {
 }
 
 impl Decoded {
+    /// Checks that every record has a key, as a compacted topic requires.
+    ///
+    /// # Errors
+    /// [`BatchError::NullKeys`].
+    pub fn check_keys(&self) -> Result<(), BatchError> {
+        let reason = RecordReason::NullKey;
+        let missing = (0..)
+            .zip(self.batch.frames())
+            .filter(|(_, frame)| frame.key.is_none());
+        let errors = missing.map(|(index, _)| RecordError { index, reason });
+        let errors: Vec<_> = errors.take(BatchError::TIMESTAMPS_MAX).collect();
+        errors
+            .is_empty()
+            .then_some(())
+            .ok_or(BatchError::NullKeys(errors))
+    }
+
     /// Whether the producer sent the batch as a part of a transaction.
     #[must_use]
     pub fn is_transactional(&self) -> bool {

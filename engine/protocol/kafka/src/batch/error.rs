@@ -115,10 +115,14 @@ pub enum BatchError {
     /// most [`BatchError::TIMESTAMPS_MAX`] are listed.
     #[error("{} of the batch's timestamps are out of bounds, first: {}", .0.len(), .0[0])]
     Timestamps(Vec<RecordError>),
+    /// Records without a key for a compacted topic: INVALID_RECORD, with the records' indexes (kafka
+    /// rule 4). At most [`BatchError::TIMESTAMPS_MAX`] are listed.
+    #[error("{}", .0[0])]
+    NullKeys(Vec<RecordError>),
 }
 
 impl BatchError {
-    /// Maximum number of records with invalid timestamps that are listed.
+    /// Maximum number of records with invalid timestamps or keys that are listed.
     pub const TIMESTAMPS_MAX: usize = 100;
 
     /// Returns the records that caused the rejection, by index in the batch.
@@ -126,7 +130,7 @@ impl BatchError {
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             Self::Record(error) => std::slice::from_ref(error),
-            Self::Timestamps(errors) => errors,
+            Self::Timestamps(errors) | Self::NullKeys(errors) => errors,
             _ => &[],
         }
     }
@@ -154,6 +158,9 @@ pub enum RecordReason {
     /// A length that does not fit into the record.
     #[error("invalid length {0}")]
     Length(i32),
+    /// A record without a key for a compacted topic.
+    #[error("a compacted topic does not accept a record without a key")]
+    NullKey,
     /// A header without a key.
     #[error("header {0} has a null key")]
     HeaderKey(u32),

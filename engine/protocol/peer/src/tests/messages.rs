@@ -4,6 +4,7 @@ use bytes::Bytes;
 use highwater_types::{
     BrokerId, EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
     ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo, TopicId, TransactionSequence,
+CleanOffsets, CompactionState,
 };
 
 use super::super::*;
@@ -19,6 +20,20 @@ fn reply(reply: Reply) -> Frame {
     Frame::Reply { id: 0x0102, reply }
 }
 
+const COMPACTION: CompactionState = CompactionState {
+    clean: Offset(40),
+    purged: Offset(20),
+    basis: Some(EpochEnd {
+        epoch: LeaderEpoch(3),
+        end_offset: Offset(45),
+    }),
+};
+
+const REPLICAS_CLEAN: CleanOffsets = CleanOffsets {
+    lowest: Offset(30),
+    highest: Offset(60),
+};
+
 fn position() -> ReplicaPosition {
     ReplicaPosition {
         topic: TOPIC,
@@ -31,6 +46,8 @@ fn position() -> ReplicaPosition {
         next_segment: SegmentNo(3),
         high_watermark: Offset(80),
         log_start: Offset(7),
+        compaction: COMPACTION,
+        replicas_clean: REPLICAS_CLEAN,
     }
 }
 
@@ -135,6 +152,8 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         },
         high_watermark: Offset(95),
         log_start: Offset(7),
+        compaction: COMPACTION,
+        replicas_clean: REPLICAS_CLEAN,
         bytes: Bytes::from_static(b"records"),
     };
     let diverged = FetchResult::Diverged(EpochEnd {
@@ -212,6 +231,21 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         (
             "fetched",
             reply(Reply::Fetched(results.map(partition_response).to_vec())),
+        ),
+        (
+            "compacted-records",
+            call(Call::CompactedRecords {
+                partition: (TOPIC, 3),
+                from: Offset(10),
+                resolve_below: Offset(45),
+            }),
+        ),
+        (
+            "compacted-chunk",
+            reply(Reply::CompactedRecords {
+                compaction: COMPACTION,
+                bytes: Bytes::from_static(b"records"),
+            }),
         ),
         ("piece", reply(Reply::Chunk(Bytes::from_static(b"piece")))),
         (
@@ -359,6 +393,17 @@ fn list<T>(draw: &mut Draw, one: impl Fn(&mut Draw) -> T) -> Vec<T> {
     (0..draw.below(5)).map(|_| one(draw)).collect()
 }
 
+fn any_compaction(draw: &mut Draw) -> CompactionState {
+    CompactionState {
+        clean: offset(draw),
+        purged: offset(draw),
+        basis: draw.one_in(2).then(|| EpochEnd {
+            epoch: epoch(draw),
+            end_offset: offset(draw),
+        }),
+    }
+}
+
 fn any_position(draw: &mut Draw) -> ReplicaPosition {
     ReplicaPosition {
         topic: topic(draw),
@@ -371,6 +416,11 @@ fn any_position(draw: &mut Draw) -> ReplicaPosition {
         next_segment: SegmentNo(draw.next()),
         high_watermark: offset(draw),
         log_start: offset(draw),
+        compaction: any_compaction(draw),
+        replicas_clean: CleanOffsets {
+            lowest: offset(draw),
+            highest: offset(draw),
+        },
     }
 }
 
@@ -394,6 +444,11 @@ fn any_partition_response(draw: &mut Draw) -> PartitionFetchResponse {
             },
             high_watermark: offset(draw),
             log_start: offset(draw),
+            compaction: any_compaction(draw),
+            replicas_clean: CleanOffsets {
+                lowest: offset(draw),
+                highest: offset(draw),
+            },
             bytes: bytes(draw),
         },
     };

@@ -120,6 +120,9 @@ impl<R: Runtime> Shared<'_, R> {
                 .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
         }
         let mut decoded = decoded?;
+        if topic.settings.cleanup_policy.compact {
+            decoded.check_keys()?;
+        }
         if decoded.is_transactional() {
             self.check_transactional(partition, decoded.batch.facts())?;
         }

@@ -1,0 +1,82 @@
+//! Repairs a segment of a compacted log (ADR 23).
+//!
+//! Replicas compact alone, so there is no checksum to compare with, and the other replica may hold
+//! more or fewer records than the corrupt segment did. Its batches are accepted if both logs'
+//! compaction states allow it. Otherwise the repair is retried: the replica that is behind cleans up
+//! to the other's offset soon.
+
+use std::sync::Arc;
+
+use highwater_log::CleanError;
+use highwater_partition::{Partition, PartitionKey};
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_runtime::Runtime;
+use highwater_types::{Offset, SegmentNo};
+
+use super::{CHUNK_TIMEOUT, CopyError, RECORDS_BYTES};
+use crate::Broker;
+use crate::peer::Link;
+
+/// Replaces segment `no` with the batches that the replica at `link` has at its offsets.
+pub(super) async fn copy_segment<R: Runtime>(
+    link: &Link<R>,
+    partition: &Arc<Partition<R>>,
+    no: SegmentNo,
+) -> Result<(), CopyError> {
+    let (start, end) = partition.sealed_range(no).ok_or(CleanError::Changed)?;
+    if end > partition.offsets().high_watermark {
+        return Err(CopyError::Uncommitted);
+    }
+    let (log_start, resolve_below) = partition.with_log(|log| {
+        let log_start = log.start().min(log.durable_start());
+        (log_start, log.pending_compaction().end())
+    });
+    let mut writer = partition.begin_compacted_repair(no)?;
+    let mut sources = Vec::new();
+    while writer.next() < end {
+        let next = writer.next();
+        let call = Call::CompactedRecords {
+            partition: partition.key(),
+            // The other replica may have deleted the records below the log start offset.
+            from: next.max(log_start),
+            resolve_below,
+        };
+        let (bytes, compaction) = match link.call(call, CHUNK_TIMEOUT).await? {
+            Reply::CompactedRecords { bytes, compaction } => (bytes, compaction),
+            Reply::Rejected(PeerRejection::Unavailable(why)) => {
+                return Err(CopyError::Rejected(why));
+            }
+            _ => return Err(CopyError::Absent),
+        };
+        writer.add_copied(&bytes, log_start.max(start))?;
+        writer.sync_if_due().await?;
+        if writer.next() == next {
+            return Err(CopyError::Absent);
+        }
+        if sources.last() != Some(&compaction) {
+            sources.push(compaction);
+        }
+    }
+    let new = writer.finish(true).await?;
+    match partition.finish_compacted_repair(new, &sources).await? {
+        true => Ok(()),
+        false => Err(CopyError::OtherCompaction),
+    }
+}
+
+/// Handles [`Call::CompactedRecords`].
+pub(crate) fn handle_fetch<R: Runtime>(
+    broker: &Broker<R>,
+    key: PartitionKey,
+    from: Offset,
+    resolve_below: Offset,
+) -> Reply {
+    let Some(partition) = broker.catalog().with_key(key).cloned() else {
+        let why = "there is no such partition".to_owned();
+        return Reply::Rejected(PeerRejection::Impossible(why));
+    };
+    match partition.read_for_compacted_repair(from, resolve_below, RECORDS_BYTES) {
+        Ok((bytes, compaction)) => Reply::CompactedRecords { bytes, compaction },
+        Err(error) => Reply::Rejected(PeerRejection::Unavailable(error.to_string())),
+    }
+}

@@ -1,0 +1,148 @@
+//! Decides what a pass keeps of each batch (kafka rules 94 to 96).
+
+use std::collections::BTreeMap;
+
+use highwater_record::{BatchEdit, BatchHead, BatchKind, Corrupt, FrameView, StoredBatch};
+use highwater_types::{Offset, ProducerEpoch, ProducerId};
+
+use super::Tally;
+use super::offset_map::OffsetMap;
+use crate::AbortedTransaction;
+
+/// The inputs of a pass's decisions, other than the offset map.
+pub(crate) struct Rules {
+    /// Records from this offset on are kept, because the map does not cover them.
+    pub(crate) end: Offset,
+    /// Tombstones and markers below this offset are removed once their delete horizon has passed.
+    pub(crate) purge_below: Offset,
+    pub(crate) now_ms: i64,
+    /// The delete horizon of a batch that has none yet.
+    pub(crate) delete_horizon: i64,
+    /// The producers that have not expired.
+    pub(crate) producers: BTreeMap<ProducerId, ProducerWindow>,
+    pub(crate) bugs: PlantedBugs,
+}
+
+/// The batches that a replica needs to rebuild a producer's state. They keep their producer fields,
+/// as placeholders if necessary. All others lose them: an old sequence number would be wrong
+/// without the batches that followed it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProducerWindow {
+    /// The smallest base offset.
+    pub(crate) from: Offset,
+    /// The smallest producer epoch.
+    pub(crate) epoch: ProducerEpoch,
+}
+
+/// Deliberately wrong decisions; all false in production.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlantedBugs {
+    /// Aborted records are treated as committed.
+    pub(crate) keeps_aborted: bool,
+    /// Aborted records supersede committed ones.
+    pub(crate) maps_aborted: bool,
+    /// Markers are removed in their first pass.
+    pub(crate) removes_markers: bool,
+}
+
+/// The aborted transactions that overlap one segment, sorted for lookup.
+pub(super) struct Aborts(Vec<AbortedTransaction>);
+
+impl Aborts {
+    pub(super) fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
+        aborted.sort_unstable_by_key(|it| (it.producer, it.first_offset));
+        Self(aborted)
+    }
+
+    /// Whether `head` is a batch of records in an aborted transaction.
+    pub(super) fn contains(&self, head: &BatchHead) -> bool {
+        let Some(producer) = head.facts.transactional_producer() else {
+            return false;
+        };
+        let batch = (producer.id, head.base_offset());
+        let after = self
+            .0
+            .partition_point(|it| (it.producer, it.first_offset) <= batch);
+        let candidate = self.0[..after].last();
+        candidate.is_some_and(|it| it.producer == batch.0 && batch.1 < it.marker_offset)
+    }
+}
+
+/// Applies the rules to the batches of one segment.
+pub(super) struct Filter<'a> {
+    pub(super) rules: &'a Rules,
+    pub(super) map: &'a OffsetMap,
+    pub(super) aborts: &'a Aborts,
+}
+
+impl Filter<'_> {
+    /// Verifies `batch` and replaces the contents of `survivors` with the frames to keep. Returns
+    /// the new batch facts, or `None` if the batch stays as it is.
+    pub(super) fn apply<'a>(
+        &self,
+        batch: &StoredBatch<'a>,
+        survivors: &mut Vec<FrameView<'a>>,
+        tally: &mut Tally,
+    ) -> Result<Option<BatchEdit>, Corrupt> {
+        let (head, facts, rules) = (&batch.head, &batch.head.facts, self.rules);
+        let is_data = facts.kind == BatchKind::Records;
+        let record_count = if is_data { facts.record_count } else { 0 };
+        tally.records_before += u64::from(record_count);
+        survivors.clear();
+        if head.base_offset() >= rules.end {
+            tally.records_after += u64::from(record_count);
+            return batch.verify().map(|()| None);
+        }
+        let is_aborted = self.aborts.contains(head) && !rules.bugs.keeps_aborted;
+        let is_expired = facts.delete_horizon.is_some_and(|it| it <= rules.now_ms);
+        let mut delete_horizon = None;
+        for frame in batch.verified_frames() {
+            let frame = frame?;
+            let is_live = match facts.kind {
+                BatchKind::Records => !is_aborted && self.is_newest(&frame),
+                BatchKind::Control => !rules.bugs.removes_markers,
+                BatchKind::Placeholder | BatchKind::SegmentHeader => false,
+            };
+            if !is_live {
+                continue;
+            }
+            // The frame of a marker has a null value too.
+            if frame.value.is_none() {
+                if is_expired && frame.offset < rules.purge_below {
+                    tally.purged = frame.offset.plus(1);
+                    continue;
+                }
+                let horizon = facts.delete_horizon.unwrap_or(rules.delete_horizon);
+                delete_horizon = Some(horizon);
+                tally.first_tombstone.get_or_insert((frame.offset, horizon));
+            }
+            survivors.push(frame);
+        }
+        tally.records_after += if is_data { survivors.len() as u64 } else { 0 };
+        let is_marker = facts.marker.is_some() && !survivors.is_empty();
+        let edit = BatchEdit {
+            producer: facts
+                .producer
+                .filter(|_| is_marker || self.is_in_window(head)),
+            delete_horizon,
+            is_committed: facts.transactional_producer().is_some(),
+        };
+        let is_whole =
+            survivors.len() == facts.record_count as usize || facts.kind == BatchKind::Placeholder;
+        Ok((!is_whole || edit != BatchEdit::unchanged(facts)).then_some(edit))
+    }
+
+    /// Whether no mapped record supersedes `frame`. As in Kafka, a record without a key, which was
+    /// written before the topic was compacted, is removed.
+    fn is_newest(&self, frame: &FrameView<'_>) -> bool {
+        let newest = |key| self.map.get(key).is_none_or(|it| it <= frame.offset);
+        frame.offset >= self.rules.end || frame.key.is_some_and(newest)
+    }
+
+    fn is_in_window(&self, head: &BatchHead) -> bool {
+        head.facts.producer.is_some_and(|producer| {
+            let window = self.rules.producers.get(&producer.id);
+            window.is_some_and(|it| it.from <= head.base_offset() && it.epoch <= producer.epoch)
+        })
+    }
+}

@@ -1,0 +1,269 @@
+//! The log's compaction state, and how followers, truncation and readers deal with it (ADR 23).
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use highwater_record::{
+    BatchEdit, BatchHead, BatchKind, BatchRewriter, StoredBatch, write_placeholder,
+};
+use highwater_runtime::{File, Runtime};
+use highwater_types::{CompactionState, EpochEnd, Offset, Position};
+
+use super::Log;
+use super::open::Files;
+use super::seek::LocatedBatch;
+use crate::error::ReadError;
+use crate::meta::PartitionMeta;
+use crate::producer_state::ALL_FORGOTTEN;
+
+/// The compaction state of a log.
+#[derive(Debug)]
+pub(super) struct Compaction {
+    /// The state that the next sync job writes to `partition.meta`.
+    pub(super) state: CompactionState,
+    /// The state that is known to be durable; `None` after a crash until the first sync job.
+    pub(super) published: Option<CompactionState>,
+    /// The state that the sync job in progress writes, if any.
+    pub(super) in_flight: Option<CompactionState>,
+    /// The offset and delete horizon of the first tombstone or marker below `state.clean`. A pass is
+    /// due when it may be removed.
+    pub(super) first_tombstone: Option<(Offset, i64)>,
+    /// Replaced whenever a pass in progress becomes invalid.
+    pub(super) version: Arc<()>,
+}
+
+impl Default for Compaction {
+    fn default() -> Self {
+        Self {
+            state: CompactionState::default(),
+            published: Some(CompactionState::default()),
+            in_flight: None,
+            first_tombstone: None,
+            version: Arc::default(),
+        }
+    }
+}
+
+impl Compaction {
+    /// Whether `partition.meta` may claim that more of the log is clean than is.
+    pub(super) fn is_overstated(&self) -> bool {
+        self.published.is_none_or(|it| it.clean > self.state.clean)
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// What compaction has done to this log. `clean` counts only once it is durable.
+    #[must_use]
+    pub fn compaction(&self) -> CompactionState {
+        let Compaction {
+            state, published, ..
+        } = self.compaction;
+        let clean = published.map_or(state.clean, |it| it.clean.min(state.clean));
+        CompactionState {
+            clean,
+            // Only an empty follower raises both at once, and it appends nothing before the fsync.
+            purged: state.purged.min(clean),
+            ..state
+        }
+    }
+
+    /// Whether the topic is compacted or the log holds compacted batches. Its segments may then
+    /// differ from those of other replicas.
+    #[must_use]
+    pub fn is_compacted(&self) -> bool {
+        self.config.compaction.is_some() || self.compaction.state.basis.is_some()
+    }
+
+    /// Whether the log has neither batches nor producer state.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.producers.is_empty() && self.segments.iter().all(|segment| segment.is_empty())
+    }
+
+    /// The compaction state including changes that are not durable yet.
+    #[must_use]
+    pub fn pending_compaction(&self) -> CompactionState {
+        self.compaction.state
+    }
+
+    /// Changes the compaction state ahead of batches from another replica. Returns whether it is
+    /// durable; if not, run a sync job and call this again before storing the batches.
+    ///
+    /// # Panics
+    /// If `state` is not valid.
+    pub fn adopt_compaction(&mut self, state: CompactionState) -> bool {
+        if state.end() > self.end() {
+            // The batches of expired producers have lost their producer fields.
+            self.producers.forget_up_to(ALL_FORGOTTEN);
+        }
+        if state.clean > self.compaction.state.clean {
+            // The inherited range may have tombstones, which only a pass can find.
+            self.compaction.first_tombstone = Some((Offset::ZERO, 0));
+        }
+        self.set_compaction(state)
+    }
+
+    /// Returns whether `state` is durable already.
+    pub(super) fn set_compaction(&mut self, state: CompactionState) -> bool {
+        assert!(state.is_valid(), "invalid compaction state {state:?}");
+        if state.clean < self.compaction.state.clean {
+            self.compaction.version = Arc::default();
+        }
+        if state != self.compaction.state {
+            self.compaction.state = state;
+            self.meta_dirty = true;
+        }
+        // A sync job in progress may be writing another state.
+        self.compaction.published == Some(state)
+            && self.compaction.in_flight.is_none_or(|it| it == state)
+    }
+
+    /// Limits the compaction state to the records below `end`, after later ones were lost or
+    /// discarded. New records must wait until that is durable, or a crash would declare them clean.
+    pub(super) fn clamp_compaction(&mut self, end: Offset) {
+        let state = self.compaction.state;
+        if state.end() <= end {
+            return;
+        }
+        self.compaction.first_tombstone.take_if(|it| it.0 >= end);
+        self.set_compaction(CompactionState {
+            clean: state.clean.min(end),
+            purged: state.purged.min(end),
+            basis: (end > Offset::ZERO).then(|| self.epoch_end_at(end)),
+        });
+        self.awaits_sync = true;
+        self.truncations += 1;
+    }
+
+    /// `end` with the leader epoch of the record before it.
+    pub(super) fn epoch_end_at(&self, end: Offset) -> EpochEnd {
+        let epoch = self.epoch_at(Offset(end.0.saturating_sub(1)));
+        EpochEnd {
+            epoch: epoch.unwrap_or_default(),
+            end_offset: end,
+        }
+    }
+
+    /// Restores the compaction state from `meta`, after the segments were loaded.
+    pub(super) fn load_compaction(
+        &mut self,
+        meta: Option<&PartitionMeta>,
+        files: &mut Files,
+        is_clean: bool,
+    ) {
+        let rewritten = self.segments.iter().rposition(|it| it.generation > 0);
+        if let Some(meta) = meta {
+            self.compaction.state = meta.compaction;
+            self.compaction.first_tombstone = meta.first_tombstone;
+        } else if let Some(next) = rewritten.and_then(|at| self.segments.get(at + 1)) {
+            // The whole log counts as dirty again. Older snapshots may list aborted transactions
+            // whose markers were removed, which would hide later committed records.
+            let end = next.start;
+            self.compaction.state.basis = Some(self.epoch_end_at(end));
+            for offset in files.snapshots.extract_if(.., |offset| *offset <= end) {
+                super::retain::try_remove(&self.disk, &self.snapshot_path(offset));
+            }
+        }
+        self.compaction.published = Some(self.compaction.state);
+        if self.compaction.state.basis.is_some() && (!is_clean || meta.is_none()) {
+            // The renames of `partition.meta` and of a swapped segment may not be durable.
+            self.compaction.published = None;
+            (self.meta_dirty, self.dir_dirty) = (true, true);
+        }
+    }
+
+    /// Returns the offset at which a read from `from` finds a record or marker, if compaction has
+    /// removed all up to there. If none is left below `limit`, returns an offset in the last batch,
+    /// so that the reader still reaches `limit`. Some clients never advance past a response that has
+    /// only empty batches.
+    #[must_use]
+    pub fn skip_removed(&self, mut from: Offset, limit: Offset) -> Offset {
+        while from < self.compaction.state.end() {
+            // The read that follows reports any error.
+            let Ok(found) = self.seek(&self.segments[self.segment_at(from)], from) else {
+                break;
+            };
+            if found.head.end_offset() >= limit || self.has_frame_from(&found, from) {
+                break;
+            }
+            from = found.head.end_offset();
+        }
+        from
+    }
+
+    fn has_frame_from(&self, found: &LocatedBatch<super::FileOf<R>>, from: Offset) -> bool {
+        let head = &found.head;
+        if head.facts.kind == BatchKind::Placeholder {
+            return false;
+        }
+        if head.first_offset >= from || !head.facts.has_gaps() {
+            return true;
+        }
+        let Ok(bytes) = found.file.view(found.at, head.len()) else {
+            return true;
+        };
+        let Ok(Some(batch)) = StoredBatch::parse(&bytes, Position(found.at), self.crc_seed) else {
+            return true;
+        };
+        let mut frames = batch.verified_frames();
+        frames.any(|frame| frame.map_or(true, |frame| frame.offset >= from))
+    }
+
+    /// If the leader's `bytes` start with a placeholder that this log ends in, returns them with the
+    /// placeholder cut to start at the log end offset.
+    pub(super) fn cut_leading_gap(&self, bytes: &[u8]) -> Option<BytesMut> {
+        if self.compaction.state.end() <= self.end() || self.start == self.end() {
+            return None;
+        }
+        let head = BatchHead::parse(bytes, Position(0), self.crc_seed).ok()??;
+        let (end, epoch) = (self.end(), head.facts.leader_epoch);
+        if !head.is_gap() || end <= head.base_offset() || end >= head.end_offset() {
+            return None;
+        }
+        let mut cut = BytesMut::with_capacity(bytes.len());
+        write_placeholder(self.crc_seed, end..head.end_offset(), epoch, None, &mut cut);
+        cut.extend_from_slice(bytes.get(head.len()..)?);
+        Some(cut)
+    }
+
+    /// Like [`Log::repair_read`], for a replica that may not know the outcome of the transactions
+    /// below `resolve_below`: there, aborted batches become placeholders and committed ones lose
+    /// their transactional flag. Such batches are returned only below `stable`, the last stable
+    /// offset, so the result may be empty. Also returns the compaction state of the result;
+    /// `committed` is the high watermark.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn resolved_read(
+        &self,
+        (from, resolve_below): (Offset, Offset),
+        (stable, committed): (Offset, Offset),
+        max_bytes: usize,
+    ) -> Result<(Bytes, CompactionState), ReadError> {
+        let bytes = self.repair_read(from, max_bytes)?;
+        let (mut state, mut rest) = (self.compaction(), &bytes[..]);
+        let (mut out, mut rewriter) = (BytesMut::new(), BatchRewriter::default());
+        while let Ok(Some(batch)) = StoredBatch::parse(rest, Position(0), self.crc_seed) {
+            rest = &rest[batch.bytes.len()..];
+            let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
+            let producer = batch.head.facts.transactional_producer();
+            let Some(producer) = producer.filter(|_| base < resolve_below) else {
+                out.extend_from_slice(batch.bytes);
+                continue;
+            };
+            if end > stable {
+                break;
+            }
+            let aborted = self.aborted_transactions(base, end)?;
+            let is_aborted = aborted.iter().any(|it| it.producer == producer.id);
+            let survivors: Vec<_> = batch.frames().flatten().filter(|_| !is_aborted).collect();
+            let edit = BatchEdit {
+                is_committed: true,
+                ..BatchEdit::unchanged(&batch.head.facts)
+            };
+            rewriter.write(&batch, &survivors, edit, &mut out);
+            state.extend_basis(Some(self.epoch_end_at(committed)));
+        }
+        Ok((out.freeze(), state))
+    }
+}

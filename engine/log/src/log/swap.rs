@@ -1,0 +1,126 @@
+//! Replaces sealed segments with a rewritten file, for the cleaner and for the repair of a
+//! compacted log.
+//!
+//! ```text
+//!  3.msg 4.msg 5.msg      3.msg 4.msg 5.msg       3.msg (last_no 5)           3.msg (last_no 5)
+//!                write,   3.cleaned       rename  4.msg 5.msg       fsync the
+//!                fsync                                              directory, remove
+//! ```
+//! The rename is the commit point. After a crash, startup removes a temporary file, and the files
+//! that a header's `last_no` covers. The new file takes the number of the first input, because a
+//! higher number would supersede all later segments.
+
+use std::sync::Arc;
+
+use highwater_record::SegmentHeader;
+use highwater_runtime::{Disk, Runtime};
+use highwater_types::SegmentNo;
+
+use super::{Leftover, LeftoverKind, Log, TempFile};
+use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
+use crate::segment::Segment;
+
+impl<R: Runtime> Log<R> {
+    /// Creates the file that replaces the corrupt sealed segment `no` of a compacted log.
+    ///
+    /// # Errors
+    /// [`CleanError::Changed`], [`CleanError::Write`].
+    pub fn repair_output(&self, no: SegmentNo) -> Result<SegmentWriter<R::Disk>, CleanError> {
+        let segment = self.sealed(no).ok_or(CleanError::Changed)?;
+        self.segment_writer(&[segment.id()], super::replace::SUFFIX)
+    }
+
+    /// Whether [`Log::swap_segment`] may be called for `new`: its inputs and the header of the next
+    /// segment are durable, and no earlier swap or truncation is pending. If not, run a sync job.
+    #[must_use]
+    pub fn may_swap(&self, new: &RewrittenSegment<R::Disk>) -> bool {
+        let is_synced = new.header.last_no < self.synced.segment && self.synced.position > 0;
+        is_synced && self.leftovers.is_empty() && self.pinned_checkpoint.is_none()
+    }
+
+    /// Serves `new` in place of its inputs. Readers that have an old file open keep it. Durable
+    /// after the next sync job. `is_repair` is set if the batches are those of another replica.
+    ///
+    /// # Errors
+    /// [`CleanError::Changed`]. After [`CleanError::Write`] the log is offline, because it is
+    /// unknown which file has the name.
+    ///
+    /// # Panics
+    /// Unless [`Log::may_swap`].
+    pub fn swap_segment(
+        &mut self,
+        mut new: RewrittenSegment<R::Disk>,
+        is_repair: bool,
+    ) -> Result<(), CleanError> {
+        assert!(self.may_swap(&new), "the inputs of a swap are not durable");
+        let (at, offsets, header) = (self.position_of(&new.inputs)?, new.offsets(), new.header);
+        let no = header.segment_no;
+        let renamed = new.temporary.rename();
+        let file = renamed.and_then(|()| self.disk.open(&self.segments[at].path(&self.dir)));
+        let file = file.map_err(|error| {
+            self.fail(error.clone());
+            CleanError::Write(error)
+        })?;
+        let mut segment = Segment::new(no, offsets.start, header.created_ms, new.len, file);
+        (segment.end, segment.generation) = (offsets.end, header.generation);
+        segment.last_no = header.last_no;
+        let max_timestamp = new.max_timestamp.max(-1);
+        if self.kv.is_some() {
+            let index = self.kv_index;
+            let stale = new.inputs.iter().map(|it| index.delete_from(it.no, 0));
+            self.kv_pending.extend(stale);
+            let entries = new.index.entries().iter().map(|it| index.put(no, *it));
+            self.kv_pending.extend(entries);
+            let summary = index.put_summary(no, segment.summary_tag(), max_timestamp);
+            self.kv_pending.push(summary);
+        }
+        let cache = segment.cache_mut();
+        (cache.index, cache.max_timestamp) = (Some(new.index), Some(max_timestamp));
+        let replaced = self.segments.splice(at..at + new.inputs.len(), [segment]);
+        self.leftovers.extend(replaced.skip(1).map(|old| Leftover {
+            kind: LeftoverKind::Segment {
+                path: old.path(&self.dir),
+            },
+            has_records: false,
+        }));
+        self.dir_dirty = true;
+        if !self.leftovers.is_empty() {
+            // A sync job in progress does not cover the rename, so it must not remove the inputs.
+            self.truncations += 1;
+        }
+        if is_repair {
+            self.compaction.version = Arc::default();
+            self.merge_epochs(&new.epochs, no, offsets.start, offsets.end);
+        }
+        self.check();
+        Ok(())
+    }
+
+    pub(super) fn segment_writer(
+        &self,
+        inputs: &[SegmentId],
+        suffix: &'static str,
+    ) -> Result<SegmentWriter<R::Disk>, CleanError> {
+        let at = self.position_of(inputs)?;
+        let (first, next) = (&self.segments[at], &self.segments[at + inputs.len()]);
+        let header = SegmentHeader {
+            generation: first.generation.saturating_add(1),
+            last_no: SegmentNo(next.no.0 - 1),
+            ..self.header(first.no, first.start, first.created_ms)
+        };
+        TempFile::create(&self.disk, &self.dir, first.no, suffix)
+            .and_then(|file| SegmentWriter::new(file, inputs.to_vec(), header, self.crc_seed))
+            .map_err(CleanError::Write)
+    }
+
+    /// The index of the first of `inputs`, if they are still consecutive sealed segments.
+    pub(super) fn position_of(&self, inputs: &[SegmentId]) -> Result<usize, CleanError> {
+        let sealed = &self.segments[..self.segments.len() - 1];
+        let at = sealed.partition_point(|segment| segment.no < inputs[0].no);
+        let found = sealed[at..].iter().take(inputs.len()).map(Segment::id);
+        match found.eq(inputs.iter().copied()) && self.failed.is_none() {
+            true => Ok(at),
+            false => Err(CleanError::Changed),
+        }
+    }
+}

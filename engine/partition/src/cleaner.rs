@@ -1,0 +1,261 @@
+//! Runs a cleaning pass on a partition: reads and writes on the compute pool, and takes the
+//! partition lock only between segments (ADR 23).
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use highwater_log::{
+    CleanError, CleanLimits, CleanerPass, GroupRewrite, RewrittenSegment, SegmentId, Tally,
+};
+use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
+use highwater_types::Offset;
+
+use crate::partition::State;
+use crate::role::Role;
+use crate::{Partition, Status};
+
+/// The result of a cleaning pass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PassReport {
+    /// The offsets that were cleaned for the first time.
+    pub dirty: Range<Offset>,
+    /// The number of segments before and after the pass, of those that it read.
+    pub segments: (usize, usize),
+    /// Their size in bytes before and after the pass.
+    pub bytes: (u64, u64),
+    /// Their records.
+    pub tally: Tally,
+}
+
+impl<R: Runtime> Partition<R> {
+    /// Returns the dirty ratio in parts per million if a cleaning pass is due. Records from
+    /// `keep_from` on are not cleaned, unless the leader has cleaned them.
+    pub fn cleaning_priority(&self, keep_from: Offset) -> Option<u32> {
+        let state = self.lock();
+        let limits = self.clean_limits(&state, keep_from)?;
+        state.log.cleaning_priority(&limits)
+    }
+
+    /// Runs a cleaning pass if one is due, with an offset map of at most `map_bytes_max` bytes. At
+    /// most one pass may run on a broker at a time. The result is durable on return.
+    ///
+    /// # Errors
+    /// See [`CleanError`]. A corrupt segment has been queued for repair.
+    pub async fn clean(
+        self: &Arc<Self>,
+        keep_from: Offset,
+        map_bytes_max: u64,
+    ) -> Result<Option<PassReport>, CleanError> {
+        let pass = {
+            let state = self.lock();
+            let limits = self.clean_limits(&state, keep_from);
+            limits.and_then(|it| state.log.plan_cleaning(&self.runtime, &it, map_bytes_max))
+        };
+        let Some(pass) = pass else { return Ok(None) };
+        let result = self.run_pass(pass).await;
+        if let Err(CleanError::Read(error)) = &result {
+            self.on_read_error(error.clone());
+        }
+        result.map(Some)
+    }
+
+    fn clean_limits(&self, state: &State<R>, keep_from: Offset) -> Option<CleanLimits> {
+        state.log.config().compaction?;
+        state.check_writable().ok()?;
+        let committed = state.offsets.high_watermark;
+        // Planted bug: records of open transactions are treated as committed.
+        let stable = match self.runtime.planted_bug("bug.cleans-past-last-stable") {
+            true => committed,
+            false => state.offsets.last_stable,
+        };
+        let stable = match state.role {
+            Role::Leading(_) => stable.min(keep_from),
+            // Only the leader knows the limit, so a follower goes no further than the others.
+            Role::Following(_) => stable.min(keep_from.max(state.cleaning.replicas.highest)),
+            Role::Idle | Role::Resigned { .. } => return None,
+        };
+        let mut replicas = self.clean_offsets(state);
+        // Planted bug: tombstones are removed although a replica may not have them, and that
+        // replica keeps its log.
+        if self.runtime.planted_bug("bug.purges-without-agreement") {
+            replicas.lowest = Offset::MAX;
+        }
+        if state.cleaning.is_paused() {
+            replicas.lowest = Offset::ZERO;
+        }
+        Some(CleanLimits {
+            stable,
+            committed,
+            replicas,
+            now_ms: self.runtime.wall_ms(),
+        })
+    }
+
+    async fn run_pass(self: &Arc<Self>, pass: CleanerPass) -> Result<PassReport, CleanError> {
+        let pass = Arc::new(self.map_keys(pass).await?);
+        let groups = pass.groups();
+        let inputs = groups.iter().flatten();
+        let mut report = PassReport {
+            dirty: pass.dirty(),
+            segments: (inputs.clone().count(), groups.len()),
+            bytes: (inputs.map(|input| input.len).sum(), 0),
+            tally: Tally::default(),
+        };
+        for group in groups {
+            let (tally, len) = self.clean_group(&pass, &group).await?;
+            report.tally.add(&tally);
+            report.bytes.1 += len;
+        }
+        self.await_log(|state| {
+            // The cache holds aborted batches, which are not listed as such below `clean`.
+            state.tail.trim(pass.dirty().end);
+            state.log.finish_cleaning(&pass, &report.tally)
+        })
+        .await?;
+        let mut state = self.lock();
+        self.update_clean_offsets(&mut state);
+        state.subscribers.notify(self.key());
+        self.runtime.mark("cleaner.pass");
+        Ok(report)
+    }
+
+    async fn map_keys(&self, mut pass: CleanerPass) -> Result<CleanerPass, CleanError> {
+        let planned = pass.dirty();
+        for id in pass.groups().into_iter().flatten() {
+            if id.end <= planned.start || id.start.max(planned.start) >= pass.dirty().end {
+                continue;
+            }
+            let mut input = self.lock().log.open_input(&pass, id)?;
+            let mut is_done = false;
+            while !is_done {
+                self.lock().check_writable()?;
+                let step = move || (pass.map_step(&mut input), pass, input);
+                let result;
+                (result, pass, input) = self.runtime.compute(step).await;
+                is_done = result?;
+            }
+        }
+        if pass.dirty() != planned {
+            self.runtime.mark("cleaner.map-full");
+        }
+        Ok(pass)
+    }
+
+    /// Merges the segments `group` into one clean segment. Returns its counts and its length.
+    async fn clean_group(
+        self: &Arc<Self>,
+        pass: &Arc<CleanerPass>,
+        group: &[SegmentId],
+    ) -> Result<(Tally, u64), CleanError> {
+        if let [only] = group {
+            let probe = self.rewrite(pass, *only, GroupRewrite::new(None)).await?;
+            if !probe.has_changes {
+                self.runtime.mark("cleaner.segment-unchanged");
+                return Ok((probe.tally, only.len));
+            }
+        }
+        let writer = {
+            // Under the lock, because the directory of a deleted partition may get a new owner.
+            let state = self.lock();
+            state.check_writable()?;
+            state.log.cleaner_output(group)?
+        };
+        let mut output = GroupRewrite::new(Some(writer));
+        for id in group {
+            output = self.rewrite(pass, *id, output).await?;
+        }
+        let (tally, writer) = (output.tally, output.writer.expect("it was set above"));
+        // Planted bug: the new file replaces its inputs before it is durable.
+        let syncs = !self.runtime.planted_bug("bug.swap-without-fsync");
+        let new = writer.finish(syncs).await?;
+        let (len, purges) = (new.file_len(), tally.purged > Offset::ZERO);
+        self.swap(new, false, |state| {
+            match purges && state.cleaning.is_paused() {
+                true => Err(CleanError::Changed),
+                false => state.log.prepare_swap(pass, &tally),
+            }
+        })
+        .await?;
+        self.runtime.mark("cleaner.swapped");
+        if group.len() > 1 {
+            self.runtime.mark("cleaner.segments-merged");
+        }
+        if purges {
+            self.runtime.mark("cleaner.tombstone-removed");
+        }
+        Ok((tally, len))
+    }
+
+    /// Filters the segment `id` into `output`.
+    async fn rewrite(
+        &self,
+        pass: &Arc<CleanerPass>,
+        id: SegmentId,
+        mut output: GroupRewrite<R::Disk>,
+    ) -> Result<GroupRewrite<R::Disk>, CleanError> {
+        let mut input = self.lock().log.open_input(pass, id)?;
+        loop {
+            self.lock().check_writable()?;
+            let pass = Arc::clone(pass);
+            let step = move || (pass.rewrite_step(&mut input, &mut output), input, output);
+            let result;
+            (result, input, output) = self.runtime.compute(step).await;
+            if result? {
+                return Ok(output);
+            }
+            if let Some(writer) = &mut output.writer {
+                writer.sync_if_due().await?;
+            }
+        }
+    }
+
+    /// Swaps `new` in, under the same lock as a call of `prepare` that returns true.
+    pub(crate) async fn swap(
+        self: &Arc<Self>,
+        new: RewrittenSegment<R::Disk>,
+        is_repair: bool,
+        mut prepare: impl FnMut(&mut State<R>) -> Result<bool, CleanError>,
+    ) -> Result<(), CleanError> {
+        let mut new = Some(new);
+        self.await_log(|state| {
+            let is_prepared = prepare(state)?;
+            let Some(new) = new.take_if(|new| is_prepared && state.log.may_swap(new)) else {
+                return Ok(false);
+            };
+            state.tail.trim(new.offsets().end);
+            let swapped = state.log.swap_segment(new, is_repair);
+            match state.log.failure().cloned() {
+                Some(failure) => self.disk_failed(state, failure),
+                None => self.start_sync(state),
+            }
+            swapped.map(|()| true)
+        })
+        .await
+    }
+}
+
+impl<R: Runtime> State<R> {
+    /// Checks that the partition is neither offline, deleted nor closed.
+    pub(crate) fn check_online(&self) -> Result<(), CleanError> {
+        let is_online = self.status == Status::Online && !self.is_closed;
+        is_online.then_some(()).ok_or(CleanError::Changed)
+    }
+
+    /// Checks that a pass may go on. The last free space of the disk is reserved for metadata.
+    fn check_writable(&self) -> Result<(), CleanError> {
+        self.check_online()?;
+        match self.config.disk_full.load(Ordering::Relaxed) {
+            true => Err(self.no_space()),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn no_space(&self) -> CleanError {
+        CleanError::Write(DiskError {
+            op: "rewrite a segment of",
+            path: self.log.name().to_string(),
+            kind: DiskErrorKind::Full,
+        })
+    }
+}

@@ -1,0 +1,267 @@
+//! Keeps the replicas of a compacted partition consistent (ADR 23).
+//!
+//! ```text
+//!  follower: CompactionState --fetch position--> leader: lowest and highest `clean`
+//!  follower <--fetch response-- leader's CompactionState, CleanOffsets
+//! ```
+//! A tombstone or marker is removed only below the `clean` offset of every assigned replica. A
+//! follower that has missed one all the same, such as a restored directory, discards its log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_log::{CleanError, ReadError, RewrittenSegment, SegmentWriter};
+use highwater_replication::{state_after_repair, state_for_fetch};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Runtime, warn};
+use highwater_types::{
+    BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, SegmentNo,
+};
+
+use crate::follower::REFETCH_BACKOFF;
+use crate::partition::State;
+use crate::role::Role;
+use crate::{Partition, ReadySet};
+
+/// How long a rewrite waits for the sync jobs that it needs, and how often it checks at least.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+const SYNC_POLL: Duration = Duration::from_millis(100);
+
+/// What a replica knows about the cleaning of its partition beyond its own log. Not persisted.
+#[derive(Debug, Default)]
+pub(crate) struct Cleaning {
+    /// Computed by the leader, and adopted by followers.
+    pub(crate) replicas: CleanOffsets,
+    /// The `clean` offset that each follower last reported, if it is not 0.
+    followers: BTreeMap<BrokerId, Offset>,
+    /// Shared with every [`CleaningPause`].
+    pauses: Arc<()>,
+}
+
+/// While this guard lives, no tombstone or transaction marker is removed from the local replica.
+#[derive(Debug)]
+#[must_use = "cleaning resumes when the guard is dropped"]
+pub struct CleaningPause {
+    _shared: Arc<()>,
+}
+
+impl Cleaning {
+    pub(crate) fn is_paused(&self) -> bool {
+        Arc::strong_count(&self.pauses) > 1
+    }
+
+    /// Forgets what was reported in an earlier leader epoch.
+    pub(crate) fn reset(&mut self) {
+        self.replicas = CleanOffsets::default();
+        self.followers.clear();
+    }
+}
+
+impl<R: Runtime> Partition<R> {
+    /// Keeps all tombstones and markers in the local log until the guard is dropped. A reader that
+    /// rebuilds state from the log needs this: it may have read a value whose tombstone lies ahead.
+    /// Superseded and aborted records may still be removed.
+    pub fn pause_cleaning(&self) -> CleaningPause {
+        let _shared = Arc::clone(&self.lock().cleaning.pauses);
+        CleaningPause { _shared }
+    }
+
+    /// The progress of all replicas, as far as this one knows.
+    pub(crate) fn clean_offsets(&self, state: &State<R>) -> CleanOffsets {
+        let (known, own) = (state.cleaning.replicas, state.log.compaction().clean);
+        let Role::Leading(leader_state) = &state.role else {
+            return known;
+        };
+        let clean = |broker: &BrokerId| match *broker == self.me.0 {
+            true => own,
+            false => state
+                .cleaning
+                .followers
+                .get(broker)
+                .copied()
+                .unwrap_or_default(),
+        };
+        let all = leader_state.isr_state().replicas.iter().map(clean);
+        CleanOffsets {
+            // It never moves back, so that a new replica can start from it.
+            lowest: all.clone().min().unwrap_or_default().max(known.lowest),
+            highest: all.max().unwrap_or_default(),
+        }
+    }
+
+    /// Recomputes the progress of all replicas on the leader, and tells the followers of a change.
+    pub(crate) fn update_clean_offsets(&self, state: &mut State<R>) {
+        let replicas = self.clean_offsets(state);
+        if std::mem::replace(&mut state.cleaning.replicas, replicas) != replicas {
+            state.subscribers.notify(self.key());
+        }
+    }
+
+    /// Records the `clean` offset of the follower `broker`.
+    pub(crate) fn update_follower_clean(
+        &self,
+        state: &mut State<R>,
+        broker: BrokerId,
+        clean: Offset,
+    ) {
+        match clean {
+            Offset::ZERO => state.cleaning.followers.remove(&broker),
+            _ => state.cleaning.followers.insert(broker, clean),
+        };
+        self.update_clean_offsets(state);
+    }
+
+    /// Prepares the log for batches from a leader with the compaction state `leader` and the log
+    /// start offset `log_start`. Returns false if they must be fetched again; subscribers are
+    /// notified when that is due.
+    pub(crate) fn prepare_for_compacted(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        leader: CompactionState,
+        log_start: Offset,
+    ) -> bool {
+        let (own, end) = (state.log.pending_compaction(), state.log.end());
+        if leader.end() <= end && own.end() <= end {
+            return true;
+        }
+        let (is_empty, replicas) = (state.log.is_blank(), state.cleaning.replicas);
+        let mut next = state_for_fetch(own, is_empty, end, leader, replicas);
+        if self.runtime.planted_bug("bug.purges-without-agreement") {
+            next = next.or(Some(CompactionState {
+                basis: leader
+                    .basis
+                    .filter(|_| leader.end() > own.end())
+                    .or(own.basis),
+                ..own
+            }));
+        }
+        let Some(next) = next else {
+            self.runtime.mark("replica.missed-tombstones");
+            warn!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = state.epoch.0,
+                "partition {}: the log ends at offset {end} and cannot be continued from the \
+                 leader's compacted log; fetching it again from offset {log_start}",
+                self.name()
+            );
+            state.end_before_loss = state.end_before_loss.max(Some(end));
+            (state.lost_from, state.lost_end_from) = (None, None);
+            self.truncate_fully_and_start_at(state, log_start);
+            return false;
+        };
+        if state.log.adopt_compaction(next) {
+            self.runtime.mark("replica.copies-compacted");
+            return true;
+        }
+        // The end of the sync notifies the fetcher.
+        if state.log.lacks_space_for_start() {
+            state.log.publish_start();
+            self.notify_after(REFETCH_BACKOFF);
+        } else {
+            self.start_sync(state);
+        }
+        false
+    }
+
+    /// Reads about `max_bytes` of batches from `from` on for the repair of a compacted replica whose
+    /// [`CompactionState::end`] is `resolve_below`. Returns them with their compaction state.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn read_for_compacted_repair(
+        &self,
+        from: Offset,
+        resolve_below: Offset,
+        max_bytes: usize,
+    ) -> Result<(Bytes, CompactionState), ReadError> {
+        let state = self.lock();
+        let limits = (state.offsets.last_stable, state.offsets.high_watermark);
+        state
+            .log
+            .resolved_read((from, resolve_below), limits, max_bytes)
+    }
+
+    /// Creates the file that replaces the corrupt segment `no` of a compacted log.
+    ///
+    /// # Errors
+    /// See [`CleanError`].
+    pub fn begin_compacted_repair(
+        &self,
+        no: SegmentNo,
+    ) -> Result<SegmentWriter<R::Disk>, CleanError> {
+        let state = self.lock();
+        state.check_online()?;
+        state.log.repair_output(no)
+    }
+
+    /// Replaces a corrupt segment with `new`, whose batches were read with the compaction states
+    /// `sources`. Returns false, and changes nothing, if they cannot be combined with this log.
+    ///
+    /// # Errors
+    /// See [`CleanError`].
+    pub async fn finish_compacted_repair(
+        self: &Arc<Self>,
+        new: RewrittenSegment<R::Disk>,
+        sources: &[CompactionState],
+    ) -> Result<bool, CleanError> {
+        let (start, mut fits) = (new.offsets().start, true);
+        let swapped = self.swap(new, true, |state| {
+            let combine = |own, source: &CompactionState| state_after_repair(own, start, *source);
+            let next = sources
+                .iter()
+                .try_fold(state.log.pending_compaction(), combine);
+            fits = next.is_some();
+            Ok(state.log.adopt_compaction(next.ok_or(CleanError::Changed)?))
+        });
+        match swapped.await {
+            Err(_) if !fits => Ok(false),
+            swapped => swapped.map(|()| true),
+        }
+    }
+
+    /// Runs sync jobs until `step`, which is called under the lock, returns true. Unlike
+    /// [`Partition::sync_now`], this ends while appends continue.
+    pub(crate) async fn await_log(
+        self: &Arc<Self>,
+        mut step: impl FnMut(&mut State<R>) -> Result<bool, CleanError>,
+    ) -> Result<(), CleanError> {
+        let ready_set = ReadySet::new();
+        self.subscribe(&ready_set);
+        let deadline = self.runtime.mono() + SYNC_TIMEOUT;
+        self.lock().log.publish_start();
+        while self.runtime.mono() < deadline {
+            {
+                let mut state = self.lock();
+                state.check_online()?;
+                if step(&mut state)? {
+                    return Ok(());
+                }
+                if state.log.lacks_space_for_start() {
+                    return Err(state.no_space());
+                }
+                self.start_sync(&mut state);
+            }
+            timeout(&self.runtime, SYNC_POLL, ready_set.notified()).await;
+            drop(ready_set.take());
+        }
+        Err(CleanError::Changed)
+    }
+}
+
+impl<R: Runtime> State<R> {
+    /// If the follower at `position` holds compacted batches that rely on records which an unclean
+    /// election has lost, returns where this log diverges from those. Records within the follower's
+    /// log are covered by the check of its last epoch.
+    pub(crate) fn diverged_basis(&self, position: &ReplicaPosition) -> Option<EpochEnd> {
+        let basis = position.compaction.basis?;
+        if basis.end_offset <= position.end.max(self.log.start()) || self.unclean <= basis.epoch {
+            return None;
+        }
+        let ours = self.log.end_offset_for(basis.epoch)?;
+        (ours.epoch != basis.epoch || ours.end_offset < basis.end_offset).then_some(ours)
+    }
+}
