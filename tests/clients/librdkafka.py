@@ -14,35 +14,42 @@ import json
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+from ledgers.book import Broken
+from ledgers.nodes import Nodes
 
 HERE = Path(__file__).resolve().parent
 CACHE = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients"))
 
 # Expected failures. The missing features are listed under "Not yet" in the README.
 REASONS = {
-    "0011_produce_batch": "log compaction: a compacted topic rejects records without a key",
-    "0055_producer_latency": "transactions",
-    "0061_consumer_lag": "transactions",
-    "0077_compaction": "log compaction",
     "0081_admin": "ACLs",
-    "0103_transactions": "transactions",
     "0109_auto_create_topics": "ACLs",
     "0115_producer_auth": "ACLs",
     "0119_consumer_auth": "ACLs",
-    "0129_fetch_aborted_msgs": "transactions; and Kafka 4 rejects segment.bytes=20000, too",
-    "0137_barrier_batch_consume": "transactions",
 }
 
 # What the suite calls in KAFKA_PATH/bin.
 TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
          "kafka-configs.sh": "kafka.admin.ConfigCommand",
-         "kafka-acls.sh": "org.apache.kafka.tools.AclCommand"}
+         "kafka-acls.sh": "org.apache.kafka.tools.AclCommand",
+         "kafka-run-class.sh": ""}
+
+# Unoptimised: the tests wait far more than they compute.
+BUILD = ("./configure --disable-gssapi --disable-curl --disable-optimization --disable-debug-symbols", "make libs",
+         "make -C tests build")
+
+# (file, old, new). Kafka 4 rejects segments below 1 MiB too. 0077 then needs more records to fill one.
+PATCHES = (("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576"),
+           ("0077-compaction.c", "partition, 20, 1024", "partition, 1100, 1024"),
+           ("0129-fetch_aborted_msgs.c", '"segment.bytes", "20000"', '"segment.bytes", "1048576"'))
+
+# 0101 expects these rack names.
+SETTINGS = ("num.partitions=4", "broker.rack=RACK{number}")
 
 
 def sources():
@@ -57,20 +64,29 @@ def build():
     """Builds the suite and sets up Kafka's console tools next to it."""
     version, origin = sources()
     suite = CACHE / f"librdkafka-{version}"
-    if not (suite / ".built").exists():
-        print(f"building librdkafka's suite, {version}", file=sys.stderr, flush=True)
-        shutil.rmtree(suite, ignore_errors=True)
-        shutil.copytree(origin, suite)
-        steps = ["./configure --disable-gssapi --disable-curl", "make -j2 libs", "make -C tests build"]
-        with open(suite / "build.log", "w") as log:
-            for step in steps:
-                subprocess.run(step, shell=True, check=True, cwd=suite, stdout=log, stderr=log)
-        (suite / "kafka/bin").mkdir(parents=True)
-        for name, main in TOOLS.items():
-            tool = suite / "kafka/bin" / name
-            tool.write_text(f'#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -cp "{CACHE}/java/*" {main} "$@"\n')
-            tool.chmod(0o755)
-        (suite / ".built").touch()
+    stamp, recipe = suite / ".built", repr((BUILD, PATCHES, TOOLS))
+    if stamp.exists() and stamp.read_text() == recipe:
+        return suite
+    subprocess.run([HERE / "setup"], check=True, stdout=subprocess.DEVNULL)
+    print(f"building librdkafka's suite, {version}", file=sys.stderr, flush=True)
+    shutil.rmtree(suite, ignore_errors=True)
+    shutil.copytree(origin, suite)
+    for name, old, new in PATCHES:
+        file = suite / "tests" / name
+        if old not in file.read_text():
+            sys.exit(f"{name} no longer contains {old}: update PATCHES")
+        file.write_text(file.read_text().replace(old, new))
+    with open(suite / "build.log", "w") as log:
+        for step in BUILD:
+            subprocess.run(step, shell=True, check=True, cwd=suite, stdout=log, stderr=log)
+    (suite / "kafka/bin").mkdir(parents=True)
+    (suite / "kafka/libs").symlink_to(CACHE / "java")
+    for name, main in TOOLS.items():
+        tool = suite / "kafka/bin" / name
+        tool.write_text(f'#!/bin/sh\nexec java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 '
+                        f'-cp "{CACHE}/java/*:$CLASSPATH" {main} "$@"\n')
+        tool.chmod(0o755)
+    stamp.write_text(recipe)
     return suite
 
 
@@ -107,20 +123,6 @@ def why(test, said):
     return re.sub(r"\x1b\[\d*m", "", found.group(1)).strip()[:300] if found else test.get("extra", "")
 
 
-def start(binary, directory):
-    """Starts three brokers in one process; returns the process and its addresses."""
-    ready = Path(directory) / "ready.json"
-    command = [binary, "start", "--nodes", "3", "--data-dir", Path(directory) / "data", "--kafka", "127.0.0.1:0",
-               "--ready-file", ready, "-c", "num.partitions=4"]
-    with open(Path(directory) / "log", "ab") as log:
-        brokers = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-    while not ready.exists() or not ready.read_text():
-        if brokers.poll() is not None:
-            sys.exit(f"the brokers do not start: {(Path(directory) / 'log').read_text()}")
-        time.sleep(0.1)
-    return brokers, ",".join(json.loads(ready.read_text())["brokers"])
-
-
 def numbers(suite, wanted):
     names = re.findall(r"^ +_TEST\((\d{4})_", (suite / "tests/test.c").read_text(), re.MULTILINE)
     # The tests from 1000 on need a special broker.
@@ -136,28 +138,36 @@ def main():
     options = parser.parse_args()
     suite = build()
     with tempfile.TemporaryDirectory(prefix="librdkafka-") as directory:
-        brokers, bootstrap = start(options.binary, directory)
+        nodes = Nodes(options.binary, directory, SETTINGS)
+        outcomes, broken = [], None
+
+        def run(number):
+            # Without brokers every test would wait for its time limit.
+            alive = all(broker.alive() for broker in nodes.brokers.values())
+            return run_number(suite, number, nodes.bootstrap, directory) if alive else []
+
         try:
+            nodes.start(*nodes.brokers)
             with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-                # Without brokers every test would wait for its time limit.
-                run = lambda number: run_number(suite, number, bootstrap, directory) if brokers.poll() is None else []
-                outcomes = []
                 for of_one in pool.map(run, numbers(suite, options.tests)):
                     for name, state, reason in of_one:
-                        print(f"{state:8}{name:34}{REASONS.get(name, reason)}", flush=True)
+                        print(f"{state:8}{name:34}{f'({REASONS[name]}) ' if name in REASONS else ''}{reason}", flush=True)
                         outcomes.append((name, state))
+            if not all(broker.alive() for broker in nodes.brokers.values()):
+                raise Broken(f"a broker exited: {nodes.tails()}")
+            nodes.stop(*nodes.brokers)
+        except Broken as error:
+            broken = error
         finally:
-            brokers.send_signal(signal.SIGTERM)
-            ended = brokers.wait(timeout=60)
-        said = (Path(directory) / "log").read_text(errors="replace")
+            nodes.end()
     counts = {state: sum(one == state for _, one in outcomes) for state in ("PASSED", "FAILED", "SKIPPED")}
     odd = [name for name, state in outcomes if state != "SKIPPED" and (state == "FAILED") != (name in REASONS)]
     print(", ".join(f"{count} {state.lower()}" for state, count in counts.items()))
     if odd:
         print(f"not as expected: {', '.join(odd)}")
-    if ended != 0:
-        print(f"the brokers ended with {ended}:\n{said[said.find('a bug, please report'):][:2000]}")
-    sys.exit(bool(odd) or ended != 0)
+    if broken:
+        print(broken)
+    sys.exit(bool(odd or broken))
 
 
 main()

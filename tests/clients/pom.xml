@@ -1,4 +1,4 @@
-<!-- The Java client and its console tools; the codecs come as dependencies of kafka-clients. -->
+<!-- The Java client, its console tools, Streams, Connect and MirrorMaker 2; the codecs come as dependencies of kafka-clients. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>highwater</groupId>
@@ -15,10 +15,25 @@
       <artifactId>kafka-tools</artifactId>
       <version>4.3.1</version>
     </dependency>
-    <!-- kafka-configs is still in the broker's jar. -->
+    <!-- The broker: the source cluster of MirrorMaker 2. kafka-configs is in its jar too. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
+      <version>4.3.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-streams</artifactId>
+      <version>4.3.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-file</artifactId>
+      <version>4.3.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-mirror</artifactId>
       <version>4.3.1</version>
     </dependency>
     <dependency>

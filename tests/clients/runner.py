@@ -1,15 +1,21 @@
-"""Runs the cases against one broker, each in a process of its own, and prints a line for each."""
+"""Runs the cases against one broker, several at a time and each in its own process; prints a line for each."""
 
 import argparse
+import concurrent.futures
 import multiprocessing
 import os
 import socket
 import sys
 import time
 import traceback
+import zlib
 
-from cases import admin, byhand, console, external, framing, groups, hostile, kcat, records  # noqa: F401 - they register cases
+from cases import (admin, byhand, compaction, console, external, framing, groups, hostile, kcat,  # noqa: F401
+                   records, transactions)
 from cases.model import CASES
+
+# The cases of `run_concurrently`. Its workers inherit the list by fork, because cases cannot be pickled.
+_running = []
 
 
 def child(case, bootstrap, pipe):
@@ -76,31 +82,73 @@ def summarise(count, failed):
     return 1 if failed else 0
 
 
-def main():
-    parser = argparse.ArgumentParser(description="Drives real Kafka clients against a broker.")
-    parser.add_argument("bootstrap", help="HOST:PORT of the broker")
+def timed(case, target):
+    start = time.monotonic()
+    return outcome(case, target), time.monotonic() - start
+
+
+def timed_by_index(index, target):
+    return timed(_running[index], target)
+
+
+def run_concurrently(cases, target, jobs):
+    """Runs `jobs` cases at a time, each with the argument `target`; returns the names of those that failed."""
+    # A fixed shuffle, so that cases that compute (JVMs) overlap with cases that wait.
+    _running[:] = sorted(cases, key=lambda case: zlib.crc32(case.name.encode()))
+    with concurrent.futures.ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as pool:
+        futures = {pool.submit(timed_by_index, index, target): case for index, case in enumerate(_running)}
+        return [futures[done].name for done in concurrent.futures.as_completed(futures)
+                if not report(futures[done], *done.result())]
+
+
+def run_in_order(cases, bootstrap):
+    """Runs one case at a time; returns the names of those that failed."""
+    failed = []
+    for index, case in enumerate(cases):
+        if not answers(bootstrap):
+            print(f"nothing listens on {bootstrap} any more; the rest is not run")
+            return failed + [one.name for one in cases[index:]]
+        if not report(case, *timed(case, bootstrap)):
+            failed.append(case.name)
+    return failed
+
+
+def parser_of(description, jobs):
+    """Returns a parser for the options that all suites share; `jobs` is the default of `--jobs`."""
+    parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--only", action="append", default=[],
                         help="run the cases whose `client: claim` contains this; may repeat")
+    parser.add_argument("--skip", action="append", default=[],
+                        help="leave out the cases whose `client: claim` contains this; may repeat")
+    parser.add_argument("--jobs", type=int, default=jobs, help=f"cases that run at a time (default: {jobs})")
+    parser.add_argument("--list", action="store_true", help="list the cases and exit")
+    return parser
+
+
+def select(cases, arguments):
+    """Returns the cases that `--only` and `--skip` select; with `--list`, prints them and exits."""
+    chosen = [case for case in cases
+              if (not arguments.only or any(part in case.name for part in arguments.only))
+              and not any(part in case.name for part in arguments.skip)]
+    if arguments.list:
+        print("\n".join(case.name for case in chosen))
+        sys.exit(0)
+    return chosen
+
+
+def main():
+    parser = parser_of("Drives real Kafka clients against a broker.", jobs=6)
+    parser.add_argument("bootstrap", help="HOST:PORT of the broker")
     parser.add_argument("--cluster", action="store_true",
                         help="run the cases that need three broker processes in separate racks (see three.py); "
                              "the last one kills broker 3")
-    parser.add_argument("--list", action="store_true", help="list the cases and exit")
     arguments = parser.parse_args()
-    chosen = [c for c in CASES if c.needs_cluster == arguments.cluster]
-    chosen = [c for c in chosen if not arguments.only or any(o in c.name for o in arguments.only)]
-    if arguments.list:
-        print("\n".join(c.name for c in chosen))
-        return 0
-    failed = []
-    for case in chosen:
-        if not answers(arguments.bootstrap):
-            print(f"nothing listens on {arguments.bootstrap} any more; the rest is not run")
-            failed += [one.name for one in chosen[chosen.index(case):]]
-            break
-        start = time.monotonic()
-        why = outcome(case, arguments.bootstrap)
-        if not report(case, why, time.monotonic() - start):
-            failed.append(case.name)
+    chosen = select([case for case in CASES if case.needs_cluster == arguments.cluster], arguments)
+    if not answers(arguments.bootstrap):
+        print(f"nothing listens on {arguments.bootstrap}", file=sys.stderr)
+        return 1
+    failed = run_concurrently([case for case in chosen if not case.exclusive], arguments.bootstrap, arguments.jobs)
+    failed += run_in_order([case for case in chosen if case.exclusive], arguments.bootstrap)
     return summarise(len(chosen), failed)
 
 

@@ -46,6 +46,9 @@ class Client:
 
         return run(send())
 
+    def transactional(self, transactional_id, timeout_ms=60_000):
+        return Transactional(self, transactional_id, timeout_ms)
+
     # Consuming
 
     def with_consumer(self, action, **settings):
@@ -205,11 +208,52 @@ class Client:
         return got.get("cluster_id"), len(got["brokers"]), got.get("controller_id")
 
 
+class Transactional:
+    """An initialised transactional producer. Each method waits for the broker's response."""
+
+    def __init__(self, client, transactional_id, timeout_ms):
+        self.loop = asyncio.new_event_loop()
+
+        async def start():
+            producer = aiokafka.AIOKafkaProducer(bootstrap_servers=client.bootstrap, transactional_id=transactional_id,
+                                                 transaction_timeout_ms=timeout_ms)
+            await producer.start()
+            return producer
+
+        self.producer = self.run(start())
+
+    def run(self, coroutine):
+        try:
+            return self.loop.run_until_complete(coroutine)
+        except aiokafka.errors.ProducerFenced as error:
+            # The client replaces INVALID_PRODUCER_EPOCH by this class, which has no code.
+            raise Refused(aiokafka.errors.InvalidProducerEpoch.errno, str(error)) from error
+        except aiokafka.errors.BrokerResponseError as error:
+            raise Refused(error.errno, str(error)) from error
+
+    def begin(self):
+        self.run(self.producer.begin_transaction())
+
+    def send(self, topic, *records):
+        for one in records:
+            self.run(self.producer.send_and_wait(topic, one.value, one.key, one.partition))
+
+    def send_offsets(self, member, topic, offsets):
+        where = {TopicPartition(topic, p): o for p, o in offsets.items()}
+        self.run(self.producer.send_offsets_to_transaction(where, member.group))
+
+    def commit(self):
+        self.run(self.producer.commit_transaction())
+
+    def abort(self):
+        self.run(self.producer.abort_transaction())
+
+
 class Member:
     """A group member that the caller polls; heartbeats run while it polls."""
 
     def __init__(self, client, group, topic, instance, session_ms):
-        self.loop = asyncio.new_event_loop()
+        self.loop, self.group = asyncio.new_event_loop(), group
 
         async def start():
             consumer = aiokafka.AIOKafkaConsumer(

@@ -3,7 +3,7 @@
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
 
-from .model import Refused, Stored
+from .model import Refused, Stored, take_through
 
 NAME = "confluent-kafka"
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -68,6 +68,9 @@ class Client:
                 raise wanted(answer)
         return answers
 
+    def transactional(self, transactional_id, timeout_ms=60_000):
+        return Transactional(self, transactional_id, timeout_ms)
+
     # Consuming
 
     def read(self, topic, count, partitions=(0,), start=0, timeout_s=30, isolation="read_uncommitted"):
@@ -77,6 +80,17 @@ class Client:
         try:
             consumer.assign([ck.TopicPartition(topic, p, start) for p in partitions])
             return take(consumer, count, timeout_s)
+        finally:
+            consumer.close()
+
+    def read_from_each(self, topic, last, isolation, fetch_bytes):
+        """For each offset up to `last`, the records from there to `last`, read by one consumer that seeks."""
+        consumer = ck.Consumer(self.base(group_id="unused", enable_auto_commit=False, isolation_level=isolation,
+                                         max_partition_fetch_bytes=fetch_bytes, fetch_wait_max_ms=5, check_crcs=True))
+        try:
+            for start in range(last + 1):
+                consumer.assign([ck.TopicPartition(topic, 0, start)])
+                yield take_through(last, lambda: take(consumer, 1, 30))
         finally:
             consumer.close()
 
@@ -108,6 +122,12 @@ class Client:
             return consumer.get_watermark_offsets(ck.TopicPartition(topic, partition), timeout=10)
         finally:
             consumer.close()
+
+    def last_stable_offset(self, topic, partition=0):
+        where = ck.TopicPartition(topic, partition)
+        asked = self.admin().list_offsets({where: cka.OffsetSpec.latest()}, request_timeout=30,
+                                          isolation_level=ck.IsolationLevel.READ_COMMITTED)
+        return result(asked, where).offset
 
     def member(self, group, topic, instance=None, session_ms=10_000):
         return Member(self, group, topic, instance, session_ms)
@@ -183,11 +203,11 @@ class Client:
     def delete_group(self, group):
         result(self.admin().delete_consumer_groups([group]), group)
 
-    def list_offset(self, topic, spec):
+    def list_offset(self, topic, spec, partition=0):
         """(offset, timestamp) for `earliest`, `latest` or `max_timestamp`."""
         kind = {"earliest": cka.OffsetSpec.earliest(), "latest": cka.OffsetSpec.latest(),
                 "max_timestamp": cka.OffsetSpec.max_timestamp()}[spec]
-        where = ck.TopicPartition(topic, 0)
+        where = ck.TopicPartition(topic, partition)
         got = result(self.admin().list_offsets({where: kind}), where)
         return got.offset, got.timestamp
 
@@ -195,6 +215,37 @@ class Client:
         """(cluster id, broker count, controller id)."""
         got = self.admin().describe_cluster().result()
         return got.cluster_id, len(got.nodes), got.controller.id
+
+
+class Transactional:
+    """An initialised transactional producer. Each method waits for the broker's response."""
+
+    def __init__(self, client, transactional_id, timeout_ms):
+        self.producer = ck.Producer(client.base(transactional_id=transactional_id, transaction_timeout_ms=timeout_ms))
+        answer(self.producer.init_transactions, 45)
+
+    def begin(self):
+        answer(self.producer.begin_transaction)
+
+    def send(self, topic, *records):
+        errors = []
+        for one in records:
+            answer(self.producer.produce, topic, one.value, one.key, one.partition,
+                   lambda error, _message: errors.append(error))
+        if answer(self.producer.flush, 45):
+            raise AssertionError("records still unanswered after 45 s")
+        for error in filter(None, errors):
+            raise wanted(error)
+
+    def send_offsets(self, member, topic, offsets):
+        answer(self.producer.send_offsets_to_transaction, [ck.TopicPartition(topic, p, o) for p, o in offsets.items()],
+               member.consumer.consumer_group_metadata(), 45)
+
+    def commit(self):
+        answer(self.producer.commit_transaction, 45)
+
+    def abort(self):
+        answer(self.producer.abort_transaction, 45)
 
 
 class Member:
@@ -222,6 +273,14 @@ class Member:
 
     def close(self):
         self.consumer.close()
+
+
+def answer(function, *arguments):
+    """Calls `function` and converts the client's exceptions to `Refused`."""
+    try:
+        return function(*arguments)
+    except ck.KafkaException as error:
+        raise wanted(error) from error
 
 
 def checked(message):

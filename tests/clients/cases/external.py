@@ -10,9 +10,12 @@ from .model import CASES, Case
 HERE = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients"))
 # Short-lived JVMs: no more threads than needed, no time spent on optimising.
-JVM = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xshare:auto",
-       "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
-       "-cp", f"{CACHE}/classes:{CACHE}/java/*"]
+JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xshare:auto",
+        "-cp", f"{CACHE}/classes:{CACHE}/java/*"]
+JVM = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
+NODE_ENVIRONMENT = {"NODE_PATH": f"{CACHE}/node_modules"}
+# These change broker settings that other cases depend on.
+EXCLUSIVE = {"broker_configs_are_altered_dynamically"}
 
 
 class Failed(Exception):
@@ -33,12 +36,13 @@ def register_all(client, pattern, files, command, timeout_s, needs_cluster=False
     """Registers a case for each test that `pattern` matches in the source files."""
     for file in files:
         for claim in re.findall(pattern, file.read_text(), re.MULTILINE):
-            CASES.append(Case(client, claim, runner(command, claim, timeout_s), timeout_s, needs_cluster))
+            exclusive = needs_cluster or claim in EXCLUSIVE
+            CASES.append(Case(client, claim, runner(command, claim, timeout_s), timeout_s, needs_cluster, exclusive))
 
 
 def runner(command, claim, timeout_s):
     return lambda bootstrap: program([*command, bootstrap, claim], timeout_s=timeout_s - 2,
-                                     environment={"NODE_PATH": f"{CACHE}/node_modules"})
+                                     environment=NODE_ENVIRONMENT)
 
 
 register_all("kafkajs", r"^claim\('(\w+)'", sorted((HERE / "js").glob("*.js")),

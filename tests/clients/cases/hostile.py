@@ -22,7 +22,7 @@ HUGE = 2**31 - 1
 
 def claim(timeout_s=60):
     def register(function):
-        CASES.append(Case("hostile", function.__name__, function, timeout_s))
+        CASES.append(Case("hostile", function.__name__, function, timeout_s, exclusive=True))
         return function
 
     return register

@@ -9,7 +9,7 @@ from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewTopic
 from kafka.structs import OffsetAndMetadata
 
-from .model import Refused, Stored
+from .model import Refused, Stored, take_through
 
 NAME = "kafka-python"
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -42,6 +42,9 @@ class Client:
         finally:
             producer.close(timeout=5)
 
+    def transactional(self, transactional_id, timeout_ms=60_000):
+        return Transactional(self, transactional_id, timeout_ms)
+
     # Consuming
 
     def consumer(self, **settings):
@@ -56,6 +59,19 @@ class Client:
             for one in where:
                 consumer.seek(one, start)
             return take(consumer, count, timeout_s)
+        finally:
+            consumer.close()
+
+    def read_from_each(self, topic, last, isolation, fetch_bytes):
+        """For each offset up to `last`, the records from there to `last`, read by one consumer that seeks."""
+        consumer = self.consumer(enable_auto_commit=False, isolation_level=isolation,
+                                 max_partition_fetch_bytes=fetch_bytes, fetch_max_wait_ms=5)
+        try:
+            where = TopicPartition(topic, 0)
+            consumer.assign([where])
+            for start in range(last + 1):
+                consumer.seek(where, start)
+                yield take_through(last, lambda: take(consumer, 1, 30))
         finally:
             consumer.close()
 
@@ -196,6 +212,31 @@ class Client:
         """(cluster id, broker count, controller id)."""
         got = self.admin(lambda admin: admin.describe_cluster())
         return got["cluster_id"], len(got["brokers"]), got["controller_id"]
+
+
+class Transactional:
+    """An initialised transactional producer. Each method waits for the broker's response."""
+
+    def __init__(self, client, transactional_id, timeout_ms):
+        self.producer = kafka.KafkaProducer(bootstrap_servers=client.bootstrap, transactional_id=transactional_id,
+                                            transaction_timeout_ms=timeout_ms)
+        answer(self.producer.init_transactions)
+
+    def begin(self):
+        answer(self.producer.begin_transaction)
+
+    def send(self, topic, *records):
+        for future in [self.producer.send(topic, one.value, one.key, partition=one.partition) for one in records]:
+            answer(future.get, 45)
+
+    def send_offsets(self, member, topic, offsets):
+        answer(self.producer.send_offsets_to_transaction, at(topic, offsets), member.consumer.group_metadata())
+
+    def commit(self):
+        answer(self.producer.commit_transaction)
+
+    def abort(self):
+        answer(self.producer.abort_transaction)
 
 
 class Member:

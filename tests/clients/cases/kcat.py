@@ -118,21 +118,24 @@ def three_group_members_read_each_record_once(bootstrap):
     # An admin client creates the nine partitions: kcat only auto-creates topics with the default count.
     from .confluent import Client
 
-    Client(bootstrap).create_topic(topic, partitions=9)
+    client = Client(bootstrap)
+    client.create_topic(topic, partitions=9)
     command = ["kcat", "-b", bootstrap, *BASE, "-X", "auto.offset.reset=earliest", "-q", "-u", "-f", "%s\n",
                "-G", group, topic]
     members = [subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) for _ in range(3)]
     try:
-        time.sleep(6)
+        eventually(lambda: group in client.groups() and client.group_members(group) == ("stable", 3, 9),
+                   "three members share the partitions", 30)
         for partition in range(9):
             kcat(bootstrap, "-P", "-t", topic, "-p", str(partition),
                  stdin="".join(f"{partition}-{i}\n" for i in range(50)))
-        time.sleep(3)
+        eventually(lambda: client.committed(group, topic, range(9)) == {p: 50 for p in range(9)},
+                   "commits of all records", 30, pause_s=0.5)
     finally:
         for member in members:
             member.terminate()
         outputs = [member.communicate(timeout=20)[0].decode().split() for member in members]
     equal(sorted(sum(outputs, [])), sorted(f"{p}-{i}" for p in range(9) for i in range(50)), "values")
     equal([len(one) for one in outputs], [150, 150, 150], "records of each member")
-    committed = Client(bootstrap).committed(group, topic, range(9))
+    committed = client.committed(group, topic, range(9))
     equal(committed, {p: 50 for p in range(9)}, "committed offsets")

@@ -43,13 +43,17 @@ class Refused(Exception):
 
 @dataclasses.dataclass
 class Case:
-    """One test of one client. `run` takes the bootstrap address."""
+    """One test of one client. `run` takes the bootstrap address.
+
+    No other case runs at the same time as an `exclusive` one, which measures or reconfigures the broker.
+    """
 
     client: str
     claim: str
     run: object
     timeout_s: int
     needs_cluster: bool = False
+    exclusive: bool = False
 
     @property
     def name(self):
@@ -87,6 +91,14 @@ def eventually(check, what, timeout_s=20, pause_s=0.1):
         if time.monotonic() > end:
             raise AssertionError(f"not seen within {timeout_s} s: {what}")
         time.sleep(pause_s)
+
+
+def take_through(last, take):
+    """Calls `take()` for more records until one has the offset `last` or a higher one; returns all of them."""
+    records = take()
+    while records[-1].offset < last:
+        records += take()
+    return records
 
 
 def equal(got, want, what):

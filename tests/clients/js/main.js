@@ -4,6 +4,7 @@ const { claims, World } = require('./world')
 require('./records')
 require('./groups')
 require('./admin')
+require('./transactions')
 
 async function main() {
   const [bootstrap, name] = process.argv.slice(2)

@@ -268,6 +268,21 @@ def subscribers_and_consumers_see_concurrent_writers_in_the_same_order(world):
 
 
 @claim
+def a_subscriber_receives_committed_records_only(world):
+    readers, publisher = [world.subscriber("#") for _ in range(world.count)], world.connect()
+    aborted, committed, published = numbered("aborted", 5), numbered("committed", 5), numbered("published", 2)
+    producer = world.kafka().transactional("mqtt")
+    # Each message is published behind an open transaction, so it must wait for the outcome.
+    for records, message, end in zip((aborted, committed), published, (producer.abort, producer.commit)):
+        producer.begin()
+        producer.send(MESSAGES, *keyed(records))
+        publisher.publish(message)
+        end()
+    for reader in readers:
+        reader.expect([published[0], *committed, published[1]])
+
+
+@claim
 def partitions_added_during_a_subscription_are_read_from_their_start(world):
     readers, publisher, kafka = [world.subscriber("#") for _ in range(world.count)], world.connect(), world.kafka()
     kafka.create_partitions(MESSAGES, 4)

@@ -1,0 +1,1 @@
+"""Real applications, each against brokers of its own."""
