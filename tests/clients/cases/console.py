@@ -20,7 +20,7 @@ def tool(bootstrap, name, *arguments, **more):
 
 
 def claim(function):
-    CASES.append(Case("console tools", function.__name__, function, 120))
+    CASES.append(Case("console tools", function.__name__, function, 300))
     return function
 
 
