@@ -231,6 +231,8 @@ fn a_new_instance_aborts_the_records_and_offsets_of_the_old_one_and_fences_it() 
             old.end(true).await,
         ];
         assert_eq!(rejected, [47, 47, 90]);
+        // The markers are written after the response to EndTxn.
+        world.sleep(Duration::from_secs(1)).await;
         assert_eq!(
             read_committed(&mut new.client).await,
             (vec!["new".to_owned()], false)
