@@ -281,6 +281,18 @@ impl<R: Runtime> Partition<R> {
         Ok((offsets, state.epoch))
     }
 
+    /// Like [`Partition::watermarks`], but an in-sync follower also responds, with its own offsets.
+    ///
+    /// # Errors
+    /// [`OffsetError`].
+    pub fn replica_watermarks(
+        &self,
+        fence: EpochFence,
+    ) -> Result<(Offsets, LeaderEpoch), OffsetError> {
+        let state = self.lock();
+        Ok((state.readable(fence, true)?, state.epoch))
+    }
+
     /// Checks that this broker serves reads and that the caller's leader epoch is current.
     ///
     /// # Errors
@@ -290,6 +302,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// The first record below `isolation`'s limit with a timestamp of `timestamp` ms or more.
+    /// With `any_replica`, an in-sync follower also responds.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -298,9 +311,10 @@ impl<R: Runtime> Partition<R> {
         timestamp: i64,
         isolation: Isolation,
         fence: EpochFence,
+        any_replica: bool,
     ) -> Result<Option<FoundTime>, OffsetError> {
         let state = self.lock();
-        let limit = isolation.limit(&state.readable(fence, false)?);
+        let limit = isolation.limit(&state.readable(fence, any_replica)?);
         let found = state.log.offset_for_time(timestamp, limit);
         drop(state);
         let found = found.map_err(|error| self.on_read_error(error))?;
@@ -312,7 +326,8 @@ impl<R: Runtime> Partition<R> {
         }))
     }
 
-    /// The first record with the largest timestamp below `isolation`'s limit.
+    /// The first record with the largest timestamp below `isolation`'s limit. With `any_replica`,
+    /// an in-sync follower also responds.
     ///
     /// # Errors
     /// [`OffsetError`].
@@ -320,9 +335,10 @@ impl<R: Runtime> Partition<R> {
         &self,
         isolation: Isolation,
         fence: EpochFence,
+        any_replica: bool,
     ) -> Result<Option<FoundTime>, OffsetError> {
         let state = self.lock();
-        let limit = isolation.limit(&state.readable(fence, false)?);
+        let limit = isolation.limit(&state.readable(fence, any_replica)?);
         let found = state.log.max_timestamp(limit);
         drop(state);
         let found = found.map_err(|error| self.on_read_error(error))?;

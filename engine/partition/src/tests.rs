@@ -671,7 +671,7 @@ fn delete_records_succeeds_on_retry_after_a_failed_sync() {
 fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
     let (rt, _, leader, _) = replicated();
     assert!(rt.disk().make_unreadable("orders-0/0.msg", 0, 512));
-    let found = leader.find_time(0, Isolation::ReadUncommitted, None);
+    let found = leader.find_time(0, Isolation::ReadUncommitted, None, false);
     found.expect_err("it cannot be read");
     leader.roll_by_time(NOW_MS, true);
     assert_eq!(leader.take_suspects().len(), 1, "it is queued for repair");
@@ -697,7 +697,7 @@ fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     assert_ne!(no(&one), no(&two), "truncation used a segment number");
     // Corruption makes the leader roll the segment.
     assert!(other.disk().make_unreadable("orders-0/0.msg", 0, 512));
-    let found = two.find_time(0, Isolation::ReadUncommitted, None);
+    let found = two.find_time(0, Isolation::ReadUncommitted, None, false);
     found.expect_err("it cannot be read");
     two.roll_by_time(NOW_MS, true);
     append(&two, 2, "c").expect("space");

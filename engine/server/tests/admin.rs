@@ -7,6 +7,8 @@ mod compression;
 #[allow(dead_code, reason = "each test file uses its part")]
 #[path = "admin/configs.rs"]
 mod configs;
+#[path = "admin/edge_cases.rs"]
+mod edge_cases;
 #[path = "admin/kafka_settings.rs"]
 mod kafka_settings;
 mod support;

@@ -336,9 +336,12 @@ impl Coordinator {
                 .get_mut(&group_id)
                 .expect("a group with appends is kept");
             group.appends -= 1;
+            // As in Kafka, a group that loses its last offsets stays until the next expiry check,
+            // so that a client can delete a topic and then the topic's group.
+            let stays = matches!(change, Change::DropOffsets { .. });
             apply(group, &mut step, change);
             group.check();
-            if group.is_unused() {
+            if group.is_unused() && !stays {
                 groups.remove(&group_id);
             }
         }

@@ -70,12 +70,17 @@ async fn handle_request<R: Runtime>(
     peer: SocketAddr,
     software: &mut ClientSoftware,
     header: RequestHeader,
-    request: Request,
+    mut request: Request,
 ) -> Reply {
     let broker = &frontend.broker;
     use handlers as h;
     if let Request::ApiVersions(body) = &request {
         software.update(body);
+    }
+    if let Request::Produce(body) = &mut request {
+        // As in Kafka, a topic without partitions gets no entry in the response.
+        body.topic_data
+            .retain(|topic| !topic.partition_data.is_empty());
     }
     let context = Context {
         peer,
@@ -152,6 +157,14 @@ async fn handle_request<R: Runtime>(
             context,
             h::cluster::describe(broker, &context, body)
         ),
+        Request::ListConfigResources(body) => encoded(
+            broker,
+            &header,
+            &h::config_resources::list(broker, &context, &body),
+        ),
+        Request::AlterReplicaLogDirs(body) => {
+            encoded(broker, &header, &h::cluster::alter_log_dirs(broker, body))
+        }
         Request::DescribeLogDirs(body) => {
             run_handler!(
                 broker,

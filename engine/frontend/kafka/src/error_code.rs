@@ -170,7 +170,7 @@ impl WireCode for BatchError {
                 ResponseError::CorruptMessage
             }
             Self::TooLarge { .. } | Self::InflatedTooLarge { .. } => ResponseError::MessageTooLarge,
-            Self::LogAppendTimeSet | Self::Timestamps(_) => ResponseError::InvalidTimestamp,
+            Self::Timestamps(_) => ResponseError::InvalidTimestamp,
             Self::ZstdUnsupported => ResponseError::UnsupportedCompressionType,
             Self::Empty
             | Self::Truncated { .. }

@@ -13,13 +13,9 @@ use highwater_types::TopicId;
 
 use crate::error_code::ResponseError;
 
-/// The first Produce version with leader hints, and the first Fetch version that includes the
-/// leaders' endpoints.
+/// The first Produce and Fetch versions with leader hints.
 const PRODUCE_SINCE: i16 = 10;
 const FETCH_SINCE: i16 = 16;
-
-/// The first Fetch version with leader hints.
-const FETCH_LEADER_SINCE: i16 = 12;
 
 /// Returns a partition's leader (-1 for none) and leader epoch according to this broker's
 /// metadata. Returns `None` if that leader is this broker although `error` is
@@ -98,7 +94,7 @@ pub(crate) fn add_fetch_leader_hints<R: Runtime>(
     version: i16,
     response: &mut FetchResponse,
 ) {
-    if version < FETCH_LEADER_SINCE {
+    if version < FETCH_SINCE {
         return;
     }
     let moved = [
@@ -119,9 +115,6 @@ pub(crate) fn add_fetch_leader_hints<R: Runtime>(
                 leaders.insert(leader.0);
             }
         }
-    }
-    if version < FETCH_SINCE {
-        return;
     }
     let endpoints = endpoints(broker, leaders)
         .into_iter()

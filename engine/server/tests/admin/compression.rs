@@ -2,7 +2,7 @@
 
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch};
 use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
-use highwater_runtime::Disk;
+use highwater_runtime::{Disk, Runtime};
 
 use super::support::start_with_tail_cache;
 use super::*;

@@ -1,9 +1,13 @@
 //! Responses that clients get when leaders and leader epochs change, or when too few replicas are
 //! available.
 
+use highwater_protocol_kafka::message::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
 use highwater_protocol_kafka::message::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
+use highwater_protocol_kafka::message::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use highwater_types::LeaderEpoch;
 
 use super::*;
@@ -34,6 +38,57 @@ fn an_isr_shrink_after_the_append_returns_not_enough_replicas_after_append() {
         let why = response.error_message.expect("an error message");
         assert!(why.contains("min.insync.replicas is 2"), "{why}");
         assert_eq!(log_end(&nodes[0], "u"), 1);
+    });
+}
+
+#[test]
+fn a_partition_without_a_live_replica_has_an_empty_isr() {
+    let world = TestRuntime::new(21);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        make_on(&world, &[3], None, "u").await;
+        let _machine = kill(&mut nodes, 2);
+        until(&world, "no leader", || {
+            partition(&nodes[0], "u").leader.is_none()
+        })
+        .await;
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let described = client
+            .metadata("u")
+            .await
+            .topics
+            .remove(0)
+            .partitions
+            .remove(0);
+        assert_eq!(
+            (described.isr_nodes.len(), described.offline_replicas.len()),
+            (0, 1)
+        );
+    });
+}
+
+#[test]
+fn a_follower_lists_offsets_only_for_the_debugging_consumer() {
+    let world = TestRuntime::new(21);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        make_on(&world, &[1, 2], None, "u").await;
+        let mut leader = Client::connect(&world, "10.0.0.1:9092").await;
+        assert_eq!(leader.produce("u", &batch_of(&["a"])).await.error_code, 0);
+        assert_eq!(log_end(&nodes[1], "u"), 1);
+        let mut follower = Client::connect(&world, "10.0.0.2:9092").await;
+        for (replica, expected) in [(-1, (NOT_LEADER_OR_FOLLOWER, -1)), (-2, (0, 1))] {
+            let topic = ListOffsetsTopic::default()
+                .with_name(name("u"))
+                .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(-1)]);
+            let request = ListOffsetsRequest::default()
+                .with_replica_id(replica.into())
+                .with_topics(vec![topic]);
+            follower.send(ApiKey::ListOffsets, 7, &request).await;
+            let response: ListOffsetsResponse = follower.receive(ApiKey::ListOffsets, 7).await;
+            let found = &response.topics[0].partitions[0];
+            assert_eq!((found.error_code, found.offset), expected);
+        }
     });
 }
 

@@ -1,22 +1,25 @@
-//! DescribeCluster and DescribeLogDirs.
+//! DescribeCluster, DescribeLogDirs and AlterReplicaLogDirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, PartitionLookupError};
 use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
 use highwater_protocol_kafka::message::messages::describe_cluster_response::DescribeClusterBroker;
 use highwater_protocol_kafka::message::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use highwater_protocol_kafka::message::messages::{
-    BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, TopicName,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, BrokerId, DescribeClusterRequest,
+    DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use highwater_runtime::{Disk, Runtime};
 
 use crate::context::Context;
-use crate::error_code::ResponseError;
+use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::authorized;
 use crate::handlers::metadata::{cluster_id, live_brokers};
 use crate::handlers::topics::text;
@@ -145,6 +148,40 @@ pub(crate) async fn describe_log_dirs<R: Runtime>(
         Err(_) => result.with_error_code(ResponseError::KafkaStorageError.code()),
     };
     DescribeLogDirsResponse::default().with_results(vec![result])
+}
+
+/// Handles AlterReplicaLogDirs. A broker has one data directory, so a request succeeds only for
+/// replicas that are already in the requested directory. Source: KIP-113.
+pub(crate) fn alter_log_dirs<R: Runtime>(
+    broker: &Broker<R>,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let settings = broker.settings();
+    let mut results = Vec::new();
+    for directory in request.dirs {
+        for topic in directory.topics {
+            let partitions = topic.partitions.iter().map(|&index| {
+                let code = match broker.partition_by_name(&topic.name, index) {
+                    _ if *directory.path != *settings.data_dir => {
+                        ResponseError::LogDirNotFound.code()
+                    }
+                    Ok(_) => 0,
+                    // Kafka's reassignment tool retries on this code until the replica exists.
+                    Err(PartitionLookupError::NotAReplica) => {
+                        ResponseError::ReplicaNotAvailable.code()
+                    }
+                    Err(error) => error.code(),
+                };
+                AlterReplicaLogDirPartitionResult::default()
+                    .with_partition_index(index)
+                    .with_error_code(code)
+            });
+            let result =
+                AlterReplicaLogDirTopicResult::default().with_partitions(partitions.collect());
+            results.push(result.with_topic_name(topic.name));
+        }
+    }
+    AlterReplicaLogDirsResponse::default().with_results(results)
 }
 
 fn wire_bytes(bytes: u64) -> i64 {

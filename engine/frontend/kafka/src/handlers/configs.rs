@@ -30,8 +30,8 @@ use crate::handlers::topics::ApiError;
 use crate::unsupported::{Feature, is_unsupported_setting};
 
 /// Kafka's resource types.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
 
 /// A config resource: the topic or broker that a setting applies to.
 #[derive(Clone, Debug)]

@@ -306,6 +306,12 @@ impl<'a, R: Runtime> View<'a, R> {
             }
             leader => leader.filter(|leader| *leader != me || !gave_away()),
         };
+        // The controller keeps the last ISR members of a partition without a leader in the ISR.
+        // Kafka moves them to the ELR (kafka rule 59), and monitoring relies on the empty ISR.
+        let is_down = |id: &_| state.leader.is_none() && offline.contains(id);
+        let (mut eligible, in_sync): (Vec<_>, Vec<_>) =
+            state.in_sync.iter().copied().partition(is_down);
+        eligible.extend(&state.eligible);
         PartitionInfo {
             error: match leader {
                 Some(_) => 0,
@@ -313,8 +319,8 @@ impl<'a, R: Runtime> View<'a, R> {
             },
             leader: BrokerId(leader.map_or(-1, |leader| leader.0.cast_signed())),
             offline: wire(&offline),
-            elr: wire(&state.eligible),
-            in_sync: wire(&state.in_sync),
+            elr: wire(&eligible),
+            in_sync: wire(&in_sync),
             replicas: wire(&state.replicas),
         }
     }
@@ -361,6 +367,11 @@ pub(crate) async fn describe_partitions<R: Runtime>(
     _context: &Context<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
+    if !has_valid_cursor(&request) {
+        let topics = request.topics.into_iter();
+        let topics = topics.map(|topic| failed_page(topic.name, ResponseError::InvalidRequest));
+        return DescribeTopicPartitionsResponse::default().with_topics(topics.collect());
+    }
     let view = View::of(broker, true);
     let cursor = request.cursor.as_ref();
     let from = cursor.map_or("", |cursor| cursor.topic_name.as_str());
@@ -384,11 +395,7 @@ pub(crate) async fn describe_partitions<R: Runtime>(
         let topic = match view.by_name(&name) {
             Ok(topic) => topic,
             Err(error) => {
-                let failed = DescribeTopicPartitionsResponseTopic::default()
-                    .with_error_code(error.code())
-                    .with_name(Some(TopicName(name)))
-                    .with_topic_authorized_operations(authorized::OMITTED);
-                response.topics.push(failed);
+                response.topics.push(failed_page(TopicName(name), error));
                 continue;
             }
         };
@@ -414,6 +421,22 @@ pub(crate) async fn describe_partitions<R: Runtime>(
         }
     }
     response
+}
+
+/// Whether the cursor, if any, names a possible partition of one of the requested topics.
+fn has_valid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
+    request.cursor.as_ref().is_none_or(|cursor| {
+        let topics = &request.topics;
+        let is_requested = topics.iter().any(|topic| topic.name == cursor.topic_name);
+        cursor.partition_index >= 0 && (topics.is_empty() || is_requested)
+    })
+}
+
+fn failed_page(name: TopicName, error: ResponseError) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic::default()
+        .with_error_code(error.code())
+        .with_name(Some(name))
+        .with_topic_authorized_operations(authorized::OMITTED)
 }
 
 /// Describes at most `room` partitions of `topic`, starting at index `first`.

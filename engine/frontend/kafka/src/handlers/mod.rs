@@ -3,6 +3,7 @@
 
 pub(crate) mod authorized;
 pub(crate) mod cluster;
+pub(crate) mod config_resources;
 pub(crate) mod configs;
 pub(crate) mod fetch;
 pub(crate) mod groups;

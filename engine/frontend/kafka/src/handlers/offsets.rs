@@ -25,6 +25,10 @@ use highwater_types::LeaderEpoch;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
+/// The replica id of tools that inspect one replica. Followers serve them too, and the latest offset
+/// is the replica's log end offset.
+const DEBUGGING_CONSUMER: i32 = -2;
+
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -55,6 +59,8 @@ pub(crate) async fn list<R: Runtime>(
         1 => Isolation::ReadCommitted,
         _ => Isolation::ReadUncommitted,
     };
+    let any_replica = request.replica_id.0 == DEBUGGING_CONSUMER;
+    let version = context.version();
     let mut counts: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -82,7 +88,8 @@ pub(crate) async fn list<R: Runtime>(
                 .partition_by_name(&topic.name, index)
                 .map_err(|error| error.wire())
             {
-                Ok(partition) => match find(&partition, requested, isolation, context.version()) {
+                Ok(partition) => match find(&partition, requested, isolation, any_replica, version)
+                {
                     // Another broker may be the leader by now and have newer records, which the
                     // client would skip.
                     found if is_not_found(&found) && broker.lease_expired() => {
@@ -118,6 +125,7 @@ fn find<R: Runtime>(
     partition: &Partition<R>,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
+    any_replica: bool,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let index = asked.partition_index;
@@ -135,7 +143,11 @@ fn find<R: Runtime>(
     if asked.timestamp < 0 && special_since(asked.timestamp).is_none_or(|since| version < since) {
         return error_response(index, ResponseError::UnsupportedVersion);
     }
-    let (offsets, epoch) = match partition.watermarks(fence) {
+    let watermarks = match any_replica {
+        true => partition.replica_watermarks(fence),
+        false => partition.watermarks(fence),
+    };
+    let (offsets, epoch) = match watermarks {
         Ok(found) => found,
         // The log start offset is known; only the high watermark is not established yet (kafka rule
         // 99).
@@ -151,13 +163,14 @@ fn find<R: Runtime>(
         Err(error) => return error_response(index, error.wire()),
     };
     let found = match asked.timestamp {
+        LATEST if any_replica => return answer(-1, offsets.end.wire(), Some(epoch)),
         LATEST => return answer(-1, isolation.limit(&offsets).wire(), Some(epoch)),
         EARLIEST | EARLIEST_LOCAL => {
             return answer(-1, offsets.start.wire(), partition.epoch_at(offsets.start));
         }
         LAST_TIERED | PENDING_UPLOAD => return answer(-1, -1, None),
-        MAX_TIMESTAMP => partition.find_max_time(isolation, fence),
-        timestamp => partition.find_time(timestamp, isolation, fence),
+        MAX_TIMESTAMP => partition.find_max_time(isolation, fence, any_replica),
+        timestamp => partition.find_time(timestamp, isolation, fence, any_replica),
     };
     match found {
         Ok(Some(found)) => answer(found.timestamp, found.offset.wire(), Some(found.epoch)),

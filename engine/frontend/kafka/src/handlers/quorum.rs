@@ -42,8 +42,11 @@ const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) async fn describe<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
-    _request: DescribeQuorumRequest,
+    request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
+    if !names_metadata_log(&request) {
+        return unknown_partitions(request);
+    }
     let mut status = broker.metadata().quorum().status();
     status.leader = broker.live_controller();
     let (version, now) = (context.version(), broker.runtime().mono());
@@ -109,6 +112,29 @@ pub(crate) async fn describe<R: Runtime>(
             .with_listeners(listener.into_iter().collect())
     });
     response.with_nodes(nodes.collect())
+}
+
+/// Whether `request` names the one partition of the metadata log and nothing else.
+fn names_metadata_log(request: &DescribeQuorumRequest) -> bool {
+    let [topic] = &request.topics[..] else {
+        return false;
+    };
+    let indexes = topic.partitions.iter().map(|one| one.partition_index);
+    topic.topic_name.as_str() == TOPIC && indexes.eq([0])
+}
+
+fn unknown_partitions(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            PartitionData::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(ResponseError::UnknownTopicOrPartition.code())
+        });
+        TopicData::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name)
+    });
+    DescribeQuorumResponse::default().with_topics(topics.collect())
 }
 
 /// Handles AddRaftVoter: promotes a learner to voter.

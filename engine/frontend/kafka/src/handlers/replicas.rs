@@ -86,13 +86,14 @@ pub(crate) async fn elect<R: Runtime>(
     broker.await_propagation().await;
     let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
     for ((name, partition), response) in wanted.into_iter().zip(responses) {
+        let results = topics.entry(name).or_default();
         if all && response == Err(ElectError::NotNeeded) {
-            // For a request that covers all partitions, Kafka lists only those that needed an
-            // election.
+            // For a request that covers all partitions, Kafka lists every topic, but only the
+            // partitions that needed an election.
             continue;
         }
         let result = PartitionResult::default().with_partition_id(partition);
-        topics.entry(name).or_default().push(match response {
+        results.push(match response {
             Ok(()) => result.with_error_message(None),
             Err(error) => result
                 .with_error_code(error.code())
@@ -114,6 +115,8 @@ pub(crate) async fn reassign<R: Runtime>(
     _context: &Context<'_>,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
+    let response = AlterPartitionReassignmentsResponse::default()
+        .with_allow_replication_factor_change(request.allow_replication_factor_change);
     let state = broker.metadata().state();
     // `resized` records, per partition, whether its reassignment is rejected for changing the
     // replication factor.
@@ -140,7 +143,7 @@ pub(crate) async fn reassign<R: Runtime>(
     let mut responses = match broker.metadata().reassign(&moves).await {
         Ok(responses) => responses.into_iter(),
         Err(error) => {
-            return AlterPartitionReassignmentsResponse::default()
+            return response
                 .with_error_code(error.code())
                 .with_error_message(Some(StrBytes::from_string(error.to_string())));
         }
@@ -172,7 +175,7 @@ pub(crate) async fn reassign<R: Runtime>(
             .with_name(topic.name)
             .with_partitions(partitions)
     });
-    AlterPartitionReassignmentsResponse::default()
+    response
         .with_error_message(None)
         .with_responses(topics.collect())
 }

@@ -123,9 +123,7 @@ impl Decoded {
 pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Decoded, BatchError> {
     let header = BatchHeader::parse(wire)?;
     let wire_len = header.wire_len();
-    if is_whole_batch(&wire[wire_len..]) {
-        return Err(BatchError::SecondBatch);
-    }
+    check_trailing(&wire[wire_len..])?;
     if header.base_offset != 0 {
         return Err(BatchError::BaseOffset(header.base_offset));
     }
@@ -161,12 +159,21 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
     records.finish(&header, codec, wire_len)
 }
 
-/// Whether `rest` starts with a complete second batch. A partial one is ignored (kafka item 11).
-fn is_whole_batch(rest: &[u8]) -> bool {
-    matches!(
-        BatchHeader::parse(rest),
-        Ok(_) | Err(BatchError::OldMagic(_))
-    )
+/// The length of the shortest message in any format, in bytes.
+const MESSAGE_BYTES_MIN: i32 = 14;
+
+/// Rejects bytes after the batch that are a complete second batch or start with an impossible
+/// length. Any others count as a partial batch, which is ignored (kafka item 11).
+fn check_trailing(rest: &[u8]) -> Result<(), BatchError> {
+    if let Some(&[.., a, b, c, d]) = rest.first_chunk::<{ at::LEN_END }>()
+        && let len @ ..MESSAGE_BYTES_MIN = i32::from_be_bytes([a, b, c, d])
+    {
+        return Err(BatchError::Length(len));
+    }
+    match BatchHeader::parse(rest) {
+        Ok(_) | Err(BatchError::OldMagic(_)) => Err(BatchError::SecondBatch),
+        Err(_) => Ok(()),
+    }
 }
 
 fn check_crc(wire: &[u8], header: &BatchHeader) -> Result<(), BatchError> {
@@ -186,9 +193,6 @@ fn check(header: &BatchHeader, payload_len: usize, limits: &Limits) -> Result<Co
     }
     if header.attributes & attribute::DELETE_HORIZON != 0 {
         return Err(BatchError::DeleteHorizon);
-    }
-    if header.attributes & attribute::APPEND_TIME != 0 {
-        return Err(BatchError::LogAppendTimeSet);
     }
     let codec = header.codec()?;
     if codec == Codec::Zstd && !limits.zstd {
@@ -219,7 +223,21 @@ fn check(header: &BatchHeader, payload_len: usize, limits: &Limits) -> Result<Co
             sequence: header.base_sequence,
         });
     }
+    check_timestamp_type(header, limits.timestamps)?;
     Ok(codec)
+}
+
+/// A client may not set LogAppendTime. If its batch has timestamps and the topic uses CreateTime,
+/// the flag is cleared instead of rejected (kafka rule 4).
+fn check_timestamp_type(header: &BatchHeader, timestamps: Timestamps) -> Result<(), BatchError> {
+    let keeps_timestamps = timestamps != Timestamps::Append && header.max_timestamp != NONE;
+    if header.attributes & attribute::APPEND_TIME == 0 || keeps_timestamps {
+        return Ok(());
+    }
+    let reason = RecordReason::LogAppendTimeSet;
+    let indexes = (0..header.record_count as u32).take(BatchError::TIMESTAMPS_MAX);
+    let errors = indexes.map(|index| RecordError { index, reason });
+    Err(BatchError::Timestamps(errors.collect()))
 }
 
 /// For records of at least this size, combining the CRCs of their values is cheaper than also
@@ -302,7 +320,7 @@ impl Records {
             epoch: ProducerEpoch(header.producer_epoch),
             base_sequence: header.base_sequence,
         });
-        let attributes = header.attributes & attribute::DEFINED;
+        let attributes = header.attributes & attribute::DEFINED & !attribute::APPEND_TIME;
         Self {
             builder: BatchBuilder::new(flags, attributes, producer, reserve),
             base_timestamp: header.base_timestamp,

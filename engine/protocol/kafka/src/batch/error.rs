@@ -56,10 +56,6 @@ pub enum BatchError {
     /// The client set the delete horizon flag: INVALID_RECORD (kafka item 11).
     #[error("a client may not set a delete horizon")]
     DeleteHorizon,
-    /// The client set the timestamp type to LogAppendTime: INVALID_TIMESTAMP (kafka rule 4, kafka
-    /// item 11).
-    #[error("a client may not set the timestamp type to LogAppendTime")]
-    LogAppendTimeSet,
     /// The record count is zero, negative, or more than the bytes can hold: INVALID_RECORD.
     #[error("invalid record count {count} for {bytes} bytes of records")]
     RecordCount {
@@ -108,12 +104,12 @@ pub enum BatchError {
     /// Bytes after the last record: INVALID_RECORD.
     #[error("{0} or more bytes after the last record")]
     TrailingBytes(usize),
-    /// A malformed record: INVALID_RECORD, with the record's index (kafka rule 4).
+    /// An invalid record: INVALID_RECORD (kafka rule 4).
     #[error("{0}")]
     Record(RecordError),
-    /// Timestamps out of bounds: INVALID_TIMESTAMP, with the records' indexes (kafka rule 4). At
+    /// Invalid timestamps: INVALID_TIMESTAMP, with the records' indexes (kafka rule 4). At
     /// most [`BatchError::TIMESTAMPS_MAX`] are listed.
-    #[error("{} of the batch's timestamps are out of bounds, first: {}", .0.len(), .0[0])]
+    #[error("{} of the batch's timestamps are invalid, first: {}", .0.len(), .0[0])]
     Timestamps(Vec<RecordError>),
     /// Records without a key for a compacted topic: INVALID_RECORD, with the records' indexes (kafka
     /// rule 4). At most [`BatchError::TIMESTAMPS_MAX`] are listed.
@@ -125,11 +121,12 @@ impl BatchError {
     /// Maximum number of records with invalid timestamps or keys that are listed.
     pub const TIMESTAMPS_MAX: usize = 100;
 
-    /// Returns the records that caused the rejection, by index in the batch.
+    /// Returns the records that caused the rejection, by index in the batch. As in Kafka, a batch
+    /// that cannot be parsed lists none: it is invalid as a whole.
     #[must_use]
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
-            Self::Record(error) => std::slice::from_ref(error),
+            Self::Record(error) if !error.reason.is_parse_error() => std::slice::from_ref(error),
             Self::Timestamps(errors) | Self::NullKeys(errors) => errors,
             _ => &[],
         }
@@ -170,6 +167,9 @@ pub enum RecordReason {
     /// An offset delta other than the record's index (kafka item 5).
     #[error("offset delta {0} does not match the record's index")]
     OffsetDelta(i32),
+    /// The client set the timestamp type to LogAppendTime.
+    #[error("a client may not set the timestamp type to LogAppendTime")]
+    LogAppendTimeSet,
     /// A timestamp outside of the topic's bounds.
     #[error("timestamp {timestamp} is not within [{min}, {max}]")]
     Timestamp {
@@ -180,6 +180,16 @@ pub enum RecordReason {
         /// The largest accepted timestamp.
         max: i64,
     },
+}
+
+impl RecordReason {
+    fn is_parse_error(self) -> bool {
+        use RecordReason::{AfterHeaders, HeaderKey, Length, Truncated, Varint};
+        matches!(
+            self,
+            Truncated | Varint | Length(_) | HeaderKey(_) | AfterHeaders(_)
+        )
+    }
 }
 
 /// A decompression error.

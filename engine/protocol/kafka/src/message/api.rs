@@ -60,7 +60,7 @@ const NEVER: i16 = i16::MAX;
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
 /// compress only if the lowest advertised version is not above the one that the codec needs (kafka
 /// rule 127).
-pub static APIS: [Api; 43] = [
+pub static APIS: [Api; 45] = [
     Api {
         advertised_min: 0,
         ..api(ApiKey::Produce, 3, 13, 9)
@@ -90,7 +90,8 @@ pub static APIS: [Api; 43] = [
     api(ApiKey::TxnOffsetCommit, 0, 5, 3),
     api(ApiKey::DescribeConfigs, 1, 4, 4),
     api(ApiKey::AlterConfigs, 0, 2, 2),
-    api(ApiKey::DescribeLogDirs, 1, 4, 2),
+    api(ApiKey::AlterReplicaLogDirs, 1, 2, 2),
+    api(ApiKey::DescribeLogDirs, 1, 5, 2),
     api(ApiKey::CreatePartitions, 0, 3, 2),
     api(ApiKey::DeleteGroups, 0, 2, 2),
     api(ApiKey::ElectLeaders, 0, 2, 2),
@@ -104,6 +105,7 @@ pub static APIS: [Api; 43] = [
     api(ApiKey::UnregisterBroker, 0, 0, 0),
     api(ApiKey::DescribeTransactions, 0, 0, 0),
     api(ApiKey::ListTransactions, 0, 2, 0),
+    api(ApiKey::ListConfigResources, 0, 1, 0),
     api(ApiKey::DescribeTopicPartitions, 0, 0, 0),
     api(ApiKey::AddRaftVoter, 0, 0, 0),
     api(ApiKey::RemoveRaftVoter, 0, 0, 0),

@@ -13,6 +13,7 @@ pub mod fetch;
 mod frame;
 pub mod guard;
 mod header;
+mod log_dirs;
 mod markers;
 mod offsets;
 mod produce;

@@ -69,6 +69,8 @@ requests! {
     OffsetForLeaderEpoch(OffsetForLeaderEpochRequest),
     DescribeConfigs(DescribeConfigsRequest),
     AlterConfigs(AlterConfigsRequest),
+    ListConfigResources(ListConfigResourcesRequest),
+    AlterReplicaLogDirs(AlterReplicaLogDirsRequest),
     DescribeLogDirs(DescribeLogDirsRequest),
     CreatePartitions(CreatePartitionsRequest),
     DeleteGroups(DeleteGroupsRequest),
@@ -119,14 +121,19 @@ fn decode_body(key: ApiKey, version: i16, body: Bytes) -> Result<Request, Malfor
         _ => {}
     }
     guard::check(key, version, &body)?;
-    // ListOffsets 11 has the layout of 10; it only allows one more special timestamp.
-    let layout = if key == ApiKey::ListOffsets {
-        version.min(10)
-    } else {
-        version
-    };
+    let layout = layout_version(key, version);
     Request::decode_guarded(key, layout, &mut body.clone()).ok_or(Malformed {
         at: 0,
         reason: MalformedReason::InvalidField,
     })
+}
+
+/// Returns the version as which `kafka-protocol` decodes a request. It lacks some versions whose
+/// request has the layout of the one before.
+pub(super) fn layout_version(key: ApiKey, version: i16) -> i16 {
+    match key {
+        ApiKey::ListOffsets => version.min(10),
+        ApiKey::DescribeLogDirs => version.min(4),
+        _ => version,
+    }
 }

@@ -44,11 +44,11 @@ pub(crate) async fn handle<R: Runtime>(
     };
     let begin = match begin {
         Ok(begin) => begin,
-        Err(error) => return reject(broker, context, &request, error),
+        Err(error) => return reject(broker, context, error),
     };
     let mut plan = match plan(frontend, begin, asked) {
         Ok(plan) => plan,
-        Err(error) => return reject(broker, context, &request, error),
+        Err(error) => return reject(broker, context, error),
     };
     if matches!(begin, FetchContext::Incremental { .. })
         && runtime.planted_bug("bug.session-forgets-epoch")
@@ -63,6 +63,9 @@ pub(crate) async fn handle<R: Runtime>(
     if plan.iter().any(|target| target.codec_and_level.is_some()) {
         answer_bytes_max = answer_bytes_max.min(compress::READ_BYTES_MAX);
     }
+    let bytes_max = usize::try_from(request.max_bytes)
+        .unwrap_or(0)
+        .min(answer_bytes_max);
     let fetch = Fetch {
         frontend,
         broker,
@@ -76,10 +79,8 @@ pub(crate) async fn handle<R: Runtime>(
         // Cap at the response size limit: a larger `min_bytes` could never be satisfied.
         bytes_min: usize::try_from(request.min_bytes)
             .unwrap_or(0)
-            .min(answer_bytes_max),
-        bytes_max: usize::try_from(request.max_bytes)
-            .unwrap_or(0)
-            .min(answer_bytes_max),
+            .min(bytes_max),
+        bytes_max,
         rack_brokers: brokers_in_rack(broker, &request.rack_id),
         is_follower: request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0,
     };
@@ -96,7 +97,7 @@ pub(crate) async fn handle<R: Runtime>(
                 }
             }
         }
-        Err(error) => reject(broker, context, &request, error),
+        Err(error) => reject(broker, context, error),
     }
 }
 
@@ -117,13 +118,9 @@ fn brokers_in_rack<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> 
 fn reject<R: Runtime>(
     broker: &Arc<Broker<R>>,
     context: &Context<'_>,
-    request: &FetchRequest,
     error: SessionError,
 ) -> Reply {
-    let keeps_id = error == SessionError::WrongEpoch;
-    let response = FetchResponse::default()
-        .with_error_code(error.code())
-        .with_session_id(if keeps_id { request.session_id } else { 0 });
+    let response = FetchResponse::default().with_error_code(error.code());
     crate::dispatch::encoded(broker, context.header, &response)
 }
 
@@ -210,13 +207,18 @@ struct FetchTarget<R: Runtime> {
     codec_and_level: Option<(Codec, Option<i32>)>,
 }
 
+/// Looks up the partitions to read. As in Kafka, those that do not exist come last.
 fn resolve_all<R: Runtime>(
     catalog: &Catalog<R>,
     plan: Vec<(Key, FetchParams)>,
     version: i16,
 ) -> Vec<FetchTarget<R>> {
     let resolve = |(key, asked)| FetchTarget::resolve(catalog, key, asked, version);
-    plan.into_iter().map(resolve).collect()
+    let mut targets: Vec<_> = plan.into_iter().map(resolve).collect();
+    if targets.iter().any(FetchTarget::is_unknown) {
+        targets.sort_by_key(FetchTarget::is_unknown);
+    }
+    targets
 }
 
 impl<R: Runtime> FetchTarget<R> {
@@ -236,6 +238,14 @@ impl<R: Runtime> FetchTarget<R> {
             partition: partition.map_err(|error| error.wire()),
             codec_and_level: compression.and_then(|one| compress::codec_and_level(one, version)),
         }
+    }
+
+    fn is_unknown(&self) -> bool {
+        use ResponseError::{UnknownTopicId, UnknownTopicOrPartition};
+        matches!(
+            self.partition,
+            Err(UnknownTopicId | UnknownTopicOrPartition)
+        )
     }
 
     /// Whether the client's last fetched epoch is newer than this broker's leader epoch.

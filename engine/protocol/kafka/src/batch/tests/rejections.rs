@@ -72,10 +72,6 @@ fn header_fields_are_checked() {
         rejected(&with_header(|h| h.attributes |= 1 << 6)),
         BatchError::DeleteHorizon
     );
-    assert_eq!(
-        rejected(&with_header(|h| h.attributes |= 1 << 3)),
-        BatchError::LogAppendTimeSet
-    );
     let got = rejected(&with_header(|h| h.last_offset_delta = 2));
     assert_eq!(got, BatchError::LastOffsetDelta { last: 2, count: 2 });
     let got = rejected(&with_header(|h| h.producer_id = 4));
@@ -148,6 +144,42 @@ fn a_second_batch_is_rejected() {
 }
 
 #[test]
+fn trailing_bytes_with_an_impossible_batch_length_are_rejected() {
+    let wire = write(&two_records(), Codec::None);
+    assert!(decoded(&[&wire[..], &[0; 11]].concat()).is_ok());
+    assert_eq!(
+        rejected(&[&wire[..], &[0; 12]].concat()),
+        BatchError::Length(0)
+    );
+}
+
+#[test]
+fn a_clients_log_append_time_flag_is_cleared_or_rejected() {
+    let mut batch = two_records();
+    batch.header.attributes |= header::attribute::APPEND_TIME;
+    let wire = write(&batch, Codec::None);
+    let accepted = decoded(&wire).expect("the topic uses CreateTime");
+    assert!(!accepted.is_original);
+    let served = served(&stored(accepted, 0)).remove(0);
+    assert_eq!(served.header.attributes, 0);
+    assert_eq!(served.records, expected_at(&batch, 0));
+
+    let limits = Limits {
+        timestamps: Timestamps::Append,
+        ..LIMITS
+    };
+    let on_append_time = decode(&wire, &limits, &mut Scratch::new()).expect_err("rejected");
+    batch.header.max_timestamp = -1;
+    let reason = RecordReason::LogAppendTimeSet;
+    for error in [on_append_time, rejected(&write(&batch, Codec::None))] {
+        assert_eq!(
+            error.record_errors(),
+            [0, 1].map(|index| RecordError { index, reason })
+        );
+    }
+}
+
+#[test]
 fn record_counts_are_validated() {
     for codec in Codec::ALL {
         for count in [0, -1, i32::MIN, i32::MAX, 1 << 24] {
@@ -213,7 +245,8 @@ fn malformed_records_are_reported_by_index() {
         let got = rejected(&of_payload(2, &[&good, second].concat()));
         let expected = RecordError { index: 1, reason };
         assert_eq!(got, BatchError::Record(expected.clone()), "{second:?}");
-        assert_eq!(got.record_errors(), [expected]);
+        let is_listed = matches!(reason, RecordReason::OffsetDelta(_));
+        assert_eq!(got.record_errors().first(), is_listed.then_some(&expected));
     }
 }
 

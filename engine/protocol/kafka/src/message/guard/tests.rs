@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::sample::Sample;
 use super::*;
+use crate::message::request::layout_version;
 use crate::message::{Request, decode_request};
 use crate::testing::{Draw, peak_bytes};
 
@@ -37,18 +38,14 @@ fn the_guard_and_the_decoder_end_at_the_same_byte() {
             let body = body(&mut Draw::new(seed), key, version, seed % 3 == 0);
             let place = format!("{key:?} version {version} seed {seed}");
             assert_eq!(check(key, version, &body), Ok(body.len()), "{place}");
-            // The crate lacks version 10 of these two. ListOffsets 10 and 11 share a layout.
+            // The crate lacks version 10 of these two.
             if version == 10 && matches!(key, ApiKey::OffsetCommit | ApiKey::OffsetFetch) {
                 continue;
             }
             if (key, version) == (ApiKey::WriteTxnMarkers, 2) {
                 continue;
             }
-            let layout = if key == ApiKey::ListOffsets {
-                version.min(10)
-            } else {
-                version
-            };
+            let layout = layout_version(key, version);
             let mut rest = body.clone();
             let request = Request::decode_guarded(key, layout, &mut rest);
             assert!(request.is_some(), "{place}: the crate rejects it");

@@ -1,6 +1,9 @@
 //! Layouts of the requests that create, alter and describe topics, configs and the cluster.
 
 use kafka_protocol::messages::alter_configs_request as alter;
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
@@ -95,6 +98,17 @@ static INCREMENTAL_RESOURCE: Struct = plain(&[
 ]);
 static INCREMENTAL_CONFIG: Struct =
     plain(&[always(Kind::String), always(I8), always(Kind::String)]);
+
+pub(super) static LIST_CONFIG_RESOURCES: Struct = plain(&[since(1, array::<i8>(&I8))]);
+
+pub(super) static ALTER_REPLICA_LOG_DIRS: Struct =
+    plain(&[always(array::<AlterReplicaLogDir>(&Kind::Struct(&LOG_DIR)))]);
+static LOG_DIR: Struct = plain(&[
+    always(Kind::String),
+    always(array::<AlterReplicaLogDirTopic>(&Kind::Struct(
+        &NAMED_PARTITIONS,
+    ))),
+]);
 
 pub(super) static DESCRIBE_LOG_DIRS: Struct = plain(&[always(array::<DescribableLogDirTopic>(
     &Kind::Struct(&NAMED_PARTITIONS),
