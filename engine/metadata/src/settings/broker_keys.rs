@@ -4,9 +4,8 @@
 use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::topic_keys::{
-    COMPRESSION, DURABILITY, LONG_MAX, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
+    COMPRESSION, DURABILITY, LONG_MAX, RATIO, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
     ZSTD_LEVEL,
-RATIO,
 };
 
 /// The broker keys that have an effect, sorted by name.

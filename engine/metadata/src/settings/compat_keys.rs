@@ -30,7 +30,10 @@ const ROLES: &str = "every node is a broker and can become the controller";
 const SHUTDOWN: &str = "a broker always hands over its leaderships when it stops";
 const SOCKETS: &str = "the broker and the operating system size socket buffers and queues";
 const THREADS: &str = "the broker runs one thread per core";
+const TIMERS: &str = "each transaction and transactional id has its own timer";
+const TWO_PHASES: &str = "two-phase commit (KIP-939) is not implemented";
 const UNSTABLE: &str = "there are no unstable APIs or features";
+const VERIFICATION: &str = "a leader always verifies that a transaction includes the partition";
 const VOTERS: &str = "the controller chooses the voters";
 
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -269,6 +272,14 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("socket.send.buffer.bytes", int(-1), Some("102400"), SOCKETS).at_start(),
     only("ssl.client.auth", Kind::Text, "none", NO_AUTH),
     no_effect("telemetry.max.bytes", int(1), Some("1048576"), NO_METRICS).at_start(),
+    no_effect("transaction.abort.timed.out.transaction.cleanup.interval.ms", int(1), Some("10000"),
+        TIMERS).at_start(),
+    only("transaction.partition.verification.enable", bool(), "true", VERIFICATION),
+    no_effect("transaction.remove.expired.transaction.cleanup.interval.ms", int(1), Some("3600000"),
+        TIMERS).at_start(),
+    no_effect("transaction.state.log.load.buffer.size", int(1), Some("5242880"), INTERNALS)
+        .at_start(),
+    only("transaction.two.phase.commit.enable", bool(), "false", TWO_PHASES).at_start(),
     no_effect("unclean.leader.election.interval.ms", long(1), Some("300000"), INTERNALS).at_start(),
     only("unstable.api.versions.enable", bool(), "false", UNSTABLE).at_start(),
     only("unstable.feature.versions.enable", bool(), "false", UNSTABLE).at_start(),

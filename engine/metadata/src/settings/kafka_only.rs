@@ -11,11 +11,9 @@ const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in Z
 const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
 const NO_AUTH: Reason = "authentication and TLS are not implemented yet";
 const NO_ACLS: Reason = "there are no ACLs yet";
-const NO_TRANSACTIONS: Reason = "transactions are not implemented";
 const NO_REPLICATION: Reason = "replication does not need it";
 const NO_QUOTAS: Reason = "there are no quotas";
 const NO_TIERS: Reason = "there is no tiered storage";
-const OFFSETS: Reason = "for `__consumer_offsets`, only `offsets.topic.num.partitions` and `offsets.topic.replication.factor` can be set";
 
 /// Broker keys, sorted.
 const BROKER: &[(&str, Reason)] = &[
@@ -39,7 +37,10 @@ const BROKER: &[(&str, Reason)] = &[
         "log.message.timestamp.difference.max.ms",
         "use `log.message.timestamp.before.max.ms` and `log.message.timestamp.after.max.ms`",
     ),
-    ("offsets.commit.required.acks", OFFSETS),
+    (
+        "offsets.commit.required.acks",
+        "a commit always waits for the ISR",
+    ),
     ("principal.builder.class", NO_AUTH),
     ("reserved.broker.max.id", "set `node.id`"),
     ("security.providers", NO_AUTH),
@@ -62,8 +63,6 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
     ("remote.", NO_TIERS),
     ("sasl.", NO_AUTH),
     ("ssl.", NO_AUTH),
-    ("transaction.", NO_TRANSACTIONS),
-    ("transactional.", NO_TRANSACTIONS),
     ("zookeeper.", NO_ZOOKEEPER),
 ];
 
@@ -122,10 +121,6 @@ mod tests {
     #[test]
     fn prefixes_do_not_match_typos_of_highwater_settings() {
         assert_eq!(broker("zookeeper.connect"), Some(NO_ZOOKEEPER));
-        assert_eq!(
-            broker("transaction.state.log.min.isr"),
-            Some(NO_TRANSACTIONS)
-        );
         assert_eq!(broker("log.retenion.ms"), None);
         assert_eq!(broker("offset.metadata.max.byte"), None);
     }

@@ -36,7 +36,6 @@ pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;
 pub use view::{
-    BrokerSettings, CleanupPolicy, Compression, Durability, MqttSettings, TimestampType,
-CleanerSettings,
-    TopicSettings,
+    BrokerSettings, CleanerSettings, CleanupPolicy, Compression, Durability, MqttSettings,
+    TimestampType, TopicSettings,
 };

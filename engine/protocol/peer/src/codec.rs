@@ -5,9 +5,9 @@
 //! does not compile.
 
 use highwater_types::{
-    BrokerId, EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
-    ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo, TopicId, TransactionSequence,
-CleanOffsets, CompactionState,
+    BrokerId, CleanOffsets, CompactionState, EndTransaction, EpochEnd, FetchResult, IsrChange,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo,
+    TopicId, TransactionSequence,
 };
 
 use super::fields::{Field, Input, Output, Tagged};

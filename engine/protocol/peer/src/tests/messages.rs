@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
-    ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo, TopicId, TransactionSequence,
-CleanOffsets, CompactionState,
+    BrokerId, CleanOffsets, CompactionState, EndTransaction, EpochEnd, FetchResult, IsrChange,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo,
+    TopicId, TransactionSequence,
 };
 
 use super::super::*;
