@@ -9,6 +9,7 @@ mod durable;
 mod fenced;
 mod groups;
 mod invented;
+pub mod keyed;
 pub mod mqtt;
 mod offsets;
 mod producers;
@@ -44,6 +45,7 @@ pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
         groups::check,
         topics::check,
         mqtt::check,
+        keyed::check,
     ]
     .iter()
     .filter_map(|check| check(evidence).err())

@@ -29,6 +29,9 @@ enum Command {
         /// Skip the seeds that have no MQTT clients.
         #[arg(long)]
         mqtt: bool,
+        /// Skip the seeds that have neither transactions nor compacted topics.
+        #[arg(long)]
+        keyed: bool,
         /// The first seed [default: 1, or 1000000 with --cluster].
         #[arg(long, value_name = "SEED")]
         first: Option<u64>,
@@ -122,6 +125,7 @@ fn execute(command: Command) -> Result<u8, String> {
             seeds,
             cluster,
             mqtt,
+            keyed,
             first,
             jobs,
             bug,
@@ -136,6 +140,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 first,
                 seeds,
                 only_mqtt: mqtt,
+                only_keyed: keyed,
                 jobs: jobs.count(),
                 mutant: bug.mutant,
             }))

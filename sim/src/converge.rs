@@ -1,5 +1,5 @@
 //! Convergence checks after the faults end: all replicas must rejoin the ISR and then become
-//! identical.
+//! identical. Replicas of a compacted log need only have the same newest value of each key.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
-use crate::watch::{Batch, Cursor, read_batches};
+use crate::watch::{Batch, Cursor, KeyIndex, is_compacted, read_batches};
 use crate::workload::Workload;
 use crate::world::id_of;
 
@@ -167,6 +167,8 @@ struct Log {
     end: u64,
     high_watermark: u64,
     batches: Vec<Batch>,
+    /// The keys, if the log is compacted.
+    keys: Option<KeyIndex>,
     /// Base offset of the first segment.
     first: u64,
     /// Base offset of the first segment with injected corruption that is not yet repaired.
@@ -193,6 +195,9 @@ impl Log {
             ));
         }
         let start = self.start.max(other.start);
+        if let (Some(one), Some(other)) = (&self.keys, &other.keys) {
+            return one.difference(other, start);
+        }
         let common = |log: &Self| -> Vec<Batch> {
             let batches = log.batches.iter().copied();
             batches.filter(|batch| batch.end > start).collect()
@@ -217,6 +222,7 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
     let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
     let mut cursor = Cursor::at(offsets.start.0);
     let mut batches = Vec::new();
+    let mut keys = is_compacted(&workload.plan, &partition.name().topic).then(KeyIndex::default);
     let (disk, dir) = (machine.disk(), partition.name().to_string());
     read_batches(
         &disk,
@@ -225,8 +231,11 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
         partition.with_log(|log| log.crc_seed()),
         &mut cursor,
         offsets.end.0,
-        |one, _| {
+        |one, stored| {
             batches.push(one);
+            if let Some(keys) = &mut keys {
+                keys.add(stored, offsets.start.0);
+            }
         },
     );
     let corrupt = workload.cluster.first_corrupt_segment(node, &dir);
@@ -238,5 +247,6 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
         end: cursor.offset,
         high_watermark: offsets.high_watermark.0,
         batches,
+        keys,
     })
 }

@@ -1,5 +1,6 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
+pub mod keyed;
 pub mod mqtt;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,9 @@ pub const RECOVERY_TIME: Duration = Duration::from_secs(7);
 
 /// The index of `mqtt.messages` among the topics of a plan.
 pub const MQTT_TOPIC: u16 = u16::MAX - 1;
+
+/// The index of `k0`, the first topic of the keyed workload.
+pub const KEYED_TOPIC: u16 = 1_000;
 
 const MQTT_TOPIC_NAME: &str = "mqtt.messages";
 
@@ -52,6 +56,7 @@ impl TopicPartition {
         Some(Self {
             topic: match name {
                 MQTT_TOPIC_NAME => MQTT_TOPIC,
+                _ if name.starts_with('k') => KEYED_TOPIC.checked_add(name[1..].parse().ok()?)?,
                 _ => name.strip_prefix('t')?.parse().ok()?,
             },
             partition: partition as i32,
@@ -76,6 +81,7 @@ pub fn topic_name(topic: u16) -> String {
     match topic {
         MQTT_TOPIC => MQTT_TOPIC_NAME.to_owned(),
         _ if topic == TopicPartition::RECREATED.topic => "again".to_owned(),
+        KEYED_TOPIC.. => format!("k{}", topic - KEYED_TOPIC),
         _ => format!("t{topic}"),
     }
 }
@@ -285,6 +291,8 @@ pub struct History {
     pub failed_syncs: Vec<Duration>,
     /// The history of the MQTT clients.
     pub mqtt: mqtt::MqttHistory,
+    /// The history of the keyed workload.
+    pub keyed: keyed::KeyedHistory,
     /// When each fault was active. The end is `Duration::MAX` until it is known.
     pub faults: Vec<Range<Duration>>,
     /// Property violations detected during the run.

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod fault;
+mod keyed;
 mod mqtt;
 mod rare;
 mod single_node;
@@ -19,9 +20,14 @@ use crate::runtime::{Buggify, Clock};
 
 pub use cluster::kind;
 pub use fault::{Fault, SequentialFault};
+pub use keyed::{
+    CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,
+    WriterPlan,
+};
 pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use step::{
-    Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step, Target,
+    Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
+    TRANSACTION_REQUESTS, Target,
 };
 
 /// The first cluster seed. Lower seeds generate single-node runs.
@@ -51,6 +57,8 @@ pub struct TopicPlan {
     pub retention_bytes: Option<u64>,
     /// Whether a client calls DeleteRecords on the topic.
     pub deletes_records: bool,
+    /// The compaction settings, if `cleanup.policy` includes `compact`.
+    pub compaction: Option<CompactionPlan>,
     /// The replication factor.
     pub replicas: u8,
     /// The topic's `min.insync.replicas`.
@@ -63,6 +71,11 @@ impl TopicPlan {
     /// Whether the log start offset may advance, through DeleteRecords or retention.
     pub fn may_advance_log_start(&self) -> bool {
         self.deletes_records || self.retention_ms.is_some() || self.retention_bytes.is_some()
+    }
+
+    /// The partitions of this topic, whose index is `topic`.
+    pub fn partitions_of(&self, topic: u16) -> impl Iterator<Item = TopicPartition> + use<> {
+        (0..self.partitions).map(move |partition| TopicPartition { topic, partition })
     }
 }
 
@@ -111,6 +124,8 @@ pub struct Plan {
     pub topics: Vec<TopicPlan>,
     /// The MQTT clients and `mqtt.messages`, if the run has them.
     pub mqtt: Option<MqttPlan>,
+    /// The transactional clients and compacted topics, if the run has them.
+    pub keyed: Option<KeyedPlan>,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
@@ -191,6 +206,7 @@ impl Plan {
             _ => Self::draw_cluster(seed),
         };
         plan.add_mqtt();
+        plan.add_keyed();
         plan
     }
 
@@ -200,23 +216,52 @@ impl Plan {
         self.clocks.get(at).copied().unwrap_or_default()
     }
 
+    /// An upper bound of the difference between two wall clocks of the run.
+    pub fn clock_difference_max(&self) -> Duration {
+        if self.steps_clocks() {
+            return Duration::from_secs(24 * 3_600);
+        }
+        // Drift adds less than 100 ms in a run.
+        let offsets = || self.clocks.iter().map(|clock| clock.offset_ms);
+        let spread = offsets().max().unwrap_or(0) - offsets().min().unwrap_or(0);
+        Duration::from_millis(spread as u64 + 100)
+    }
+
     /// The topics that exist for the whole run, each with its index.
     pub fn all_topics(&self) -> impl Iterator<Item = (u16, &TopicPlan)> {
+        let keyed = self.keyed.iter().flat_map(|keyed| &keyed.topics);
+        self.plain_topics()
+            .chain(keyed.map(|(index, topic)| (*index, topic)))
+    }
+
+    /// The topics without transactions and compaction, whose offsets have no gaps.
+    fn plain_topics(&self) -> impl Iterator<Item = (u16, &TopicPlan)> {
         let mqtt = self.mqtt.iter().map(|mqtt| (MQTT_TOPIC, &mqtt.topic));
         (0..).zip(&self.topics).chain(mqtt)
     }
 
     /// The topic of `place`, which must be one of [`Plan::partitions`].
     pub fn topic(&self, place: TopicPartition) -> &TopicPlan {
-        match &self.mqtt {
-            Some(mqtt) if place.topic == MQTT_TOPIC => &mqtt.topic,
-            _ => &self.topics[usize::from(place.topic)],
-        }
+        let found = self.all_topics().find(|(index, _)| *index == place.topic);
+        found.expect("the partition is in the plan").1
+    }
+
+    /// Whether a leader of `place` may lack the state of a producer: as a follower, it may have
+    /// restarted its log after the producer's last batch (docs/guarantees.md).
+    pub fn may_forget_producers(&self, place: TopicPartition) -> bool {
+        self.brokers > 1 && self.topic(place).may_advance_log_start()
+    }
+
+    /// Number of MQTT hubs on each broker.
+    pub fn hub_count(&self) -> u16 {
+        let has_subscribers = self.keyed.as_ref().is_some_and(|one| one.subscribers > 0);
+        let hubs = self.mqtt.as_ref().map(|mqtt| mqtt.hubs);
+        hubs.unwrap_or(has_subscribers.into())
     }
 
     /// The `min.insync.replicas` of the topics that are not in the plan.
     pub fn default_min_in_sync(&self) -> u8 {
-        if self.mqtt.is_some() && self.brokers > 2 {
+        if (self.mqtt.is_some() || self.keyed.is_some()) && self.brokers > 2 {
             2
         } else {
             1
@@ -225,9 +270,14 @@ impl Plan {
 
     /// All partitions of the topics that exist for the whole run.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.all_topics().flat_map(|(topic, plan)| {
-            (0..plan.partitions).map(move |partition| TopicPartition { topic, partition })
-        })
+        self.all_topics()
+            .flat_map(|(topic, plan)| plan.partitions_of(topic))
+    }
+
+    /// The partitions that are not part of the keyed workload.
+    pub fn plain_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.plain_topics()
+            .flat_map(|(topic, plan)| plan.partitions_of(topic))
     }
 }
 

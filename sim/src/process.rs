@@ -32,7 +32,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         Err(error) => return format!("cannot start: {error}"),
     };
     node.log(format!("recovered: {report:?}"));
-    let hubs = plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.hubs);
+    let hubs = plan.hub_count();
     // Each call of `serve` stands for one core. The first also has the Kafka listener.
     for core in 0..hubs.max(1) {
         let kafka = (core == 0).then_some((Protocol::Kafka, PORT));
@@ -78,12 +78,25 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ("broker.session.timeout.ms", ms(plan.timeouts.session)),
             ("broker.heartbeat.interval.ms", ms(plan.timeouts.heartbeat)),
             ("replica.lag.time.max.ms", ms(plan.timeouts.lag_max)),
-            ("offsets.topic.replication.factor", replicas),
+            ("offsets.topic.replication.factor", replicas.clone()),
             ("log.scrub.interval.seconds", "2".to_owned()),
             ("forward_writes", plan.forwards.to_string()),
         ]);
     }
-    if plan.mqtt.is_some() {
+    if let Some(keyed) = &plan.keyed {
+        let segment_bytes = keyed.internal_segment_bytes.to_string();
+        let min_isr = plan.default_min_in_sync().to_string();
+        pairs.extend([
+            ("transaction.state.log.num.partitions", "2".to_owned()),
+            ("transaction.state.log.replication.factor", replicas),
+            ("transaction.state.log.min.isr", min_isr),
+            ("transaction.state.log.segment.bytes", segment_bytes.clone()),
+            ("offsets.topic.segment.bytes", segment_bytes),
+            ("log.cleaner.backoff.ms", ms(keyed.cleaner_backoff)),
+            ("log.cleaner.delete.retention.ms", "1000".to_owned()),
+        ]);
+    }
+    if plan.mqtt.is_some() || plan.keyed.is_some() {
         // The defaults of a real cluster, which apply to `__mqtt_retained`.
         pairs.extend([
             (

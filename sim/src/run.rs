@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
-use crate::workload::{Phase, Workload, mqtt};
+use crate::workload::{Phase, Workload, keyed, mqtt};
 use crate::world::SimCluster;
 use crate::{converge, watch};
 
@@ -303,10 +303,12 @@ async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result
         return Err(Failure::liveness(property, what));
     }
     mqtt::finish(workload).await?;
+    let keyed = keyed::finish(workload).await?;
     if !is_single_node {
         converge::await_equal_replicas(workload).await?;
     }
-    let finals = workload.read_back().await?;
+    let mut finals = workload.read_back().await?;
+    finals.keyed = keyed;
     let history = workload.history.borrow();
     let evidence = CheckInput {
         plan: &workload.plan,

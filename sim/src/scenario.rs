@@ -4,6 +4,7 @@
 //! unspecified, from task order to fsync latency.
 
 mod fields;
+mod keyed;
 mod mqtt;
 mod steps;
 
@@ -58,6 +59,9 @@ impl Scenario {
         let mut plan = base_plan(&cluster.unwrap_or_else(|| Fields::new("cluster", &empty)))?;
         plan.safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
         plan.producers.clear();
+        for topic in file.tables("topic")? {
+            keyed::add_topic(&mut plan, &topic)?;
+        }
         for client in file.tables("client")? {
             add_client(&mut plan, &client)?;
         }
@@ -145,6 +149,7 @@ fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
             .map(|time| time.as_millis() as u64),
         retention_bytes: cluster.number("retention_bytes")?,
         deletes_records: false,
+        compaction: None,
         replicas: number("replicas", 3)? as u8,
         min_in_sync: number("min_isr", 2)? as u8,
         unclean: cluster.flag("unclean")?.unwrap_or(false),
@@ -165,6 +170,7 @@ fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         },
         topics: vec![topic],
         mqtt: None,
+        keyed: None,
         producers: Vec::new(),
         consumers: 0,
         commits: false,
@@ -241,6 +247,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         "alter-min-isr" => plan.alters_min_isr = true,
         "recreate" => plan.recreate = true,
         "delete-records" => plan.topics[0].deletes_records = true,
+        kind if keyed::CLIENTS.contains(&kind) => keyed::add_clients(plan, kind, client)?,
         other => {
             let kinds = [
                 "producer",
@@ -254,6 +261,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "reassign",
                 "alter-min-isr",
             ];
+            let kinds = [&kinds[..], &keyed::CLIENTS].concat();
             return Err(fields::unknown("client", other, &kinds));
         }
     }

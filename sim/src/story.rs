@@ -1,6 +1,7 @@
-//! A scripted failover for snapshot tests. It leaves the same records on each replica's disk under
-//! every schedule.
+//! Scripted runs for snapshot tests: a failover, and in [`keyed`] compaction and transactions. Each
+//! leaves the same records on each replica's disk under every schedule.
 
+pub mod keyed;
 mod replica;
 
 use std::collections::BTreeSet;
@@ -54,19 +55,29 @@ pub struct Logs {
 /// # Panics
 /// If a broker panics.
 pub fn isolate_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
-    // On a thread of its own: thread-local state must not leak from one run into the next.
-    let story = move || exec::run(plan.seed, LIMIT, simulate(plan, power_fails));
-    let thread = std::thread::spawn(story);
-    thread.join().expect("no broker panics")
+    tell(plan, async move |workload| {
+        run_failover(workload, power_fails).await
+    })
 }
 
-async fn simulate(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
-    let workload = build(plan, &Trace::new(false), &Marks::default());
-    let logs = run_failover(&workload, power_fails).await;
-    // Kill all processes; otherwise their memory would never be freed.
-    workload.cluster.nodes().iter().for_each(Node::kill);
-    exec::sleep(Duration::from_secs(3)).await;
-    logs
+/// Builds the cluster of `plan` and runs `script`.
+fn tell<T: Send + 'static>(
+    plan: Plan,
+    script: impl AsyncFnOnce(&Rc<Workload>) -> T + Send + 'static,
+) -> T {
+    let story = move || {
+        exec::run(plan.seed, LIMIT, async {
+            let workload = build(plan, &Trace::new(false), &Marks::default());
+            let result = script(&workload).await;
+            // Kill all processes; otherwise their memory would never be freed.
+            workload.cluster.nodes().iter().for_each(Node::kill);
+            exec::sleep(Duration::from_secs(3)).await;
+            result
+        })
+    };
+    // On a thread of its own: thread-local state must not leak from one run into the next.
+    let thread = std::thread::spawn(story);
+    thread.join().expect("no broker panics")
 }
 
 async fn run_failover(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Failure> {
@@ -171,7 +182,10 @@ async fn write(
 fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     let all = nodes.iter().map(|node| {
         let broker = workload.cluster.node(*node).broker()?;
-        let offsets = broker.catalog().with_key(key(workload)?)?.offsets();
+        let offsets = broker
+            .catalog()
+            .with_key(key(workload, PARTITION)?)?
+            .offsets();
         Some((offsets.high_watermark, offsets.end))
     });
     let ends: BTreeSet<_> = all.collect();
@@ -179,9 +193,9 @@ fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     (!agree).then(|| format!("the other replicas have (high watermark, log end) {ends:?}"))
 }
 
-fn key(workload: &Workload) -> Option<(TopicId, u32)> {
+fn key(workload: &Workload, place: TopicPartition) -> Option<(TopicId, u32)> {
     let truth = workload.cluster.latest_metadata()?;
-    Some((truth.topic(&PARTITION.topic_name())?.id, 0))
+    Some((truth.topic(&place.topic_name())?.id, place.partition as u32))
 }
 
 /// Dumps each replica, in the order of [`REPLICAS`].
@@ -189,7 +203,8 @@ fn logs(workload: &Workload, old: u8) -> Vec<String> {
     let leads = workload.cluster.resolve(Target::Leader(PARTITION));
     let mut nodes = [1, 2, 3];
     nodes.sort_by_key(|node| (*node != old, Some(*node) != leads));
-    let replicas = nodes.map(|node| Replica::read(workload, node).expect("the broker is up"));
+    let replicas =
+        nodes.map(|node| Replica::read(workload, node, PARTITION).expect("the broker is up"));
     let epochs = replicas.iter().flat_map(Replica::epochs).collect();
     replicas.iter().map(|one| one.text(&epochs)).collect()
 }

@@ -30,6 +30,8 @@ pub struct Batch {
     pub seeds: u64,
     /// Whether to skip the seeds that have no MQTT clients.
     pub only_mqtt: bool,
+    /// Whether to skip the seeds that have no keyed workload.
+    pub only_keyed: bool,
     /// Number of parallel runs.
     pub jobs: u64,
     /// A planted bug.
@@ -52,11 +54,14 @@ pub fn swarm(batch: Batch) -> u8 {
                     if seed >= end || failed >= FAILURES_MAX {
                         return;
                     }
-                    if batch.only_mqtt && Plan::draw(seed).mqtt.is_none() {
+                    let plan = Plan::draw(seed);
+                    if batch.only_mqtt && plan.mqtt.is_none()
+                        || batch.only_keyed && plan.keyed.is_none()
+                    {
                         continue;
                     }
-                    let outcome = run::run(
-                        seed,
+                    let outcome = run::run_plan(
+                        plan,
                         Options {
                             print: false,
                             mutant: batch.mutant,

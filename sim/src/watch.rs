@@ -8,6 +8,7 @@ mod commits;
 mod counted;
 mod epochs;
 mod isr;
+mod keys;
 mod leaders;
 mod log;
 pub mod mqtt_log;
@@ -26,9 +27,11 @@ use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::node::Node;
+use crate::plan::Plan;
 use crate::runtime::SimRuntime;
 use crate::workload::{Phase, Workload};
 
+pub use keys::{KeyIndex, RecordSummary};
 pub use log::{Batch, Cursor, read_batches};
 
 /// The time between two checks.
@@ -181,7 +184,10 @@ impl Checkers {
                     continue;
                 }
                 self.leaders.check(workload, &replica)?;
-                let batches = self.commits.check(&replica)?;
+                let batches = self.commits.check(
+                    &replica,
+                    is_compacted(&workload.plan, &replica.partition.name().topic),
+                )?;
                 self.epochs.check_batches(&replica, &batches)?;
                 self.in_sync.observe(&replica);
             }
@@ -212,6 +218,12 @@ impl Checkers {
             self.traced.insert(place, state.clone());
         }
     }
+}
+
+/// Whether the log cleaner rewrites `topic`, so that its replicas may hold different batches.
+pub fn is_compacted(plan: &Plan, topic: &str) -> bool {
+    let place = TopicPartition::named(topic, 0);
+    topic.starts_with("__") || place.is_some_and(|place| plan.topic(place).compaction.is_some())
 }
 
 /// Whether `place` must retain all its committed records.

@@ -1,4 +1,4 @@
-//! The workload of a run: producers, consumers, consumer groups, admin clients and MQTT clients.
+//! The workload of a run: producers, consumers, groups, transactions, admin and MQTT clients.
 
 mod admin;
 mod codec;
@@ -8,6 +8,7 @@ mod delete_records;
 mod fence;
 mod finals;
 mod group;
+pub(crate) mod keyed;
 mod lookup;
 pub(crate) mod mqtt;
 mod probe;
@@ -38,6 +39,7 @@ use crate::world::{CLIENTS, SimCluster};
 
 pub(crate) use codec::CODECS;
 pub use finals::{FinalLog, FinalState};
+pub use keyed::KeyedFinals;
 pub(crate) use single::{Acks, SingleProducer};
 
 /// The connect and request timeouts: first for a single-node broker, then for a cluster, where a
@@ -158,6 +160,7 @@ impl Workload {
             self.spawn("rules".to_owned(), rules::run(self.clone()));
         }
         mqtt::start(self);
+        keyed::start(self);
     }
 
     fn spawn(self: &Rc<Self>, name: String, client: impl Future<Output = ()> + 'static) {
@@ -209,6 +212,11 @@ impl Workload {
     /// Every partition of the plan.
     pub fn partitions(&self) -> Vec<TopicPartition> {
         self.plan.partitions().collect()
+    }
+
+    /// The partitions that are not part of the keyed workload.
+    pub fn plain_partitions(&self) -> Vec<TopicPartition> {
+        self.plan.plain_partitions().collect()
     }
 
     /// The replication factor of topics that are not in the plan.

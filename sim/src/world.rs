@@ -14,12 +14,18 @@ use crate::corruption::{self, Corruption, CorruptionTracker};
 use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
 use crate::node::{Node, SimBroker, Status};
-use crate::plan::{Durability, MessageRule, Plan, Target};
+use crate::plan::{Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
 use crate::runtime::Marks;
 use crate::trace::Trace;
 
 /// The machine number of the clients. Brokers have lower numbers.
 pub const CLIENTS: u8 = 100;
+
+/// The topic of the group coordinators.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The topic of the transaction coordinators.
+const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// All broker machines of a run.
 pub struct SimCluster {
@@ -128,6 +134,25 @@ impl SimCluster {
         self.is_single_node() || state.is_some_and(|state| state.leader == Some(id_of(node)))
     }
 
+    /// The leader of the partition of the internal `topic` that `key` hashes to, as in Kafka.
+    pub fn coordinator(&self, topic: &str, key: &str) -> Option<u8> {
+        let hash = key.bytes().fold(0_i32, |hash, byte| {
+            hash.wrapping_mul(31).wrapping_add(byte.into())
+        });
+        let truth = self.latest_metadata()?;
+        let partitions = &truth.topic(topic)?.partitions;
+        let state = &partitions[hash.checked_abs().unwrap_or(0) as usize % partitions.len()];
+        state.leader.map(|id| id.0 as u8)
+    }
+
+    /// The brokers that are assigned a replica of `place`.
+    pub fn replicas(&self, place: TopicPartition) -> Vec<u8> {
+        let state = self.partition(&place.topic_name(), place.partition);
+        state.map_or(vec![1], |state| {
+            state.replicas.iter().map(|id| id.0 as u8).collect()
+        })
+    }
+
     /// The log start offset of `place` on broker `node`, if it is up.
     pub fn log_start(&self, node: u8, place: TopicPartition) -> Option<i64> {
         let catalog = self.node(node).broker()?.catalog();
@@ -207,6 +232,10 @@ impl SimCluster {
         match who {
             Target::Node(node) => (usize::from(node) <= self.nodes.len()).then_some(node),
             Target::Controller => self.controller(),
+            Target::TransactionCoordinator => {
+                self.coordinator(TRANSACTIONS_TOPIC, TRANSACTIONAL_IDS[0].0)
+            }
+            Target::GroupCoordinator => self.coordinator(OFFSETS_TOPIC, TRANSACTIONAL_IDS[0].1),
             Target::Leader(place) => {
                 let state = self.partition(&place.topic_name(), place.partition)?;
                 state.leader.map(number)

@@ -1,8 +1,10 @@
-//! Snapshot tests of the replicas' logs after a leader was isolated. The result is the same under
-//! every schedule.
+//! Snapshot tests of the replicas' logs after a failover, compaction and a fenced transaction. The
+//! result is the same under every schedule.
 
+use highwater_sim::history::Failure;
+use highwater_sim::plan::{Plan, TransactionVersion};
 use highwater_sim::scenario::Scenario;
-use highwater_sim::story::{Logs, REPLICAS, isolate_leader};
+use highwater_sim::story::{Logs, REPLICAS, isolate_leader, keyed};
 
 const SCHEDULES: std::ops::RangeInclusive<u64> = 1..=25;
 
@@ -38,4 +40,39 @@ fn a_fenced_leader_truncates_its_unreplicated_records_after_a_power_loss() {
     let Logs { fenced, healed } = logs(true);
     assert_snapshots("fenced_before_its_power_fails", fenced);
     assert_snapshots("truncated_after_its_power_failed", healed);
+}
+
+/// Runs `script` on a cluster with the `[[topic]]` table `topic`, and returns the dump that all
+/// replicas have under all schedules.
+fn common_dump(topic: &str, script: impl Fn(Plan) -> Result<Vec<String>, Failure>) -> String {
+    let scenario = Scenario::parse(&format!("title = \"a script\"\n[[topic]]\n{topic}"));
+    let scenario = scenario.expect("it is valid");
+    let dumps = (1..=5).flat_map(|schedule| {
+        let dumps = script(scenario.plan(schedule));
+        dumps.unwrap_or_else(|failure| panic!("schedule {schedule}: {failure:?}"))
+    });
+    let mut dumps: Vec<String> = dumps.collect();
+    dumps.dedup();
+    assert_eq!(dumps.len(), 1, "{}", dumps.join("\n"));
+    dumps.remove(0)
+}
+
+#[test]
+fn compaction_keeps_the_newest_value_of_each_key_and_drops_deleted_keys() {
+    // Each batch fills a segment. The last one stays in the active segment, which is not compacted.
+    let batches = &["a b c d", "a -b e f", "c -d a e", "a -f g g"];
+    let topic = "cleanup = \"compact\"\nsegment_bytes = 512";
+    let dump = common_dump(topic, |plan| keyed::compact(plan, batches));
+    insta::assert_snapshot!("compacted", dump);
+}
+
+#[test]
+fn a_takeover_aborts_the_open_transaction_and_fences_its_producer() {
+    let versions = [
+        ("fenced_transaction_v1", TransactionVersion::V1),
+        ("fenced_transaction_v2", TransactionVersion::V2),
+    ];
+    for (name, version) in versions {
+        insta::assert_snapshot!(name, common_dump("", |plan| keyed::fence(plan, version)));
+    }
 }

@@ -28,6 +28,10 @@ pub enum Target {
     Follower(TopicPartition),
     /// The leader of the metadata quorum.
     Controller,
+    /// The coordinator of the first transactional id.
+    TransactionCoordinator,
+    /// The coordinator of the group for which the first transactional id commits offsets.
+    GroupCoordinator,
 }
 
 /// The remote ends of the links that a network fault affects.
@@ -224,6 +228,14 @@ pub const REQUESTS: [(&str, i16); 14] = [
     ("CreateTopics", 19),
     ("DeleteRecords", 21),
     ("InitProducerId", 22),
+];
+
+/// The API keys of the requests that only transactional producers send, by name.
+pub const TRANSACTION_REQUESTS: [(&str, i16); 4] = [
+    ("AddPartitionsToTxn", 24),
+    ("AddOffsetsToTxn", 25),
+    ("EndTxn", 26),
+    ("TxnOffsetCommit", 28),
 ];
 
 /// The kinds of peer messages, by name.

@@ -9,7 +9,7 @@ use super::{TEAR, parse_partition};
 use crate::corruption::{Corruption, Files};
 use crate::plan::{
     Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
-    Target, kind,
+    TRANSACTION_REQUESTS, Target, kind,
 };
 
 /// The valid values of `do`.
@@ -286,8 +286,9 @@ fn parse_message_kind(meant: &Fields<'_>) -> Result<MessageKind, String> {
             Ok(MessageKind::Peer(kind))
         }
         (None, Some(api)) => {
-            let found = REQUESTS.iter().find(|(name, _)| *name == api);
-            let names = REQUESTS.map(|(name, _)| name);
+            let all = || REQUESTS.iter().chain(&TRANSACTION_REQUESTS);
+            let found = all().find(|(name, _)| *name == api);
+            let names: Vec<&str> = all().map(|(name, _)| *name).collect();
             let (_, key) = found.ok_or_else(|| unknown("api", &api, &names))?;
             Ok(match is_answer {
                 true => MessageKind::Response(*key),
@@ -321,13 +322,23 @@ fn target_field(fields: &Fields<'_>, key: &'static str) -> Result<Target, String
 
 /// Parses a target: a broker number, or a role that is resolved at injection time.
 pub(super) fn parse_target(text: &str) -> Result<Target, String> {
-    if text == "controller" {
-        return Ok(Target::Controller);
+    match text {
+        "controller" => return Ok(Target::Controller),
+        "transaction-coordinator" => return Ok(Target::TransactionCoordinator),
+        "group-coordinator" => return Ok(Target::GroupCoordinator),
+        _ => {}
     }
     if let Ok(number) = text.parse() {
         return Ok(Target::Node(number));
     }
-    let known = ["leader", "old-leader", "follower", "controller"];
+    let known = [
+        "leader",
+        "old-leader",
+        "follower",
+        "controller",
+        "transaction-coordinator",
+        "group-coordinator",
+    ];
     let role = text.strip_suffix(')').and_then(|text| text.split_once('('));
     let Some((role, partition)) = role else {
         return Err(unknown("a broker", text, &known));

@@ -1,13 +1,15 @@
-//! A text dump of one replica of the scripted failover, for snapshot tests.
+//! A text dump of one replica of a scripted run, for snapshot tests.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use highwater_partition::Offsets;
+use highwater_record::{BatchFacts, Flags, FrameView};
 use highwater_types::Offset;
 
-use super::{PARTITION, key};
-use crate::watch::{Cursor, read_batches};
+use super::key;
+use crate::history::TopicPartition;
+use crate::watch::{Cursor, RecordSummary, read_batches};
 use crate::workload::Workload;
 
 /// A replica's records on disk, with its fsynced offset and watermarks.
@@ -26,11 +28,11 @@ struct Record {
 }
 
 impl Replica {
-    /// Reads the replica on `node`. Returns `None` if that broker is down or does not host it.
-    pub(super) fn read(workload: &Workload, node: u8) -> Option<Self> {
+    /// Reads `place` on `node`. Returns `None` if that broker is down or does not host it.
+    pub(super) fn read(workload: &Workload, node: u8, place: TopicPartition) -> Option<Self> {
         let machine = workload.cluster.node(node);
         let catalog = machine.broker()?.catalog();
-        let partition = catalog.with_key(key(workload)?)?;
+        let partition = catalog.with_key(key(workload, place)?)?;
         let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
         let (synced, end) = partition.with_log(|log| (log.synced(), log.end().0));
         let (disk, dir) = (machine.disk(), partition.name().to_string());
@@ -44,18 +46,18 @@ impl Replica {
             cursor,
             end,
             |batch, stored| {
-                let frames = stored.frames().map_while(Result::ok);
+                let frames = RecordSummary::all(stored).map(|(_, frame)| frame);
                 records.extend(frames.map(|frame| Record {
                     offset: frame.offset,
                     epoch: batch.epoch,
-                    value: String::from_utf8_lossy(frame.value.unwrap_or_default()).into_owned(),
+                    value: describe(&stored.head.facts, &frame),
                 }));
             },
         );
         Some(Self {
             offsets: partition.offsets(),
             synced,
-            is_in_sync: workload.cluster.is_in_sync(node, PARTITION),
+            is_in_sync: workload.cluster.is_in_sync(node, place),
             records,
         })
     }
@@ -91,5 +93,21 @@ impl Replica {
             let _ = writeln!(text, "  {offset}, epoch #{leadership}, {place}: {value}");
         }
         text
+    }
+}
+
+/// Formats the content of a record or transaction marker.
+fn describe(facts: &BatchFacts, frame: &FrameView<'_>) -> String {
+    let text = String::from_utf8_lossy;
+    let content = match (facts.marker, frame.key, frame.value) {
+        (Some(marker), ..) => format!("{:?} marker", marker.outcome),
+        (None, None, value) => text(value.unwrap_or_default()).into_owned(),
+        (None, Some(key), None) => format!("{} is deleted", text(key)),
+        (None, Some(key), Some(value)) => format!("{} = {}", text(key), text(value)),
+    };
+    let is_transactional = facts.marker.is_some() || frame.flags.has(Flags::TRANSACTIONAL);
+    match facts.producer.filter(|_| is_transactional) {
+        Some(producer) => format!("{content} (producer epoch {})", producer.epoch.0),
+        None => content,
     }
 }

@@ -1,11 +1,12 @@
 //! Log matching: below the highest high watermark ever observed, each offset has the same leader
-//! epoch and content on all brokers.
+//! epoch and content on all brokers. Compacted logs are compared record by record, all others batch
+//! by batch.
 
 use std::collections::BTreeMap;
 
 use highwater_types::TopicId;
 
-use super::{Batch, Cursor, Replica, read_batches};
+use super::{Batch, Cursor, RecordSummary, Replica, read_batches};
 use crate::history::Failure;
 
 type Key = (TopicId, u32);
@@ -15,6 +16,10 @@ type Key = (TopicId, u32);
 pub struct Commits {
     /// Batches by end offset (exclusive), each with the broker on which it was first seen.
     known: BTreeMap<Key, BTreeMap<u64, (Batch, u8)>>,
+    /// The records and markers of compacted logs by offset, each with that broker too.
+    records: BTreeMap<Key, BTreeMap<u64, (RecordSummary, u8)>>,
+    /// The highest committed end offset of each partition.
+    ends: BTreeMap<Key, u64>,
     /// The read position in each replica, with the broker incarnation that it belongs to.
     cursors: BTreeMap<(u8, Key), (u64, Cursor)>,
 }
@@ -25,7 +30,11 @@ impl Commits {
     ///
     /// # Errors
     /// A committed batch differs from the one observed earlier at that offset.
-    pub fn check(&mut self, replica: &Replica<'_>) -> Result<Vec<Batch>, Failure> {
+    pub fn check(
+        &mut self,
+        replica: &Replica<'_>,
+        is_compacted: bool,
+    ) -> Result<Vec<Batch>, Failure> {
         let (node, key) = (replica.node.number(), replica.key);
         let start = replica.node.disk().incarnation();
         let cursor = self.cursors.entry((node, key)).or_default();
@@ -39,42 +48,55 @@ impl Commits {
             return Ok(Vec::new());
         }
         let known = self.known.entry(key).or_default();
+        let records = self.records.entry(key).or_default();
         let mut conflict = None;
         let segments: Vec<_> = replica.partition.with_log(|log| log.segments().collect());
         let (disk, dir) = (replica.node.disk(), replica.partition.name().to_string());
         let to = replica.offsets.high_watermark;
         let mut batches = Vec::new();
         let seed = replica.partition.with_log(|log| log.crc_seed());
-        read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, _| {
+        read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, stored| {
             batches.push(batch);
+            if is_compacted {
+                for (record, _) in RecordSummary::all(stored) {
+                    let (other, whose) = *records.entry(record.offset).or_insert((record, node));
+                    if other != record {
+                        conflict.get_or_insert(format!("{record:?}, broker {whose} had {other:?}"));
+                    }
+                }
+                return;
+            }
             // The first known batch that ends after this one starts must be the same batch.
             let other = known.range(batch.base + 1..).next();
             match other.map(|(_, other)| *other) {
                 Some((other, _)) if other == batch => {}
                 Some((other, whose)) if other.base < batch.end => {
-                    conflict.get_or_insert((batch, other, whose));
+                    conflict.get_or_insert(format!("{batch:?}, broker {whose} had {other:?}"));
                 }
                 _ => drop(known.insert(batch.end, (batch, node))),
             }
         });
-        let Some((batch, other, whose)) = conflict else {
+        let end = self.ends.entry(key).or_default();
+        *end = batches.last().map_or(0, |batch| batch.end).max(*end);
+        let Some(conflict) = conflict else {
             return Ok(batches);
         };
         Err(Failure::safety(
             "log matching: a committed offset has the same epoch and content on every replica",
-            format!("{dir}: broker {node} has {batch:?}, broker {whose} had {other:?}"),
+            format!("{dir}: broker {node} has {conflict}"),
         ))
     }
 
     /// The highest committed end offset observed for the partition.
     pub fn end(&self, key: Key) -> u64 {
-        let known = self.known.get(&key).and_then(|all| all.keys().next_back());
-        known.copied().unwrap_or(0)
+        self.ends.get(&key).copied().unwrap_or(0)
     }
 
     /// Discards the partition's committed batches, because a fault may legitimately have lost them.
     pub fn forget(&mut self, key: Key) {
         self.known.remove(&key);
+        self.records.remove(&key);
+        self.ends.remove(&key);
         self.cursors.retain(|(_, other), _| *other != key);
     }
 }

@@ -11,6 +11,8 @@ pub struct Cursor {
     /// The next offset to read.
     pub offset: u64,
     segment: Option<u64>,
+    /// A checksum of the segment's header, which changes when compaction replaces the file.
+    header_crc: u32,
     position: u64,
 }
 
@@ -56,17 +58,19 @@ pub fn read_batches(
         let Some(segment) = segment.filter(|segment| !segment.broken) else {
             return;
         };
-        if cursor.segment != Some(segment.no.0) {
-            // Start after the segment header, which the broker does not need to serve the log
-            // either.
-            (cursor.segment, cursor.position) = (Some(segment.no.0), SegmentHeader::LEN as u64);
-        }
         let before = cursor.offset;
         let path = format!("{dir}/{}.msg", segment.no);
         // A file may be longer than its segment if the log was truncated.
         let to = to.min(segment.end.0);
         disk.peek(&path, |bytes| {
-            read_segment(bytes, seed, cursor, to, &mut take)
+            let header_crc = crc32c::crc32c(bytes.get(..SegmentHeader::LEN).unwrap_or_default());
+            if (cursor.segment, cursor.header_crc) != (Some(segment.no.0), header_crc) {
+                (cursor.segment, cursor.header_crc) = (Some(segment.no.0), header_crc);
+                // Start after the segment header, which the broker does not need to serve the log
+                // either.
+                cursor.position = SegmentHeader::LEN as u64;
+            }
+            read_segment(bytes, seed, cursor, to, &mut take);
         });
         if cursor.offset == before {
             return;

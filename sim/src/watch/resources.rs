@@ -32,6 +32,10 @@ impl Limits {
         let clients = plan.producers.len()
             + usize::from(plan.consumers + plan.members)
             + plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len())
+            + plan
+                .keyed
+                .as_ref()
+                .map_or(0, |keyed| keyed.writers.len() + keyed.readers.len())
             + 10;
         let partitions = plan.partitions().count() + 20;
         // A delayed produce stays at its partition even after the producer has closed the

@@ -38,7 +38,7 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
             Durability::Replicated => "replicated",
         };
         let retention = |limit: Option<u64>| limit.map_or(-1, |limit| limit as i64).to_string();
-        let configs = [
+        let mut configs = vec![
             ("segment.bytes", plan.segment_bytes.to_string()),
             ("durability", durability.to_owned()),
             ("retention.ms", retention(plan.retention_ms)),
@@ -46,6 +46,20 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
             ("min.insync.replicas", plan.min_in_sync.to_string()),
             ("unclean.leader.election.enable", plan.unclean.to_string()),
         ];
+        if let Some(compaction) = plan.compaction {
+            let policy = match plan.may_advance_log_start() {
+                true => "compact,delete",
+                false => "compact",
+            };
+            let ms = |time: Duration| time.as_millis().to_string();
+            let ratio = compaction.dirty_percent as f64 / 100.0;
+            configs.extend([
+                ("cleanup.policy", policy.to_owned()),
+                ("delete.retention.ms", ms(compaction.delete_retention)),
+                ("min.compaction.lag.ms", ms(compaction.lag_min)),
+                ("min.cleanable.dirty.ratio", ratio.to_string()),
+            ]);
+        }
         let shape = (plan.partitions, i16::from(plan.replicas));
         loop {
             let reported = create(&mut route, &name, shape, &configs).await;

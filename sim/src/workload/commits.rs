@@ -25,7 +25,7 @@ pub(super) const GROUP: &str = "simple";
 /// Commits increasing offsets until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut rng = stream(workload.plan.seed, "commits");
-    let places = workload.partitions();
+    let places = workload.plain_partitions();
     let mut route = Router::new(&workload, "commits");
     let mut next = 0;
     while workload.phase.get() == Phase::Faults {
@@ -114,13 +114,36 @@ pub(super) async fn committed(
     group: &'static str,
     place: TopicPartition,
 ) -> Result<Option<i64>, ClientError> {
+    fetch_offset(route, group, place, false).await
+}
+
+/// Like [`committed`], but returns `None` while a transaction has a pending offset (KIP-447).
+///
+/// # Errors
+/// See [`ClientError`].
+pub(super) async fn stable_offset(
+    route: &mut Router,
+    group: &'static str,
+    place: TopicPartition,
+) -> Result<Option<i64>, ClientError> {
+    fetch_offset(route, group, place, true).await
+}
+
+async fn fetch_offset(
+    route: &mut Router,
+    group: &'static str,
+    place: TopicPartition,
+    require_stable: bool,
+) -> Result<Option<i64>, ClientError> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(TopicName(StrBytes::from_string(place.topic_name())))
         .with_partition_indexes(vec![place.partition]);
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str(group)))
-        .with_topics(Some(vec![topic]));
-    let response = route.call_coordinator(group, 6, &request).await?;
+        .with_topics(Some(vec![topic]))
+        .with_require_stable(require_stable);
+    let version = if require_stable { 7 } else { 6 };
+    let response = route.call_coordinator(group, version, &request).await?;
     let part = response
         .topics
         .first()

@@ -70,7 +70,7 @@ impl Consumer {
         let name = format!("cons{number}");
         let mut rng = stream(workload.plan.seed, &name);
         let cursors = workload
-            .partitions()
+            .plain_partitions()
             .into_iter()
             .map(|place| (place, Cursor::default()))
             .collect();

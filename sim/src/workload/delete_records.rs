@@ -50,7 +50,8 @@ pub(super) fn acknowledged_end(workload: &Workload, place: TopicPartition) -> i6
     let last = acked.filter_map(|sent| sent.offset).max();
     // A PUBACK has no offset.
     let published = history.mqtt.logs.get(&place).map_or(0, |log| log.end);
-    last.map_or(0, |last| last + 1).max(published)
+    let keyed = history.keyed.acked_ends.get(&place).copied().unwrap_or(0);
+    last.map_or(0, |last| last + 1).max(published).max(keyed)
 }
 
 async fn delete_records(

@@ -11,7 +11,7 @@ use super::consumer::{FetchPosition, fetch_request};
 use super::delete_records::log_start;
 use super::records::decode;
 use super::route::Router;
-use super::{Workload, commits, group};
+use super::{KeyedFinals, Workload, commits, group};
 use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, ReadRecord, TopicPartition};
@@ -33,12 +33,14 @@ pub struct FinalLog {
 /// The final state of the cluster, as clients see it.
 #[derive(Clone, Debug, Default)]
 pub struct FinalState {
-    /// Every partition of the plan.
+    /// Every partition of the plan, except those of the keyed workload.
     pub logs: BTreeMap<TopicPartition, FinalLog>,
     /// Committed offsets of each group; -1 when there is none.
     pub commits: BTreeMap<(String, TopicPartition), i64>,
     /// The names of all topics.
     pub topics: BTreeSet<String>,
+    /// The keyed workload's replicas and group offsets.
+    pub keyed: KeyedFinals,
     /// When the read finished, in milliseconds of virtual time.
     pub read_at_ms: i64,
 }
@@ -85,7 +87,7 @@ async fn attempt(
         .into_iter()
         .filter_map(|topic| name(topic.name))
         .collect();
-    for place in workload.partitions() {
+    for place in workload.plain_partitions() {
         read_log(
             workload,
             route,

@@ -146,7 +146,7 @@ impl Member {
         let generation = joined.generation_id;
         let number = self.workload.history.borrow_mut().group.next_number();
         let share = |at: usize, id: &StrBytes| {
-            let places = self.workload.partitions().into_iter().enumerate();
+            let places = self.workload.plain_partitions().into_iter().enumerate();
             let own = places.filter(|(nth, _)| nth % joined.members.len() == at);
             let own: Vec<String> = own.map(|(_, place)| place.to_string()).collect();
             SyncGroupRequestAssignment::default()
@@ -191,7 +191,7 @@ impl Member {
                 format!("generation {generation}: assignments {other} and {leader}"),
             ));
         }
-        let places = self.workload.partitions().into_iter();
+        let places = self.workload.plain_partitions().into_iter();
         let is_own =
             |place: &TopicPartition| parts[3].split(',').any(|own| own == place.to_string());
         Ok(Some(Assignment {

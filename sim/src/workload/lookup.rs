@@ -39,7 +39,7 @@ async fn round(
     route: &mut Router,
     rng: &mut ChaCha8Rng,
 ) -> Result<(), ClientError> {
-    let places = workload.partitions();
+    let places = workload.plain_partitions();
     let place = places[(rng.next_u64() % places.len() as u64) as usize];
     let known = {
         let history = workload.history.borrow();

@@ -22,6 +22,7 @@ use crate::watch::mqtt_log;
 use client::MqttClient;
 pub(super) use message::address_record;
 pub(crate) use message::{TOPICS, kafka_headers};
+pub(super) use socket::Socket;
 
 /// The time between two reads of the committed logs.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);

@@ -23,7 +23,7 @@ pub(super) async fn run(workload: &Rc<Workload>) -> Result<(), Failure> {
     let until = exec::now() + LIMIT;
     let mut producer = SingleProducer::new(workload, "probe", PRODUCER);
     let mut number = 0;
-    for place in workload.partitions() {
+    for place in workload.plain_partitions() {
         loop {
             let value = format!("probe {number} of {place}");
             let reported = producer.write(place, None, Acks::All, value).await;

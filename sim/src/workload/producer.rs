@@ -83,7 +83,7 @@ impl Producer {
     pub fn new(workload: Rc<Workload>, number: u16, plan: ProducerPlan) -> Self {
         let name = format!("prod{number}");
         let mut rng = stream(workload.plan.seed, &name);
-        let all = workload.partitions();
+        let all = workload.plain_partitions();
         let first = all[(rng.next_u64() % all.len() as u64) as usize];
         // All topics of a producer have the same durability. Otherwise data loss in one topic would
         // make the producer reset its id in another topic that lost nothing.
@@ -499,7 +499,8 @@ impl Producer {
     }
 }
 
-fn produce_request(
+/// Builds a Produce request from batches, each with its partition and its index in the history.
+pub(super) fn produce_request(
     parts: &[(TopicPartition, usize, Bytes)],
     acks_all: bool,
     timeout_ms: i32,

@@ -29,14 +29,41 @@ impl ProducerSequence {
     };
 }
 
+/// A batch of a Fetch response. After compaction it may have no records.
+pub(crate) struct WireBatch {
+    /// The offset after the batch.
+    pub end: i64,
+    /// -1 for none.
+    pub producer_id: i64,
+    pub is_transactional: bool,
+    pub is_control: bool,
+    pub records: Vec<ReadRecord>,
+}
+
 /// Encodes `records` as one batch.
 pub(crate) fn encode(
     records: &[SentRecord],
     stamp: ProducerSequence,
     compression: Compression,
 ) -> Bytes {
+    let contents = records.iter().map(|sent| ReadRecord {
+        offset: 0,
+        key: sent.key.clone(),
+        value: Some(sent.value.clone()),
+        timestamp: sent.timestamp,
+        headers: sent.headers.clone(),
+    });
+    encode_batch(contents, stamp, false, compression)
+}
+
+/// Encodes `records` as one batch, ignoring their offsets.
+pub(crate) fn encode_batch(
+    records: impl Iterator<Item = ReadRecord>,
+    stamp: ProducerSequence,
+    transactional: bool,
+    compression: Compression,
+) -> Bytes {
     let records: Vec<Record> = records
-        .iter()
         .enumerate()
         .map(|(at, sent)| {
             let mut headers = IndexMap::default();
@@ -44,7 +71,7 @@ pub(crate) fn encode(
                 headers.insert(StrBytes::from_string(name.clone()), Some(value.clone()));
             }
             Record {
-                transactional: false,
+                transactional,
                 control: false,
                 delete_horizon: false,
                 partition_leader_epoch: -1,
@@ -56,8 +83,8 @@ pub(crate) fn encode(
                 // non-idempotent producer count up from -1.
                 sequence: stamp.sequence + at as i32,
                 timestamp: sent.timestamp,
-                key: sent.key.clone(),
-                value: Some(sent.value.clone()),
+                key: sent.key,
+                value: sent.value,
                 headers,
             }
         })
@@ -116,6 +143,28 @@ pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<ReadRecord>, String> {
         }
     }
     Ok(reads)
+}
+
+/// Like [`decode`], but keeps the batches apart.
+///
+/// # Errors
+/// The decoder's error.
+pub(crate) fn decode_batches(mut batches: Bytes) -> Result<Vec<WireBatch>, String> {
+    let mut decoded = Vec::new();
+    while let Some(len) = batch_len(&batches) {
+        let batch = batches.split_to(len);
+        // The decoder has no result for an empty batch, but it validates the header.
+        let records = decode(batch.clone())?;
+        let attributes = (&batch[21..]).get_u16();
+        decoded.push(WireBatch {
+            end: (&batch[..]).get_i64() + i64::from((&batch[23..]).get_i32()) + 1,
+            producer_id: (&batch[43..]).get_i64(),
+            is_transactional: attributes & 0x10 != 0,
+            is_control: attributes & 0x20 != 0,
+            records,
+        });
+    }
+    Ok(decoded)
 }
 
 /// Takes one record, which the decoder has validated, off `records` and returns its headers. The

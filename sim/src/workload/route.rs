@@ -19,9 +19,7 @@ use crate::client::{Client, ClientError};
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::process::PORT;
-
-/// The name and partition count of the offsets topic.
-const OFFSETS_TOPIC: (&str, u32) = ("__consumer_offsets", 2);
+use crate::world::OFFSETS_TOPIC;
 
 /// The minimum interval between metadata refreshes.
 const METADATA_BACKOFF: Duration = Duration::from_millis(40);
@@ -32,6 +30,22 @@ pub(super) struct Leader {
     pub broker: u8,
     /// -1 where it is not known.
     pub epoch: i32,
+}
+
+/// The coordinator of a group or of a transactional id.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Coordinator {
+    Group(&'static str),
+    Transaction(&'static str),
+}
+
+impl Coordinator {
+    /// The group or the transactional id. No group has the name of a transactional id.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Group(key) | Self::Transaction(key) => key,
+        }
+    }
 }
 
 /// One client's connections and metadata cache.
@@ -320,21 +334,36 @@ impl Router {
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let known = self.coordinators.get(group).copied();
-        let broker = match known {
-            _ if self.workload.cluster.is_single_node() => 1,
-            Some(broker) => broker,
-            None => self.find_coordinator(group).await?,
+        self.call_to(Coordinator::Group(group), version, request)
+            .await
+    }
+
+    /// Sends `request` to the coordinator `to` and returns the response.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn call_to<R: Request>(
+        &mut self,
+        to: Coordinator,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let broker = match (to, self.coordinators.get(to.key())) {
+            (Coordinator::Group(_), _) if self.workload.cluster.is_single_node() => 1,
+            (_, Some(broker)) => *broker,
+            (_, None) => self.find_coordinator(to).await?,
         };
         self.call(broker, version, request).await
     }
 
-    async fn find_coordinator(&mut self, group: &'static str) -> Result<u8, ClientError> {
-        let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(group));
+    async fn find_coordinator(&mut self, of: Coordinator) -> Result<u8, ClientError> {
+        let request = FindCoordinatorRequest::default()
+            .with_key(StrBytes::from_static_str(of.key()))
+            .with_key_type(matches!(of, Coordinator::Transaction(_)).into());
         let found = self.call_metadata_broker(3, &request).await?;
         match u8::try_from(found.node_id.0) {
             Ok(broker) if found.error_code == 0 => {
-                self.coordinators.insert(group, broker);
+                self.coordinators.insert(of.key(), broker);
                 Ok(broker)
             }
             _ => Err(ClientError::NoLeader),
@@ -344,14 +373,9 @@ impl Router {
     /// Whether the cached coordinator of `group` is current according to the newest metadata. A
     /// deposed coordinator may return stale data.
     pub fn has_current_coordinator(&self, group: &'static str) -> bool {
-        let hash = group.bytes().fold(0_i32, |hash, byte| {
-            hash.wrapping_mul(31).wrapping_add(byte.into())
-        });
-        let (topic, partitions) = OFFSETS_TOPIC;
-        let partition = hash.checked_abs().unwrap_or(0).cast_unsigned() % partitions;
         let world = &self.workload.cluster;
         let broker = self.coordinators.get(group);
-        world.is_single_node()
-            || broker.is_some_and(|broker| world.leads(*broker, topic, partition as i32))
+        let is_current = |broker: &u8| world.coordinator(OFFSETS_TOPIC, group) == Some(*broker);
+        world.is_single_node() || broker.is_some_and(is_current)
     }
 }

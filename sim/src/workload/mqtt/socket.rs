@@ -15,7 +15,7 @@ use crate::exec;
 const READ_BYTES: usize = 2_048;
 
 /// One connection to a broker. After any error it must not be used again.
-pub(super) struct Socket {
+pub(in crate::workload) struct Socket {
     pub version: Version,
     reader: SimReader,
     writer: SimWriter,

@@ -1,0 +1,69 @@
+//! The newest value of each key: a consumer that reads any replica from its start ends up with the
+//! last committed value of every key, and without the deleted keys.
+
+use std::collections::BTreeMap;
+
+use super::Committed;
+use crate::check::CheckInput;
+use crate::history::{Failure, TopicPartition};
+
+/// Checks the final content of every replica of `place`.
+pub fn check(
+    evidence: &CheckInput<'_>,
+    committed: &Committed<'_>,
+    place: TopicPartition,
+) -> Result<(), Failure> {
+    let (history, topic) = (committed.history, evidence.plan.topic(place));
+    let replicas = evidence.final_state.keyed.replicas.iter();
+    for ((_, node), content) in replicas.filter(|((other, _), _)| *other == place) {
+        let expires = topic.retention_ms.is_some() || topic.retention_bytes.is_some();
+        if !expires && content.log_start > evidence.history.start_max(place) {
+            return Err(Failure::safety(
+                "no early deletion: only retention and DeleteRecords advance the log start offset",
+                format!("{place} on broker {node} starts at {}", content.log_start),
+            ));
+        }
+        let found = table(committed, content.records.iter().copied());
+        let expected = table(
+            committed,
+            committed.between(place, content.log_start, i64::MAX),
+        );
+        let mut keys = found.keys().chain(expected.keys());
+        let Some(key) = keys.find(|key| found.get(*key) != expected.get(*key)) else {
+            continue;
+        };
+        // A record that was never acknowledged, or stored twice, has no known place in the order.
+        let is_unordered = |(offset, index): &(i64, usize)| {
+            let record = &history.records[*index];
+            record.key == *key && record.offset != Some(*offset)
+        };
+        if evidence.plan.may_forget_producers(place) && content.records.iter().any(is_unordered) {
+            continue;
+        }
+        let [found, expected] = [&found, &expected].map(|table| {
+            let index = table.get(key);
+            index.map_or("no value".to_owned(), |index| history.describe(*index))
+        });
+        return Err(Failure::safety(
+            "newest value: every replica has the newest committed value of each key",
+            format!("{place} on broker {node}: found {found}; expected {expected}"),
+        ));
+    }
+    Ok(())
+}
+
+/// Applies `records` in order, and returns the record that holds the value of each key.
+fn table<'a>(
+    committed: &Committed<'a>,
+    records: impl Iterator<Item = (i64, usize)>,
+) -> BTreeMap<&'a str, usize> {
+    let mut table = BTreeMap::new();
+    for (_, index) in records {
+        let record = &committed.history.records[index];
+        match record.value {
+            Some(_) => table.insert(record.key.as_str(), index),
+            None => table.remove(record.key.as_str()),
+        };
+    }
+    table
+}

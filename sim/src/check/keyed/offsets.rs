@@ -1,0 +1,40 @@
+//! Exactly-once processing: the committed transactions of an application consume each input offset
+//! once, and its group's offset is that of the last one.
+//!
+//! After an abort or a restart, an application resumes at its group's offset. A gap therefore means
+//! that an offset was committed without its transaction, and an overlap means the reverse.
+
+use std::collections::BTreeMap;
+
+use super::Committed;
+use crate::history::Failure;
+use crate::workload::KeyedFinals;
+
+const PROPERTY: &str =
+    "exactly-once: a group's offset is committed if and only if its transaction is";
+
+/// Checks the consumed ranges and the final offset of every transactional id.
+pub fn check(committed: &Committed<'_>, finals: &KeyedFinals) -> Result<(), Failure> {
+    let mut ends = BTreeMap::new();
+    for (number, transaction) in committed.history.transactions.iter().enumerate() {
+        let Some(input) = transaction.input.as_ref() else {
+            continue;
+        };
+        if !committed.transactions[number] {
+            continue;
+        }
+        let expected = ends.insert(transaction.id, input.end).unwrap_or(0);
+        if input.start != expected {
+            let what = format!("transaction {number}: {transaction:?}; expected offset {expected}");
+            return Err(Failure::safety(PROPERTY, what));
+        }
+    }
+    for (id, offset) in &finals.offsets {
+        let expected = ends.get(id).copied().unwrap_or(-1);
+        if *offset != expected {
+            let what = format!("transactional id {id} ends at {offset}, expected {expected}");
+            return Err(Failure::safety(PROPERTY, what));
+        }
+    }
+    Ok(())
+}
