@@ -12,8 +12,8 @@ const PLACE: TopicPartition = TopicPartition {
     partition: 0,
 };
 
-/// A history of `records`, each a key, whether it has a value, and its transaction. The transactions
-/// have `states` and commit at 1 s.
+/// A history of `records`, each a key, whether it has a value, and its transaction. The
+/// transactions have `states` and commit at 1 s.
 fn history(records: &[(&str, bool, Option<usize>)], states: &[TransactionState]) -> KeyedHistory {
     let records = (0..).zip(records);
     let records = records.map(|(offset, (key, has_value, transaction))| KeyedRecord {

@@ -53,7 +53,7 @@ pub(crate) struct TransactionalProducer {
     added: Vec<TopicPartition>,
     /// Whether the next transaction needs a new epoch from InitProducerId.
     needs_epoch: bool,
-    /// Whether an attempt of the latest request may have taken effect without a successful response.
+    /// Whether an attempt of the latest request may have taken effect despite its failure.
     is_ambiguous: bool,
 }
 
