@@ -92,6 +92,10 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ("transaction.state.log.min.isr", min_isr),
             ("transaction.state.log.segment.bytes", segment_bytes.clone()),
             ("offsets.topic.segment.bytes", segment_bytes),
+            (
+                "log.cleaner.dedupe.buffer.size",
+                (24 * keyed.cleaner_keys).to_string(),
+            ),
             ("log.cleaner.backoff.ms", ms(keyed.cleaner_backoff)),
             ("log.cleaner.delete.retention.ms", "1000".to_owned()),
         ]);

@@ -43,6 +43,8 @@ pub struct KeyedPlan {
     pub key_count: u64,
     /// `log.cleaner.backoff.ms`.
     pub cleaner_backoff: Duration,
+    /// Number of keys that one pass of the log cleaner can map.
+    pub cleaner_keys: u64,
     /// The segment size of the internal topics.
     pub internal_segment_bytes: u32,
 }
@@ -157,6 +159,7 @@ impl Plan {
             subscribers,
             key_count: [3, 10, 40][pick(rng, 0, 2) as usize],
             cleaner_backoff: pick_ms(rng, 100, 2_000),
+            cleaner_keys: [20, 60, 2_000][pick(rng, 0, 2) as usize],
             internal_segment_bytes: 1 << pick(rng, 11, 14),
         };
         for _ in 0..pick(rng, 0, 3) {

@@ -45,6 +45,7 @@ pub(super) fn add_topic(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), Stri
         subscribers: 0,
         key_count: 10,
         cleaner_backoff: Duration::from_millis(200),
+        cleaner_keys: 60,
         internal_segment_bytes: 2_048,
     });
     if keyed.topics.is_empty() && topic.may_advance_log_start() {
