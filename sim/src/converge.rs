@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_metadata::state::{MetadataState, OFFSETS_TOPIC, Topic};
+use highwater_metadata::state::{MetadataState, Topic};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
@@ -152,11 +152,6 @@ fn difference(workload: &Workload) -> Option<String> {
 
 /// Whether anything in this run deletes old records of the partition.
 fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool {
-    if &*topic.name == OFFSETS_TOPIC {
-        // The coordinator deletes old records after rewriting its state. Other checkers detect lost
-        // commits.
-        return workload.marks.counts().contains_key("group.log-rewritten");
-    }
     TopicPartition::named(&topic.name, partition)
         .is_some_and(|place| workload.may_advance_log_start(place))
 }

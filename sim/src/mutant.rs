@@ -103,6 +103,22 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.will-after-disconnect") => "mqtt/wills-across-failovers",
     Mutant::Engine("bug.user-properties-dropped") => "mqtt/kafka-and-mqtt-across-failovers",
     Mutant::Engine("bug.client-id-header-missing") => "mqtt/kafka-and-mqtt-across-failovers",
+    Mutant::Engine("bug.late-marker-accepted") => "transactions/late-markers",
+    Mutant::Engine("bug.marker-acked-early") => "transactions/leader-failover",
+    Mutant::Engine("bug.open-transaction-is-stable") => "transactions/leader-failover",
+    Mutant::Engine("bug.aborts-not-listed") => "transactions/mqtt-subscribers",
+    Mutant::Engine("bug.marker-not-retried") => "transactions/leader-failover",
+    Mutant::Engine("bug.zombie-verified") => "transactions/late-requests",
+    Mutant::Engine("bug.end-keeps-epoch") => "transactions/late-requests",
+    Mutant::Engine("bug.offsets-outside-transaction") => "transactions/consume-transform-produce",
+    Mutant::Engine("bug.unstable-offset-served") => "transactions/consume-transform-produce",
+    Mutant::Engine("bug.aborted-supersedes") => "compaction/open-transactions",
+    Mutant::Engine("bug.cleaner-forgets-producers") => "compaction/open-transactions",
+    Mutant::Engine("bug.cleaner-keeps-aborted") => "compaction/open-transactions",
+    Mutant::Engine("bug.cleans-past-last-stable") => "compaction/open-transactions",
+    Mutant::Engine("bug.marker-removed-early") => "compaction/replica-misses-markers",
+    Mutant::Engine("bug.purges-without-agreement") => "compaction/replica-misses-tombstones",
+    Mutant::Engine("bug.swap-without-fsync") => "compaction/power-loss-during-swap",
 };
 
 impl Mutant {

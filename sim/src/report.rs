@@ -169,12 +169,11 @@ pub const RARELY: [&str; 3] = [
 pub const RARELY_SEEDS: u64 = 1_000;
 
 /// Coverage events that every batch of [`IN_CLUSTERS_SEEDS`] cluster seeds must hit.
-pub const IN_CLUSTERS: [&str; 21] = [
+pub const IN_CLUSTERS: [&str; 20] = [
     "broker.fenced",
     "broker.fenced-immediately",
     "controller.new",
     "disk.lossy-power-loss",
-    "group.log-rewritten",
     "group.rebalanced",
     "isr.expanded",
     "isr.rejected",

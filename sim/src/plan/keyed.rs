@@ -17,7 +17,7 @@ use crate::history::{KEYED_TOPIC, MQTT_TOPIC, TopicPartition};
 const KEYED_PERMILLE: u32 = 300;
 
 /// The kinds of peer messages between transaction coordinators and partition leaders.
-const MESSAGE_KINDS: [&str; 2] = ["fetch", "fetched"];
+const MESSAGE_KINDS: [&str; 4] = ["transaction", "transaction", "verified", "committed"];
 
 /// The transactional ids, each with the consumer group for which it commits offsets.
 pub const TRANSACTIONAL_IDS: [(&str, &str); 4] = [

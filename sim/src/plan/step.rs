@@ -239,7 +239,7 @@ pub const TRANSACTION_REQUESTS: [(&str, i16); 4] = [
 ];
 
 /// The kinds of peer messages, by name.
-pub const KINDS: [(&str, u8); 40] = [
+pub const KINDS: [(&str, u8); 44] = [
     ("ping", 0),
     ("discover", 1),
     ("join", 2),
@@ -261,6 +261,8 @@ pub const KINDS: [(&str, u8); 40] = [
     ("read", 18),
     ("committed-end", 19),
     ("mqtt", 20),
+    ("transaction", 21),
+    ("compacted-records", 22),
     ("rejected", 64),
     ("discovered", 65),
     ("joined", 66),
@@ -278,6 +280,8 @@ pub const KINDS: [(&str, u8); 40] = [
     ("offsets", 78),
     ("claimed", 79),
     ("retained", 80),
+    ("verified", 81),
+    ("compacted-records-response", 82),
     ("quorum", 128),
     ("progress", 129),
 ];
