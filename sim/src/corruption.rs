@@ -105,9 +105,15 @@ pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Op
 /// Sector size in bytes: the unit in which a device reads.
 const SECTOR: u64 = 512;
 
-/// The corrupted files, each with its original checksum.
+/// The corrupted files, each with its original checksum and the checksum of its header. The repair
+/// of a compacted segment does not restore the original bytes, but it writes a new header.
 #[derive(Debug, Default)]
-pub struct CorruptionTracker(BTreeMap<(u8, String), u32>);
+pub struct CorruptionTracker(BTreeMap<(u8, String), (u32, u32)>);
+
+/// A checksum of the header of `segment`.
+pub fn header_crc(segment: &[u8]) -> u32 {
+    crc32c::crc32c(segment.get(..SegmentHeader::LEN).unwrap_or_default())
+}
 
 impl CorruptionTracker {
     /// Corrupts a segment in `dir` on the `disk` of broker `node` and returns a description.
@@ -161,16 +167,18 @@ impl CorruptionTracker {
             }
         };
         // If the file was already corrupt, keep the checksum from before the first corruption.
-        self.0.entry((node, path)).or_insert(before);
+        let header = disk.peek(&path, header_crc)?;
+        self.0.entry((node, path)).or_insert((before, header)).1 = header;
         Some(what)
     }
 
     /// Stops tracking files that were repaired or deleted.
     fn prune(&mut self, disk_of: impl Fn(u8) -> SimDisk) {
-        self.0.retain(|(node, path), before| {
+        self.0.retain(|(node, path), (before, header)| {
             let disk = disk_of(*node);
             let now = disk.peek(path, crc32c::crc32c);
             now.is_some_and(|now| now != *before || !disk.is_readable(path))
+                && disk.peek(path, header_crc) == Some(*header)
         });
     }
 

@@ -128,7 +128,10 @@ impl Totals {
 
 /// Coverage events (engine marks and disk counters) that every batch of [`SOMETIMES_SEEDS`]
 /// single-node seeds must hit. A miss means that the faults or the workload are too weak.
-pub const SOMETIMES: [&str; 24] = [
+pub const SOMETIMES: [&str; 31] = [
+    "cleaner.segments-merged",
+    "cleaner.swapped",
+    "cleaner.tombstone-removed",
     "disk.lossy-power-loss",
     "disk.read-failed",
     "disk.rejected-full",
@@ -151,28 +154,39 @@ pub const SOMETIMES: [&str; 24] = [
     "retention.deleted",
     "workload.consumer-out-of-range",
     "workload.group-commit-fenced",
+    "workload.late-end-txn",
+    "workload.late-produce-rejected",
     "workload.mqtt-kafka-record-received",
     "workload.topic-recreated",
+    "workload.transaction-aborted",
+    "workload.transaction-committed",
 ];
 
 /// The batch size from which all of [`SOMETIMES`] are required.
 pub const SOMETIMES_SEEDS: u64 = 80;
 
 /// Rarer coverage events, which every batch of [`RARELY_SEEDS`] single-node seeds must hit.
-pub const RARELY: [&str; 3] = [
+pub const RARELY: [&str; 8] = [
+    "cleaner.map-full",
+    "fetch.skipped-removed",
     "log.awaits-space",
     "quorum.write-failed",
     "partition.reopened",
+    "workload.mqtt-transactional-received",
+    "workload.producer-fenced",
+    "workload.transaction-abandoned",
 ];
 
 /// The batch size from which all of [`RARELY`] are required.
 pub const RARELY_SEEDS: u64 = 1_000;
 
 /// Coverage events that every batch of [`IN_CLUSTERS_SEEDS`] cluster seeds must hit.
-pub const IN_CLUSTERS: [&str; 20] = [
+pub const IN_CLUSTERS: [&str; 25] = [
     "broker.fenced",
     "broker.fenced-immediately",
+    "cleaner.tombstone-removed",
     "controller.new",
+    "coordinator.call-retried",
     "disk.lossy-power-loss",
     "group.rebalanced",
     "isr.expanded",
@@ -186,9 +200,12 @@ pub const IN_CLUSTERS: [&str; 20] = [
     "partition.resigned",
     "partition.taken-over",
     "produce.duplicate",
+    "replica.copies-compacted",
     "replica.restarted",
     "replica.rolled",
     "replica.truncated",
+    "workload.end-txn-rejected",
+    "workload.transaction-committed",
     "writer.retry",
 ];
 

@@ -1,6 +1,6 @@
 //! Log matching: below the highest high watermark ever observed, each offset has the same leader
-//! epoch and content on all brokers. Compacted logs are compared record by record, all others batch
-//! by batch.
+//! epoch and content on all brokers. Whole batches are compared, except where compaction may have
+//! changed them. There, the remaining records are.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +55,9 @@ impl Commits {
         let to = replica.offsets.high_watermark;
         let mut batches = Vec::new();
         let seed = replica.partition.with_log(|log| log.crc_seed());
+        let rewritten_end = replica
+            .partition
+            .with_log(|log| log.pending_compaction().end().0);
         read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, stored| {
             batches.push(batch);
             if is_compacted {
@@ -64,7 +67,9 @@ impl Commits {
                         conflict.get_or_insert(format!("{record:?}, broker {whose} had {other:?}"));
                     }
                 }
-                return;
+                if batch.base < rewritten_end {
+                    return;
+                }
             }
             // The first known batch that ends after this one starts must be the same batch.
             let other = known.range(batch.base + 1..).next();

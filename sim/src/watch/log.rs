@@ -5,6 +5,8 @@ use highwater_record::{BatchKind, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_sim_disk::SimDisk;
 use highwater_types::Position;
 
+use crate::corruption::header_crc;
+
 /// A read position in a log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
@@ -63,7 +65,7 @@ pub fn read_batches(
         // A file may be longer than its segment if the log was truncated.
         let to = to.min(segment.end.0);
         disk.peek(&path, |bytes| {
-            let header_crc = crc32c::crc32c(bytes.get(..SegmentHeader::LEN).unwrap_or_default());
+            let header_crc = header_crc(bytes);
             if (cursor.segment, cursor.header_crc) != (Some(segment.no.0), header_crc) {
                 (cursor.segment, cursor.header_crc) = (Some(segment.no.0), header_crc);
                 // Start after the segment header, which the broker does not need to serve the log

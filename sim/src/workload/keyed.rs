@@ -16,7 +16,8 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::Workload;
+use super::route::Router;
+use super::{Phase, Workload, rules};
 use crate::exec;
 use crate::plan::KeyedPlan;
 
@@ -53,6 +54,27 @@ pub(super) fn start(workload: &Rc<Workload>) {
     }
     for number in 0..plan.subscribers {
         exec::spawn(subscriber::run(Rc::clone(workload), format!("sub{number}")));
+    }
+    if workload.plan.mqtt.is_some() {
+        exec::spawn(roll_retained_messages(Rc::clone(workload)));
+    }
+}
+
+/// Makes `__mqtt_retained` roll every second, as soon as it exists, so that it is compacted.
+async fn roll_retained_messages(workload: Rc<Workload>) {
+    let mut route = Router::new(&workload, "retained");
+    while workload.phase.get() == Phase::Faults {
+        exec::sleep(5 * RETRY_BACKOFF).await;
+        let altered = rules::alter(
+            &mut route,
+            "__mqtt_retained",
+            "segment.ms",
+            "1000".to_owned(),
+        );
+        if altered.await == Ok(0) {
+            workload.marks.add("workload.retained-topic-rolls");
+            return;
+        }
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
 /// Sets `min.insync.replicas` of `topic` and returns whether the change was accepted.
 async fn set(workload: &Workload, route: &mut Router, topic: u16, wanted: u8) -> bool {
     let name = topic_name(topic);
-    match alter(route, topic, wanted).await {
+    match alter(route, &name, "min.insync.replicas", wanted.to_string()).await {
         Ok(code) => {
             workload.log(
                 "rules",
@@ -72,14 +72,20 @@ async fn set(workload: &Workload, route: &mut Router, topic: u16, wanted: u8) ->
     }
 }
 
-async fn alter(route: &mut Router, topic: u16, wanted: u8) -> Result<i16, ClientError> {
+/// Sets `key` of `topic` to `value`, and returns the error code.
+pub(super) async fn alter(
+    route: &mut Router,
+    topic: &str,
+    key: &'static str,
+    value: String,
+) -> Result<i16, ClientError> {
     let config = AlterableConfig::default()
-        .with_name(StrBytes::from_static_str("min.insync.replicas"))
+        .with_name(StrBytes::from_static_str(key))
         .with_config_operation(0)
-        .with_value(Some(StrBytes::from_string(wanted.to_string())));
+        .with_value(Some(StrBytes::from_string(value)));
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC)
-        .with_resource_name(StrBytes::from_string(topic_name(topic)))
+        .with_resource_name(StrBytes::from_string(topic.to_owned()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = route.call_any(0, &request).await?;
