@@ -99,9 +99,16 @@ impl PartitionMeta {
         let compaction = CompactionState {
             clean,
             purged,
-            basis: (end_offset > Offset::ZERO).then_some(EpochEnd { epoch, end_offset }),
+            basis: match (end_offset, epoch) {
+                (Offset::ZERO, LeaderEpoch(0)) => None,
+                (Offset::ZERO, _) => return None,
+                _ => Some(EpochEnd { epoch, end_offset }),
+            },
         };
-        let first_tombstone = Offset::from_wire(take.i64()?).zip(Some(take.i64()?));
+        let first_tombstone = match (take.i64()?, take.i64()?) {
+            (-1, 0) => None,
+            (offset, horizon) => Some((Offset::from_wire(offset)?, horizon)),
+        };
         take.done()?;
         compaction.is_valid().then_some(Self {
             topic_id,

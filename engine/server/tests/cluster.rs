@@ -1,5 +1,7 @@
 //! Tests of in-memory clusters, mostly of three brokers: replication, failover and membership.
 
+#[path = "cluster/compaction.rs"]
+mod compaction;
 #[path = "cluster/corrupt_tail.rs"]
 mod corrupt_tail;
 #[path = "cluster/deposed.rs"]

@@ -1,6 +1,7 @@
 //! Tests of the log on a simulated disk, and the functions that they share.
 
 mod basics;
+mod compaction;
 mod corrupt_truncation;
 mod corruption;
 mod crash;

@@ -207,6 +207,7 @@ fn a_restored_directory_that_missed_a_tombstone_is_fetched_again() {
     write_segment(&mut world, &["a", "b=1"]);
     world.clean_fully(&[0, 1]);
     world.restart(1, |rt| {
+        rt.disk().kill();
         rt.disk().restore(image);
         rt.kill()
     });

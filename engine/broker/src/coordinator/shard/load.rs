@@ -106,6 +106,8 @@ impl<R: Runtime, S: Service> Shard<R, S> {
     /// records that were already replayed.
     async fn replay(&self, retry_log: &LogLimiter) -> Result<Option<LoaderOf<S>>, LoadError> {
         let (mut loader, partition) = (LoaderOf::<S>::default(), &self.partition);
+        // A record that was replayed must not lose its tombstone or marker.
+        let _pause = partition.pause_cleaning();
         let mut from = partition.offsets().start;
         while self.is_loading() && partition.status() == Status::Online {
             let read = partition.read_with_prefetch(from, BUDGET, Isolation::ReadUncommitted, None);

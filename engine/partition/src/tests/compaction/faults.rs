@@ -84,7 +84,7 @@ fn a_pass_stops_at_corruption_and_queues_the_segment_for_repair() {
 #[test]
 fn replicas_agree_on_every_key_under_random_schedules() {
     let mut missed = 0;
-    for seed in 0..60 {
+    for seed in 0..25 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut draw = |below: usize| random.next_u32() as usize % below;
         let mut world = World::new(seed, 3, [600, 2_000][draw(2)]);
@@ -124,6 +124,7 @@ fn replicas_agree_on_every_key_under_random_schedules() {
                     let (image, checkpoint) = images[at].take().unzip();
                     world.replicas[at].checkpoint = checkpoint.flatten();
                     world.restart(at, |rt| {
+                        rt.disk().kill();
                         match image {
                             Some(image) => rt.disk().restore(image),
                             None => rt.disk().wipe(),

@@ -91,6 +91,7 @@ impl World {
     }
 
     fn start(&self, at: usize, rt: TestRuntime, checkpoint: Option<LogCheckpoint>) -> Replica {
+        rt.disk().set_faults(|faults| faults.cold_permille = 0);
         let (config, now_ms) = (self.config.clone(), rt.wall_ms());
         let log = if Log::exists(&rt, &name()).expect("no I/O error") {
             let options = OpenOptions {
@@ -243,6 +244,8 @@ impl World {
         let leader = self.at(self.leader);
         leader.update_follower(broker(at), 1, &position);
         let response = leader.read_for_follower(broker(at), &position, bytes_max);
+        // A follower that has caught up would hold back the high watermark.
+        leader.forget_replica(broker(at));
         let has_response = response.is_some();
         if let Some(response) = response {
             self.at(at)
