@@ -105,6 +105,8 @@ class Transactions {
             member.subscribe(List.of(source.topic()));
             World.eventually(() -> member.poll(Duration.ofMillis(100)).isEmpty() && !member.assignment().isEmpty(),
                 "an assignment");
+            // Completes the OffsetFetch request that poll() began; committed() would reuse its response.
+            member.position(source);
             transact(producer, sink, "committed");
             producer.sendOffsetsToTransaction(Map.of(source, new OffsetAndMetadata(3)), member.groupMetadata());
             producer.commitTransaction();
