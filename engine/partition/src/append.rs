@@ -125,6 +125,9 @@ impl<R: Runtime> Partition<R> {
                 state
                     .tail
                     .push(appended.base, appended.end, epoch, original);
+            } else if batch.facts().marker.is_none() {
+                // A read from the cache would end before this batch although more is available.
+                state.tail.clear();
             }
             self.after_append(state, batch.len() as u64);
         }

@@ -83,6 +83,21 @@ fn each_topic_of_a_fetch_is_served_in_its_own_codec_whatever_the_producer_used()
 }
 
 #[test]
+fn a_fetch_does_not_end_at_the_last_batch_that_was_sent_in_the_topics_codec() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
+        let mut client = Client::connect(&world, &address).await;
+        create_compressed(&mut client, "t", "gzip").await;
+        for sent in [Codec::Gzip, Codec::None] {
+            produce(&mut client, "t", "a", sent).await;
+        }
+        let fetched = fetch(&mut client, 12, &["t"], 0).await;
+        assert_eq!(codecs(&fetched[0].1), [Codec::Gzip; 2]);
+    });
+}
+
+#[test]
 fn a_client_below_fetch_version_10_gets_no_zstd() {
     let world = TestRuntime::new(1);
     world.block_on(async {
