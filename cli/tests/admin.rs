@@ -99,6 +99,19 @@ fn settings_of_a_running_broker_are_shown_and_changed() {
         "{}",
         get()
     );
+    stdout_of(&["config", "set", "num.io.threads=2", "-b", &b]);
+    let all = stdout_of(&["config", "get", "-b", &b]);
+    let listed = [
+        "num.partitions",
+        "num.io.threads",
+        "num.network.threads",
+        "log.dirs",
+    ];
+    assert_eq!(
+        listed.map(|key| all.contains(key)),
+        [true, true, false, false],
+        "{all}"
+    );
     let (code, message) = failure_of(&["config", "get", "zookeeper.connect", "-b", &b]);
     assert_eq!(code, Some(2), "{message}");
     assert!(message.contains("a broker setting of Kafka"), "{message}");

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::Args;
-use highwater_metadata::settings::broker_key;
+use highwater_metadata::settings::{Support, broker_key};
 use serde_json::json;
 
 use super::super::Bootstrap;
@@ -76,7 +76,10 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
         );
         return Err(Failure::usage(why));
     }
-    configs.retain(|config| keys.is_empty() || keys.contains(&config.name));
+    configs.retain(|config| match keys.is_empty() {
+        true => is_listed(config),
+        false => keys.contains(&config.name),
+    });
     let json = |config: &Config| json!({"name": config.name, "value": config.value, "source": config.source});
     let json = configs.iter().map(json).collect();
     let row = |config: Config| {
@@ -86,6 +89,14 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
     let rows: Vec<_> = configs.into_iter().map(row).collect();
     output::print(args.output, &json, &["setting", "value", "set by"], &rows)?;
     Ok(())
+}
+
+/// Whether `config get` without keys shows `config`. It omits aliases, and Kafka's settings without
+/// effect unless they are set.
+fn is_listed(config: &Config) -> bool {
+    broker_key(&config.name).ok().is_none_or(|key| {
+        key.name == config.name && (key.support == Support::Full || config.source != "default")
+    })
 }
 
 pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {

@@ -48,19 +48,27 @@ impl Layers<'_> {
             .collect()
     }
 
-    /// Describes every setting of this broker, sorted by name.
+    /// Describes every setting of this broker, sorted by name. A key is also listed under each of
+    /// its aliases, because Kafka's tools look for `log.dirs` and `broker.id`.
     #[must_use]
     pub fn describe_broker(&self) -> Vec<SettingDescription> {
-        sorted(broker_keys())
-            .map(|key| {
-                let synonyms = match key.synonyms {
-                    [] => self.chain_of(key.name),
-                    _ => self.synonym_chain(key, key.name),
-                };
-                let value = self.broker_value(key.name).map(|sourced| sourced.value);
-                described(key, value, synonyms)
-            })
-            .collect()
+        let mut all = Vec::new();
+        for key in broker_keys() {
+            let synonyms = match key.synonyms {
+                [] => self.chain_of(key.name),
+                _ => self.synonym_chain(key, key.name),
+            };
+            let value = self.broker_value(key.name).map(|sourced| sourced.value);
+            let one = described(key, value, synonyms);
+            let alias = |&name| SettingDescription {
+                name,
+                ..one.clone()
+            };
+            all.extend(key.aliases.iter().map(alias));
+            all.push(one);
+        }
+        all.sort_by_key(|one| one.name);
+        all
     }
 
     /// Describes the cluster-wide dynamic defaults. Kafka reports them as the broker resource with

@@ -284,6 +284,20 @@ fn synonyms_start_at_the_described_key_as_in_kafka() {
 }
 
 #[test]
+fn a_broker_key_is_also_described_under_its_kafka_name() {
+    let statics = statics(&[("data_dir", "/a")]);
+    let described = Layers::of_statics(&statics).describe_broker();
+    let dirs = described
+        .iter()
+        .find(|one| one.name == "log.dirs")
+        .expect("it is listed");
+    assert_eq!(
+        (dirs.value.as_deref(), dirs.source),
+        (Some("/a"), Source::Static)
+    );
+}
+
+#[test]
 fn a_missing_feature_can_be_turned_off_but_not_on() {
     for (name, off, on) in [
         ("remote.log.storage.system.enable", " FALSE ", "true"),
