@@ -66,8 +66,11 @@ impl<R: Runtime> Log<R> {
             return Ok(found);
         };
         let from = from.max(used_from).max(self.transactions_start());
+        if from >= end {
+            return Ok(found);
+        }
         let mut next = from;
-        while from < end {
+        loop {
             let segment = &self.segments[self.segment_at(next)];
             if live.index.from <= next || segment.no == self.last().no {
                 self.check_known(&live.index, from, end)?;
