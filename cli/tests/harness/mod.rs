@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each test file uses a part")]
 
+pub mod txn_producer;
+
 use std::fs;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
