@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use highwater_log::stored_crc_seed;
-use highwater_record::{Corrupt, CrcSeed, SegmentHeader, StoredBatch};
+use highwater_record::{BatchKind, Corrupt, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 use highwater_types::{Offset, Position};
 
@@ -150,6 +150,16 @@ fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<Segmen
         }
     }
     numbers.sort();
+    // The files that compaction has merged into an earlier one are removed later.
+    let mut merged_to = None;
+    numbers.retain(|(number, path)| {
+        let is_live = Some(*number) > merged_to;
+        if is_live {
+            let header = read_header(disk, path).filter(|header| header.segment_no.0 == *number);
+            merged_to = header.map(|header| header.last_no.0);
+        }
+        is_live
+    });
     let last = numbers.last().map(|(number, _)| *number);
     let seed = stored_crc_seed(disk, dir)?;
     let segment = |(number, path)| SegmentFile {
@@ -160,6 +170,21 @@ fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<Segmen
         is_sealed: Some(number) != last,
     };
     Ok(numbers.into_iter().map(segment).collect())
+}
+
+fn read_header(disk: &RealDisk, path: &str) -> Option<SegmentHeader> {
+    let mut header = [0; SegmentHeader::LEN];
+    let len = disk.open(path).ok()?.read_at(0, &mut header).ok()?;
+    SegmentHeader::decode(&header[..len]).ok()?
+}
+
+/// The number of records in `batch`. The frame of a placeholder is not one.
+#[must_use]
+pub fn record_count(batch: &StoredBatch<'_>) -> u64 {
+    match batch.head.facts.kind {
+        BatchKind::Placeholder => 0,
+        _ => batch.head.facts.record_count.into(),
+    }
 }
 
 /// An element found while scanning a segment.
@@ -216,7 +241,7 @@ pub fn parts(bytes: &[u8], seed: CrcSeed) -> impl Iterator<Item = Part<'_>> {
 pub struct Verdict {
     /// The number of complete batches.
     pub batches: u64,
-    /// The number of frames in those batches.
+    /// The number of records in those batches.
     pub records: u64,
     /// Bytes that were checked.
     pub bytes: u64,
@@ -295,7 +320,7 @@ pub fn verify(
                     verdict.corruption.push(corrupt.to_string());
                 }
                 verdict.batches += 1;
-                verdict.records += u64::from(batch.head.facts.record_count);
+                verdict.records += record_count(&batch);
                 verdict.end = Some(batch.head.end_offset());
             }
             Part::Tail { at, len } if segment.is_sealed => {

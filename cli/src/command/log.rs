@@ -190,12 +190,17 @@ fn to_text(part: &Part<'_>, with_records: bool) -> String {
         Part::Batch(batch) => {
             let facts = &batch.head.facts;
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
-            let count = output::count(facts.record_count.into(), "record");
+            let count = output::count(inspect::record_count(batch), "record");
             let len = batch.head.len();
             let (kind, at) = (kind_name(facts.kind), batch.at.0);
             let mut text = format!("  {at:>10}  {kind}  [{base}, {end})  {count}  {len} bytes");
             let _ = write!(text, "  epoch {}", facts.leader_epoch);
-            let _ = write!(text, "  {}", time::rfc3339(facts.max_timestamp));
+            if facts.kind != BatchKind::Placeholder {
+                let _ = write!(text, "  {}", time::rfc3339(facts.max_timestamp));
+            }
+            if let Some(horizon) = facts.delete_horizon {
+                let _ = write!(text, "  delete horizon {}", time::rfc3339(horizon));
+            }
             if let Some(producer) = facts.producer {
                 let (id, epoch, sequence) =
                     (producer.id.0, producer.epoch.0, producer.base_sequence);
@@ -265,7 +270,7 @@ fn to_json(segment: &SegmentFile, part: &Part<'_>, with_records: bool) -> Value 
                 json!({
                     "base_offset": batch.head.base_offset().0,
                     "end_offset": batch.head.end_offset().0,
-                    "records": facts.record_count,
+                    "records": inspect::record_count(batch),
                     "bytes": batch.head.len(),
                     "leader_epoch": facts.leader_epoch.0,
                     "max_timestamp": facts.max_timestamp,
@@ -346,8 +351,11 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
                 }
                 verdict
             }
-            // A running broker deleted the segment after the directory was listed.
-            Err(error) if error.kind == DiskErrorKind::NotFound => continue,
+            // A running broker deleted or merged the segment after the directory was listed.
+            Err(error) if error.kind == DiskErrorKind::NotFound => {
+                end = before.map(|(partition, _)| (partition, None));
+                continue;
+            }
             Err(error) => inspect::Verdict {
                 corruption: vec![error.to_string()],
                 ..Default::default()
