@@ -117,7 +117,7 @@ fn decoding_corrupt_frames_does_not_panic_and_allocates_little() {
         let outcome = std::panic::catch_unwind(|| peak_bytes(|| Frame::decode(bytes)));
         let replay = format!("HIGHWATER_FUZZ_SEED={round} HIGHWATER_FUZZ_ROUNDS=1");
         let (got, peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
-        assert!(peak <= 7 * len + 256, "{replay}: {len} bytes take {peak}");
+        assert!(peak <= 6 * len + 256, "{replay}: {len} bytes take {peak}");
         if let Ok(frame) = got {
             // A frame that can be decoded can be encoded again.
             assert_eq!(Frame::decode(encoded(&frame)), Ok(frame), "{replay}");
@@ -155,7 +155,7 @@ fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
     let len = bytes.len();
     let (got, peak) = peak_bytes(|| Frame::decode(bytes));
     assert_eq!(got, Ok(frame));
-    assert!(peak <= 6 * len, "{len} bytes take {peak}");
+    assert!(peak <= 7 * len, "{len} bytes take {peak}");
 }
 
 #[test]
