@@ -277,6 +277,12 @@ impl<R: Runtime> Log<R> {
                         continue;
                     }
                 }
+                // The process was killed between creating the file and writing its header. That is
+                // no sign of a failing disk, so it is not reported.
+                Err(_) if is_last && *len == 0 => {
+                    self.remove_segment_file(*no)?;
+                    continue;
+                }
                 Err(_) => None,
             };
             let segment = match loaded {

@@ -72,6 +72,23 @@ fn a_kill_loses_nothing_that_was_in_the_page_cache() {
 }
 
 #[test]
+fn a_kill_during_a_roll_is_not_reported_as_damage() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_synced(&rt);
+    append(&mut log, &["a"]);
+    let checkpoint = log.checkpoint();
+    drop((log, rt.disk().create("orders-0/1.msg").expect("space")));
+    let rt = rt.kill();
+    let (mut log, report) = open(&rt, Some(checkpoint), false);
+    assert!(!report.is_notable(), "{report}");
+    append_until_rolled(&mut log, 1);
+    sync(&rt, &mut log);
+    let before = records(&log);
+    drop(log);
+    assert_eq!(records(&open(&rt.kill(), None, false).0), before);
+}
+
+#[test]
 fn a_power_loss_keeps_what_was_synced_and_whole_batches_of_the_rest() {
     for seed in 0..200 {
         let rt = TestRuntime::new(seed);
