@@ -88,6 +88,7 @@ impl<R: Runtime> Partition<R> {
             stable,
             committed,
             replicas,
+            is_replicated: state.has_other_replicas(),
             now_ms: self.runtime.wall_ms(),
         })
     }

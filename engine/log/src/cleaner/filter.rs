@@ -18,6 +18,9 @@ pub(crate) struct Rules {
     pub(crate) now_ms: i64,
     /// The delete horizon of a batch that has none yet.
     pub(crate) delete_horizon: i64,
+    /// Only batches below this offset get a delete horizon. Until every replica has removed the
+    /// values that a tombstone deletes, a consumer can still read one, and needs the tombstone.
+    pub(crate) horizon_below: Offset,
     /// The producers that have not expired.
     pub(crate) producers: BTreeMap<ProducerId, ProducerWindow>,
     pub(crate) bugs: PlantedBugs,
@@ -112,9 +115,12 @@ impl Filter<'_> {
                     tally.purged = frame.offset.plus(1);
                     continue;
                 }
-                let horizon = facts.delete_horizon.unwrap_or(rules.delete_horizon);
-                delete_horizon = Some(horizon);
-                tally.first_tombstone.get_or_insert((frame.offset, horizon));
+                let first =
+                    (head.end_offset() <= rules.horizon_below).then_some(rules.delete_horizon);
+                delete_horizon = facts.delete_horizon.or(first);
+                // Without a horizon, a pass is due as soon as the batch can get one.
+                let due = delete_horizon.map_or((head.last_offset(), 0), |it| (frame.offset, it));
+                tally.first_tombstone.get_or_insert(due);
             }
             survivors.push(frame);
         }

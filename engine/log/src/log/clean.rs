@@ -25,6 +25,8 @@ pub struct CleanLimits {
     pub committed: Offset,
     /// The progress of all replicas.
     pub replicas: CleanOffsets,
+    /// Whether the partition has other replicas.
+    pub is_replicated: bool,
     /// The wall-clock time.
     pub now_ms: i64,
 }
@@ -60,6 +62,10 @@ impl<R: Runtime> Log<R> {
             purge_below: self.purge_below(limits),
             now_ms: limits.now_ms,
             delete_horizon: limits.now_ms.saturating_add(retention_ms),
+            horizon_below: match limits.is_replicated {
+                true => self.purge_below(limits),
+                false => Offset::MAX,
+            },
             // Planted bug: a producer's last batches are removed with their sequence numbers.
             producers: match rt.planted_bug("bug.cleaner-forgets-producers") {
                 true => BTreeMap::new(),

@@ -199,6 +199,24 @@ fn an_absent_replica_holds_tombstones_back_and_continues_inside_a_placeholder() 
 }
 
 #[test]
+fn a_tombstone_stays_for_its_retention_after_the_last_replica_has_removed_the_value() {
+    let mut world = World::new(1, 2, 1 << 20);
+    world.write(None, "a=1");
+    world.catch_up(1);
+    write_segment(&mut world, &["a", "b=1"]);
+    world.clean_fully(&[0]);
+    world.catch_up(1);
+    assert_eq!(world.text(1), "0:a=1 1:a 2:b=1");
+    for at in [1, 1, 0, 1] {
+        world.catch_up(at);
+        while world.clean(at).is_some() {}
+    }
+    assert_eq!([world.text(0), world.text(1)], ["1:a 2:b=1"; 2]);
+    world.clean_fully(&[0, 1]);
+    assert_eq!([world.text(0), world.text(1)], ["2:b=1"; 2]);
+}
+
+#[test]
 fn a_restored_directory_that_missed_a_tombstone_is_fetched_again() {
     let mut world = World::new(1, 2, 1 << 20);
     world.write(None, "a=1");

@@ -71,6 +71,7 @@ fn clean(rt: &TestRuntime, log: &mut TestLog, now_ms: i64) {
             lowest: log.end(),
             highest: Offset::ZERO,
         },
+        is_replicated: false,
         now_ms,
     };
     let mut pass = log
