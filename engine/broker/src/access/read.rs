@@ -145,7 +145,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Returns the leader's log end offset, once it is committed: every record that was appended
-    /// before this call is below it. After `None`, retry with a backoff.
+    /// before this call is below it. While a transaction is open, returns the last stable offset
+    /// instead, because [`Router::read`] stops there. After `None`, retry with a backoff.
     pub async fn committed_end(&self, partition: PartitionKey) -> Option<Offset> {
         let call = Call::CommittedEnd(partition);
         match self.call_leader(partition, call, RESPONSE_TIMEOUT).await {
@@ -294,7 +295,7 @@ pub(crate) async fn handle_committed_end<R: Runtime>(
         };
         let (end, _) = *first.get_or_insert((offsets.end, epoch));
         if offsets.high_watermark >= end {
-            return Reply::Offsets(vec![end]);
+            return Reply::Offsets(vec![end.min(offsets.last_stable)]);
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);

@@ -104,7 +104,8 @@ pub enum Call {
         /// How long the leader may wait for records, in milliseconds.
         wait_ms: u32,
     },
-    /// Requests the log end offset of a partition's leader, once that offset is committed.
+    /// Requests the log end offset of a partition's leader, once that offset is committed, or the
+    /// last stable offset if that is lower.
     CommittedEnd((TopicId, u32)),
     /// A request for the receiver's MQTT front end.
     Mqtt(MqttCall),

@@ -283,6 +283,19 @@ def a_subscriber_receives_committed_records_only(world):
 
 
 @claim
+def an_open_transaction_does_not_delay_earlier_retained_messages(world):
+    retained, committed = Message("config", b"x", retain=True), numbered("committed", 3)
+    world.connect().publish(retained)
+    producer = world.kafka().transactional("mqtt")
+    producer.begin()
+    producer.send(MESSAGES, *keyed(committed))
+    reader = world.subscriber("#")
+    same(reader.take(1), [retained], "the retained message")
+    producer.commit()
+    reader.expect(committed)
+
+
+@claim
 def partitions_added_during_a_subscription_are_read_from_their_start(world):
     readers, publisher, kafka = [world.subscriber("#") for _ in range(world.count)], world.connect(), world.kafka()
     kafka.create_partitions(MESSAGES, 4)
