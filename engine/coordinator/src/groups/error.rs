@@ -37,6 +37,9 @@ pub enum GroupError {
     /// The metadata stored with a committed offset is too long.
     #[error("the metadata of the offset is too long")]
     MetadataTooLarge,
+    /// The request names too many partitions for the length of its group id: split it.
+    #[error("the request has too many offsets")]
+    TooManyOffsets,
     /// The group does not exist.
     #[error("there is no such group")]
     GroupNotFound,

@@ -20,10 +20,25 @@ use crate::groups::{
 /// The protocol type of consumers, whose metadata lists the subscribed topics.
 const CONSUMER: &str = "consumer";
 
+/// Limit on the group ids and topic names in the records of one request. The request has each once,
+/// and the records repeat them for every partition.
+const KEY_BYTES_MAX: usize = 4 << 20;
+
 impl Group {
+    fn check_key_bytes<'a>(
+        &self,
+        topics: impl Iterator<Item = &'a Arc<str>>,
+    ) -> Result<(), GroupError> {
+        let bytes: usize = topics.map(|topic| self.id.len() + topic.len()).sum();
+        (bytes <= KEY_BYTES_MAX)
+            .then_some(())
+            .ok_or(GroupError::TooManyOffsets)
+    }
+
     /// Handles an OffsetCommit or TxnOffsetCommit request.
     pub(crate) fn commit(&mut self, step: &mut Step<'_>, token: Token, commit: &Commit) {
-        if let Err(error) = self.may_commit(step, commit) {
+        let fits = self.check_key_bytes(commit.offsets.iter().map(|it| &it.topic));
+        if let Err(error) = fits.and_then(|()| self.may_commit(step, commit)) {
             let results = vec![Err(error); commit.offsets.len()];
             return step.respond(token, Response::Commit(results));
         }
@@ -135,6 +150,9 @@ impl Group {
         token: Token,
         delete: DeleteOffsets,
     ) {
+        if let Err(error) = self.check_key_bytes(delete.partitions.iter().map(|it| &it.0)) {
+            return step.respond(token, Response::DeleteOffsets(Err(error)));
+        }
         let is_empty = self.state == GroupState::Empty;
         if !is_empty && self.protocol_type.as_deref() != Some(CONSUMER) {
             return step.respond(

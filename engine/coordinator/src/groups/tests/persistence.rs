@@ -98,6 +98,18 @@ fn long_metadata_is_rejected_for_its_partition_only() {
 }
 
 #[test]
+fn a_commit_that_repeats_a_long_name_in_too_many_records_is_rejected() {
+    let mut world = Harness::new();
+    let mut many = commit("", -1, &"t".repeat(249), 5);
+    many.offsets = vec![many.offsets[0].clone(); 20_000];
+    let token = world.token();
+    world.handle(Event::Commit(token, many));
+    let expected = Response::Commit(vec![Err(GroupError::TooManyOffsets); 20_000]);
+    assert_eq!(world.responses.remove(&token), Some(expected));
+    assert_eq!(world.coordinator.offsets("g").count(), 0);
+}
+
+#[test]
 fn offsets_expire_a_week_after_the_group_became_empty() {
     let mut world = Harness::new();
     let token = world.join(Join {

@@ -21,6 +21,7 @@ impl WireCode for GroupError {
             Self::RebalanceInProgress => ResponseError::RebalanceInProgress,
             Self::FencedInstance => ResponseError::FencedInstanceId,
             Self::MetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
+            Self::TooManyOffsets => ResponseError::InvalidCommitOffsetSize,
             Self::GroupNotFound => ResponseError::GroupIdNotFound,
             Self::GroupNotEmpty => ResponseError::NonEmptyGroup,
             Self::SubscribedToTopic => ResponseError::GroupSubscribedToTopic,
