@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, ReadError};
+use highwater_log::{AbortedTransaction, AppendError, ReadError};
 use highwater_record::{BatchFacts, StagedBatch, TransactionMarker, TransactionOutcome};
 use highwater_runtime::Runtime;
 use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence};
@@ -102,15 +102,21 @@ impl<R: Runtime> Partition<R> {
         }
         state.may_append(Acks::All)?;
         let (producer, sequence) = (end.producer.id, end.sequence);
-        if sequence.number != u64::MAX
+        let is_from_coordinator = sequence.number != u64::MAX;
+        if is_from_coordinator
             && state.verifications.is_superseded(producer, sequence)
             && !self.runtime.planted_bug("bug.late-marker-accepted")
         {
             self.runtime.mark("txn.late-marker");
             return Err(ProduceError::LateMarker);
         }
-        let appended = self.append_to_log(&mut state, &mut batch, original, now_ms)?;
-        state.verifications.ended(producer, sequence);
+        let appended = self.append_to_log(&mut state, &mut batch, original, now_ms);
+        // The coordinator does not repeat a marker that is rejected as fenced.
+        let is_fenced = matches!(appended, Err(ProduceError::Log(AppendError::Producer(_))));
+        if appended.is_ok() || (is_fenced && is_from_coordinator) {
+            state.verifications.ended(producer, sequence);
+        }
+        let appended = appended?;
         if self.runtime.planted_bug("bug.marker-acked-early") {
             return Ok(Ack::Done);
         }

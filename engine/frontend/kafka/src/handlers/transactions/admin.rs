@@ -1,6 +1,7 @@
 //! ListTransactions and DescribeTransactions (KIP-664, KIP-994, KIP-1152).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use highwater_coordinator::transactions::{
     TransactionCoordinator, TransactionMetadata, TransactionState,
@@ -16,7 +17,6 @@ use highwater_protocol_kafka::message::messages::{
     ListTransactionsResponse, ProducerId,
 };
 use highwater_runtime::Runtime;
-use highwater_runtime::task::yield_now;
 use regex_lite::{Regex, RegexBuilder};
 
 use crate::KafkaFrontend;
@@ -55,7 +55,7 @@ async fn matching<R: Runtime>(
         .transactional_id_pattern
         .as_deref()
         .filter(|it| !it.is_empty());
-    let pattern = pattern.map(whole_match).transpose()?;
+    let pattern = pattern.map(whole_match).transpose()?.map(Arc::new);
     let states: BTreeSet<&str> = request.state_filters.iter().map(StrBytes::as_str).collect();
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
     let now_ms = frontend.broker.runtime().wall_ms();
@@ -73,9 +73,11 @@ async fn matching<R: Runtime>(
     let mut listed = Vec::new();
     for shard in frontend.transactions.shards()? {
         for (id, producer, state) in shard.read(filtered)? {
-            if let Some(pattern) = &pattern {
-                yield_now().await;
-                if !pattern.is_match(&id) {
+            if let Some(pattern) = pattern.clone() {
+                // A long pattern takes up to a second on a long id.
+                let id = id.clone();
+                let is_match = move || pattern.is_match(&id);
+                if !frontend.broker.runtime().compute(is_match).await {
                     continue;
                 }
             }

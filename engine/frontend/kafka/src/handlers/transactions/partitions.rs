@@ -1,7 +1,7 @@
 //! The administrative requests to a partition's leader that find and abort hanging transactions:
 //! DescribeProducers and WriteTxnMarkers (KIP-664).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_broker::Broker;
 use highwater_log::Log;
@@ -71,12 +71,19 @@ pub(crate) async fn write_markers<R: Runtime>(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut response = WriteTxnMarkersResponse::default();
+    // One marker per producer and partition, however often the request repeats them.
+    let mut outcomes = BTreeMap::new();
     for marker in &request.markers {
         let mut result = WritableTxnMarkerResult::default().with_producer_id(marker.producer_id);
         for topic in &marker.topics {
             let mut results = WritableTxnMarkerTopicResult::default().with_name(topic.name.clone());
             for index in &topic.partition_indexes {
-                let written = write_marker(frontend, marker, &topic.name, *index).await;
+                let key = (marker.producer_id.0, &topic.name, *index);
+                let written = match outcomes.get(&key) {
+                    Some(written) => *written,
+                    None => write_marker(frontend, marker, &topic.name, *index).await,
+                };
+                outcomes.insert(key, written);
                 let partition = WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(*index)
                     .with_error_code(written.err().map_or(0, |error| error.code()));
