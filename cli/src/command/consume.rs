@@ -3,6 +3,8 @@
 mod reader;
 mod sink;
 
+use std::io::{self, Write};
+
 use clap::{Args, ValueEnum};
 
 use super::Bootstrap;
@@ -137,6 +139,17 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
             wanted.iter().map(|index| (*index, offset)).collect()
         }
     };
+    if args.committed && args.exit {
+        let high = reader.offsets(&wanted, OffsetSpec::End)?;
+        // Read again, so that records written since the first request are not taken for held back.
+        for (index, stable) in reader.offsets(&wanted, OffsetSpec::LastStable)? {
+            if high.get(&index).is_some_and(|high| stable < *high) {
+                let topic = &args.topic;
+                let text = format!("{topic}-{index}: a transaction is open at offset {stable}");
+                let _ = writeln!(io::stderr(), "{text}; later records are not shown");
+            }
+        }
+    }
     let ends = args.exit.then_some(ends);
     let sink = Sink::new(style.unwrap_or(Style::Lines), format, &args.topic);
     let count = args.count.unwrap_or(u64::MAX);

@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use bytes::BytesMut;
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_protocol_kafka::batch::{self, Codec, WireRecord};
-use highwater_record::{BatchKind, FrameView, Headers, SegmentHeader, StoredBatch};
+use highwater_record::{
+    BatchFacts, BatchKind, FrameView, Headers, SegmentHeader, StoredBatch, TransactionOutcome,
+};
 use highwater_runtime::DiskErrorKind;
 use highwater_types::Offset;
 use serde_json::{Value, json};
@@ -206,13 +208,16 @@ fn to_text(part: &Part<'_>, with_records: bool) -> String {
                     (producer.id.0, producer.epoch.0, producer.base_sequence);
                 let _ = write!(text, "  producer {id}/{epoch} sequence {sequence}");
             }
+            if let Some(role) = transaction_role(facts) {
+                let _ = write!(text, "  {role}");
+            }
             if let Some(codec) = codec_name(facts.attributes) {
                 let _ = write!(text, "  sent with {codec}");
             }
             text.push('\n');
             if let Err(corrupt) = batch.verify() {
                 let _ = writeln!(text, "  {:>10}  CORRUPT  {}", corrupt.at.0, corrupt.reason);
-            } else if with_records {
+            } else if with_records && facts.marker.is_none() {
                 for (record, frame) in records(batch) {
                     text.push_str(&record_to_text(&record, &frame));
                 }
@@ -278,6 +283,7 @@ fn to_json(segment: &SegmentFile, part: &Part<'_>, with_records: bool) -> Value 
                     "producer_id": facts.producer.map(|producer| producer.id.0),
                     "producer_epoch": facts.producer.map(|producer| producer.epoch.0),
                     "base_sequence": facts.producer.map(|producer| producer.base_sequence),
+                    "transaction": transaction_role(facts),
                     "damage": batch.verify().err().map(|corrupt| corrupt.to_string()),
                 }),
             );
@@ -314,6 +320,15 @@ fn records<'a>(stored: &StoredBatch<'a>) -> Vec<(WireRecord, FrameView<'a>)> {
         .flat_map(|batch| batch.records)
         .zip(stored.frames().flatten())
         .collect()
+}
+
+/// The outcome of a transaction marker, or `transactional` for a batch that needs one.
+fn transaction_role(facts: &BatchFacts) -> Option<&'static str> {
+    match facts.marker.map(|marker| marker.outcome) {
+        Some(TransactionOutcome::Commit) => Some("COMMIT"),
+        Some(TransactionOutcome::Abort) => Some("ABORT"),
+        None => facts.transactional_producer().map(|_| "transactional"),
+    }
 }
 
 fn kind_name(kind: BatchKind) -> &'static str {

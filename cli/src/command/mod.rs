@@ -82,7 +82,7 @@ enum Command {
     /// Show cluster status, transfer leadership and reassign replicas.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Inspect and repair a data directory without a running broker.
+    /// Inspect and repair the files of a data directory.
     #[command(subcommand)]
     Log(log::LogCommand),
     /// Show, check and change broker settings.

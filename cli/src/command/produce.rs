@@ -26,9 +26,10 @@ const EXAMPLES: &str = r#"Examples:
 
 jsonl input has the format of `consume -o jsonl`. Every field is optional. topic and offset are
 ignored, and so is partition unless --same-partition is given. Bytes that are not UTF-8 go in
-key_base64 and value_base64:
+key_base64 and value_base64. A null value, a tombstone, deletes the key in a compacted topic:
   {"key":"k","value":"v","headers":[{"key":"h","value":"x"}],"timestamp":1796069847123}
   {"key":"k","value_base64":"/wA="}
+  {"key":"k","value":null}
 
 Records are acknowledged once they meet the topic's durability setting. During a broker restart,
 batches are retried without creating duplicates. On failure, the error reports how many records

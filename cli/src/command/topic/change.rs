@@ -107,6 +107,11 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 
 fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), Failure> {
     let (cluster, topic) = client.topic(name, false)?;
+    if topic.internal {
+        return Err(Failure::failed(format!(
+            "cannot delete topic {name:?}: it is internal, and the brokers keep their state in it"
+        )));
+    }
     let starts = client.known_offsets(&cluster, &topic, OffsetSpec::Start)?;
     let ends = client.known_offsets(&cluster, &topic, OffsetSpec::End)?;
     let count = topic.partitions.len();

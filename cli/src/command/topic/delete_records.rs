@@ -8,7 +8,8 @@ use super::super::Bootstrap;
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::output;
-use crate::client::OffsetSpec;
+use super::has_policy;
+use crate::client::{ConfigResource, OffsetSpec};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -57,6 +58,12 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     let (cluster, topic) = client.topic(&args.topic, false)?;
     let (name, partition) = (&args.topic, args.partition);
+    if !has_policy(&client.configs(ConfigResource::Topic(name))?, "delete") {
+        return Err(Failure::failed(format!(
+            "cannot delete records of {name}: its cleanup.policy does not include `delete`. Write \
+             tombstones, or set cleanup.policy=compact,delete."
+        )));
+    }
     let mut edge = |spec| {
         let found = client.offsets(&cluster, &topic, &[partition], spec);
         found.map(|found| found.get(&partition).copied().unwrap_or(0))

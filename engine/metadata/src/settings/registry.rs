@@ -22,7 +22,14 @@ pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
 /// [`SettingError::KafkaOnly`] for a key that only Kafka has, else [`SettingError::UnknownKey`]
 /// with the nearest match.
 pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
-    find(broker_keys(), "broker", kafka_only::broker, name)
+    let mut found = find(broker_keys(), "broker", kafka_only::broker, name);
+    // The name that is spelled most like a topic key is often not its broker default.
+    if let Err(SettingError::UnknownKey { nearest, .. }) = &mut found
+        && let Some(synonym) = topic_key(name).ok().and_then(|key| key.synonyms.first())
+    {
+        *nearest = Some(synonym.key);
+    }
+    found
 }
 
 /// All accepted topic keys; those that have an effect come first.
