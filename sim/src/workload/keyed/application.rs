@@ -150,7 +150,8 @@ impl Application {
             batch if is_v2 => self.late_batch = batch,
             // Without verification (kafka rule 89), this batch would join the next transaction.
             Some(batch) => {
-                if !client.producer.send_late(batch).await {
+                let is_usable = client.producer.send_late(batch).await;
+                if !is_usable {
                     client.request_new_epoch();
                 }
             }
