@@ -48,6 +48,9 @@ PATCHES = (("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576")
            ("0077-compaction.c", "partition, 20, 1024", "partition, 1100, 1024"),
            ("0129-fetch_aborted_msgs.c", '"segment.bytes", "20000"', '"segment.bytes", "1048576"'))
 
+# 0098 starts a JVM for each of its steps.
+TIMEOUT_MULTIPLIERS = {"0098": 5}
+
 # 0101 expects these rack names.
 SETTINGS = ("num.partitions=4", "broker.rack=RACK{number}")
 
@@ -94,7 +97,8 @@ def run_number(suite, number, bootstrap, directory):
     """Runs all tests with one number and returns the name, state and output of each."""
     own = Path(directory) / number
     own.mkdir()
-    (own / "test.conf").write_text(f"bootstrap.servers={bootstrap}\n")
+    (own / "test.conf").write_text(f"bootstrap.servers={bootstrap}\n"
+                                   f"test.timeout.multiplier={TIMEOUT_MULTIPLIERS.get(number, 1)}\n")
     report = own / "report.json"
     environment = {**os.environ, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0", "BROKERS": bootstrap,
                    "TEST_REPORT": str(report), "RDKAFKA_TEST_CONF": str(own / "test.conf"),
