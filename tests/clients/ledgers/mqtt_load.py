@@ -45,7 +45,7 @@ class MqttLoad:
 
     def read_retained(self):
         """Subscribes on every broker; returns node -> MQTT topic -> payload."""
-        return {node: read_retained(broker.mqtt_port) for node, broker in self.brokers.items()}
+        return {node: read_retained(broker.mqtt_port, self.book) for node, broker in self.brokers.items()}
 
     def summary(self):
         """Describes the finished run, and requires that it tested something."""
@@ -123,32 +123,41 @@ def packet_id(message):
     return message.number % 65_535 + 1
 
 
-def read_retained(port):
+def read_retained(port, book):
     """Returns what a new subscriber gets as retained messages: MQTT topic -> payload."""
     end = time.monotonic() + RECOVERY_S
     while True:
         try:
             with mqtt.Client(port, "") as client:
-                return receive_retained(client)
+                return receive_retained(client, book)
         except OSError as error:
             if time.monotonic() > end:
                 raise Broken(f"cannot read the retained messages within {RECOVERY_S} s: {error!r}") from error
             time.sleep(0.1)
 
 
-def receive_retained(client):
-    """Retained messages precede live ones, so all have arrived when a marker published later does."""
+def receive_retained(client, book):
+    """Retained messages precede live ones, so all have arrived when a marker published later does.
+
+    A topic whose retained message is replaced during the subscription may arrive as a live message only
+    (docs/mqtt.md), even after the marker. That message then stands for the topic.
+    """
+    expected = {message.topic for message in book.copy().acked if message.retain}
     client.subscribe(FILTER, retained=True)
     client.publish(1, MARKER_TOPIC, MARKER, 1)
-    retained = {}
-    while True:
-        kind, flags, body = client.response()
+    retained, replaced, end = {}, {}, None
+    while end is None or (expected - retained.keys() - replaced.keys() and time.monotonic() < end):
+        kind, flags, body = (client.receive(0.1) if end else client.response()) or (None, 0, b"")
         if kind != mqtt.PUBLISH:
             continue
         topic, payload = mqtt.parse_publish(body)
         if topic == MARKER_TOPIC:
-            return retained
-        if flags & 1:
-            if topic in retained:
-                raise Broken(f"a subscriber got two retained messages for {topic}")
+            end = end or time.monotonic() + mqtt.TIMEOUT_S
+        elif not flags & 1:
+            if payload in book.sent and book.sent[payload].retain:
+                replaced[topic] = payload
+        elif topic in retained:
+            raise Broken(f"a subscriber got two retained messages for {topic}")
+        elif end is None:
             retained[topic] = payload
+    return {topic: replaced[topic] for topic in expected & replaced.keys()} | retained
