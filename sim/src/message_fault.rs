@@ -20,6 +20,10 @@ const HANDSHAKE_LENS: (usize, usize) = (57 + 32, 57 + 33);
 /// The message kinds of peer replies. Replies may arrive in any order.
 const REPLIES: std::ops::Range<u8> = 64..128;
 
+/// The kind of the calls about transactions. A later one may overtake them, as the retry on a new
+/// connection does after the caller has given up on the old one.
+const TRANSACTION_CALL: u8 = 21;
+
 /// The active message faults. Clones share the same state.
 #[derive(Clone)]
 pub struct MessageFaults(Arc<Mutex<State>>);
@@ -110,7 +114,11 @@ impl State {
             None => Delivery::Normal,
             Some(MessageFault::Drop) => Delivery::Lost,
             Some(MessageFault::Duplicate) => Delivery::Duplicated,
-            Some(MessageFault::Delay(by)) if REPLIES.contains(kind) => Delivery::Reordered(by),
+            Some(MessageFault::Delay(by))
+                if REPLIES.contains(kind) || *kind == TRANSACTION_CALL =>
+            {
+                Delivery::Reordered(by)
+            }
             Some(MessageFault::Delay(by)) => Delivery::Delayed(by),
         }
     }

@@ -104,7 +104,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.user-properties-dropped") => "mqtt/kafka-and-mqtt-across-failovers",
     Mutant::Engine("bug.client-id-header-missing") => "mqtt/kafka-and-mqtt-across-failovers",
     Mutant::Engine("bug.late-marker-accepted") => "transactions/late-markers",
-    Mutant::Engine("bug.marker-acked-early") => "transactions/leader-failover",
+    Mutant::Engine("bug.marker-acked-early") => "transactions/unreplicated-marker",
     Mutant::Engine("bug.open-transaction-is-stable") => "transactions/leader-failover",
     Mutant::Engine("bug.aborts-not-listed") => "transactions/mqtt-subscribers",
     Mutant::Engine("bug.marker-not-retried") => "transactions/leader-failover",
@@ -113,12 +113,12 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.offsets-outside-transaction") => "transactions/consume-transform-produce",
     Mutant::Engine("bug.unstable-offset-served") => "transactions/consume-transform-produce",
     Mutant::Engine("bug.aborted-supersedes") => "compaction/open-transactions",
-    Mutant::Engine("bug.cleaner-forgets-producers") => "compaction/open-transactions",
+    Mutant::Engine("bug.cleaner-forgets-producers") => "compaction/retry-of-compacted-batch",
     Mutant::Engine("bug.cleaner-keeps-aborted") => "compaction/open-transactions",
     Mutant::Engine("bug.cleans-past-last-stable") => "compaction/open-transactions",
     Mutant::Engine("bug.marker-removed-early") => "compaction/replica-misses-markers",
     Mutant::Engine("bug.purges-without-agreement") => "compaction/replica-misses-tombstones",
-    Mutant::Engine("bug.swap-without-fsync") => "compaction/power-loss-during-swap",
+    Mutant::Engine("bug.swap-without-fsync") => "compaction/power-loss-on-only-replica",
 };
 
 impl Mutant {

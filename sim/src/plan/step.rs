@@ -174,7 +174,8 @@ pub struct MessageRule {
 /// A fault of a single message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageFault {
-    /// The message is delayed. Later messages queue up after it, unless it is a peer reply.
+    /// The message is delayed. Later messages queue up after it, unless it is a peer reply or
+    /// a call about a transaction.
     Delay(Duration),
     /// The message is dropped. On a client connection this also resets the connection.
     Drop,

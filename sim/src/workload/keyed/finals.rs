@@ -99,21 +99,31 @@ fn uncompacted(workload: &Workload) -> Option<String> {
         if compaction.is_none_or(|compaction| compaction.dirty_percent > 0) {
             continue;
         }
-        let replicas = cluster.replicas(place);
-        // Tombstones stay until every replica has compacted up to them, and until their horizon.
-        let keeps_tombstones = workload.plan.steps_clocks()
-            || replicas.iter().any(|one| cluster.is_permanently_down(*one));
+        let mut replicas = Vec::new();
         for (node, broker) in cluster.brokers() {
             let catalog = broker.catalog();
             let topic = catalog.named(&place.topic_name());
-            let partition =
-                topic.and_then(|topic| catalog.with_key((topic.id, place.partition as u32)));
-            let Some(partition) = partition else { continue };
+            let key = topic.map(|topic| (topic.id, place.partition as u32));
+            let Some(partition) = key.and_then(|key| catalog.with_key(key)) else {
+                continue;
+            };
             let active = partition.with_log(|log| log.segments().last().map(|last| last.start.0));
-            let keys = KeyIndex::read(node, partition, active.unwrap_or(0));
-            let tombstone = keys.first_tombstone().filter(|_| !keeps_tombstones);
+            let sealed_end = active.unwrap_or(0);
+            replicas.push((
+                node.number(),
+                sealed_end,
+                KeyIndex::read(node, partition, sealed_end),
+            ));
+        }
+        // A tombstone stays until its horizon, and until every replica has compacted up to it.
+        let mut assigned = cluster.replicas(place).into_iter();
+        let purge_end = match assigned.any(|one| cluster.is_permanently_down(one)) {
+            false if !workload.plan.steps_clocks() => replicas.iter().map(|one| one.1).min(),
+            _ => None,
+        };
+        for (node, _, keys) in &replicas {
+            let tombstone = keys.first_tombstone().filter(|one| Some(*one) < purge_end);
             if let Some(offset) = keys.first_obsolete.or(tombstone) {
-                let node = node.number();
                 return Some(format!(
                     "{place} on broker {node} still has offset {offset}"
                 ));
