@@ -206,7 +206,10 @@ impl<R: Runtime> Log<R> {
     ) -> bool {
         config.lag_ms_min == 0 || {
             let newest = self.max_timestamp_of(segment).ok().filter(|it| *it >= 0);
-            age_ms(newest.unwrap_or_else(|| self.sealed_ms(segment)), now_ms) >= config.lag_ms_min
+            // No record arrived after the roll. A later timestamp, or the upper bound that a failed
+            // scan leaves, would hold back compaction on all replicas.
+            let sealed_ms = self.sealed_ms(segment);
+            age_ms(newest.map_or(sealed_ms, |it| it.min(sealed_ms)), now_ms) >= config.lag_ms_min
         }
     }
 

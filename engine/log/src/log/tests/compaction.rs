@@ -209,3 +209,26 @@ fn offsets_beyond_32_bits_survive_and_are_never_merged_into_one_segment() {
     let names = rt.disk().list("orders-0").expect("it exists").into_iter();
     assert_eq!(names.filter(|it| it.name.ends_with(".msg")).count(), 4);
 }
+
+#[test]
+fn a_timestamp_after_the_roll_does_not_extend_the_minimum_lag() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_compacted(&rt, None);
+    let mut config = log.config().clone();
+    config.compaction.as_mut().expect("it is set").lag_ms_min = 1_000;
+    log.reconfigure(config);
+    write(&mut log, None, "a=1");
+    // The record's timestamp is 100.
+    log.roll(50).expect("space");
+    let is_due = |now_ms| {
+        let limits = CleanLimits {
+            stable: log.end(),
+            committed: log.end(),
+            replicas: CleanOffsets::default(),
+            is_replicated: false,
+            now_ms,
+        };
+        log.cleaning_priority(&limits).is_some()
+    };
+    assert_eq!((is_due(1_049), is_due(1_050)), (false, true));
+}
