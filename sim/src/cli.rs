@@ -8,6 +8,7 @@ use crate::mutant::Mutant;
 use crate::output::line;
 use crate::plan::CLUSTER_SEEDS;
 use crate::run::Options;
+use crate::timeline::TimelineArgs;
 use crate::{doctor, hunt, report, run, swarm};
 
 const EXIT_CODES: &str = "\
@@ -64,6 +65,13 @@ enum Command {
         trace: bool,
         #[command(flatten)]
         jobs: Jobs,
+        #[command(flatten)]
+        bug: PlantedBug,
+    },
+    /// Draw a seed or a scenario as an interactive page or an SVG image.
+    Timeline {
+        #[command(flatten)]
+        args: TimelineArgs,
         #[command(flatten)]
         bug: PlantedBug,
     },
@@ -162,6 +170,7 @@ fn execute(command: Command) -> Result<u8, String> {
             })
         }
         Command::Replay { seed, quiet, bug } => Ok(replay(seed, !quiet, bug.mutant)),
+        Command::Timeline { args, bug } => args.run(bug.mutant),
         Command::Doctor { seed } => Ok(doctor::doctor(seed)),
         Command::Mutants { quick, jobs } => Ok(hunt::mutants(quick, jobs.count())),
     }

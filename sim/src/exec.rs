@@ -1,7 +1,7 @@
 //! The executor: virtual time, tasks and killable machines. This is the only file that uses madsim.
 
 use std::cell::RefCell;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
@@ -26,7 +26,7 @@ pub fn run<F: Future>(seed: u64, limit: Duration, world: F) -> F::Output {
     let _ends = ClockGuard;
     runtime.block_on(async {
         CLOCK.set(Some(TimeHandle::current()));
-        world.await
+        observed(Box::pin(world)).await
     })
 }
 
@@ -34,6 +34,23 @@ thread_local! {
     /// The clock of the simulation on this thread, cached because looking it up in madsim is
     /// slower.
     static CLOCK: RefCell<Option<TimeHandle>> = const { RefCell::new(None) };
+
+    /// See [`after_each_step`].
+    static OBSERVER: RefCell<Option<Box<dyn Fn()>>> = const { RefCell::new(None) };
+}
+
+/// Calls `observer` after each poll of the main task and of every task that is spawned from now on.
+/// Unlike a task of its own, an observer does not change the schedule.
+pub fn after_each_step(observer: impl Fn() + 'static) {
+    OBSERVER.set(Some(Box::new(observer)));
+}
+
+fn observed<F: Future + ?Sized>(mut task: Pin<Box<F>>) -> impl Future<Output = F::Output> {
+    poll_fn(move |cx| {
+        let polled = task.as_mut().poll(cx);
+        OBSERVER.with_borrow(|observer| observer.iter().for_each(|observe| observe()));
+        polled
+    })
 }
 
 fn with_clock<T>(read: impl FnOnce(&TimeHandle) -> T) -> T {
@@ -133,7 +150,12 @@ impl Drop for Sleep {
 
 /// Spawns `task` on the caller's machine.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
-    drop(madsim::task::spawn_local(task));
+    if OBSERVER.with_borrow(Option::is_some) {
+        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
+        drop(madsim::task::spawn_local(observed(task)));
+    } else {
+        drop(madsim::task::spawn_local(task));
+    }
 }
 
 /// The virtual clock for simulated devices.
@@ -167,7 +189,7 @@ impl Machine {
             node: Handle::current()
                 .create_node()
                 .name(name)
-                .init(init)
+                .init(move || observed(Box::pin(init())))
                 .build(),
         }
     }

@@ -31,6 +31,7 @@ pub mod runtime;
 pub mod scenario;
 pub mod story;
 pub mod swarm;
+pub mod timeline;
 pub mod trace;
 mod watch;
 pub mod workload;

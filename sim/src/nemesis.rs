@@ -143,6 +143,8 @@ fn trusts_page_cache(node: &Node) -> bool {
 
 /// Injects `fault` into `node` and returns when the fault has ended.
 async fn inject(workload: &Workload, node: &Node, fault: &Fault) {
+    let trace = &workload.trace;
+    trace.record(|recording| recording.add_machine_fault(node.number(), fault));
     match fault {
         Fault::Kill { down } => {
             // The page cache outlives the process. The next process trusts it unless an fsync

@@ -193,6 +193,9 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
 async fn simulate(plan: Plan, trace: Trace) -> Outcome {
     let (seed, marks) = (plan.seed, Marks::default());
     let workload = build(plan, &trace, &marks);
+    if let Some(recorder) = trace.recorder() {
+        recorder.observe(&workload);
+    }
     let world = Rc::clone(&workload.cluster);
     let judged = phases(&workload).await;
     let (strikes, failure) = match judged {

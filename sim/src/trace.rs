@@ -7,6 +7,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::timeline::{Recorder, Recording};
+
 /// The version of the trace format, printed in the first line. It is incremented whenever the lines
 /// change, because traces of different versions cannot be compared.
 pub const VERSION: u32 = 2;
@@ -89,6 +91,7 @@ struct Inner {
     kept: VecDeque<(Duration, Event)>,
     is_frozen: bool,
     text: Text,
+    recorder: Option<Recorder>,
 }
 
 /// The destination of the formatted trace lines.
@@ -135,8 +138,27 @@ impl Trace {
             kept: VecDeque::new(),
             is_frozen: false,
             text,
+            recorder: None,
         };
         Self(Arc::new(Mutex::new(inner)))
+    }
+
+    /// Also passes every event to `recorder`, and makes the run report its state to it.
+    pub(crate) fn with_recorder(self, recorder: Recorder) -> Self {
+        self.lock().recorder = Some(recorder);
+        self
+    }
+
+    /// The recorder, if the run is recorded for a timeline.
+    pub(crate) fn recorder(&self) -> Option<Recorder> {
+        self.lock().recorder.clone()
+    }
+
+    /// Calls `add` if the run is recorded for a timeline. The hash does not change.
+    pub(crate) fn record(&self, add: impl FnOnce(&mut Recording)) {
+        if let Some(recorder) = self.recorder() {
+            add(&mut recorder.lock());
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -152,6 +174,9 @@ impl Trace {
         at.hash(&mut inner.hash);
         event.hash(&mut inner.hash);
         inner.count += 1;
+        if let Some(recorder) = &inner.recorder {
+            recorder.lock().add_line(at, &event);
+        }
         inner.text.add(|| format_line(at, &event));
         if inner.is_frozen {
             return;

@@ -86,6 +86,8 @@ impl ClusterNemesis {
     }
 
     fn count(&self, step: &Step, whom: &str) {
+        let trace = &self.workload.trace;
+        trace.record(|recording| recording.add_cluster_fault(&step.action, whom));
         let mut strikes = self.fault_counts.borrow_mut();
         *strikes.entry(step.action.kind()).or_default() += 1;
         trace_fault(&self.workload, format!("{:?} -> {whom}", step.action));

@@ -23,6 +23,7 @@ use crate::history::{Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition, t
 use crate::mutant::Mutant;
 use crate::node::Node;
 use crate::plan::ProducerPlan;
+use crate::timeline::ProduceResult;
 
 const NONE: i16 = 0;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
@@ -369,6 +370,17 @@ impl Producer {
         let count = lane.batches[at].count;
         let off = self.workload.plan.mutant == Some(Mutant::OffsetOff) && index % 97 == 96;
         let base_offset = base_offset + i64::from(off);
+        self.workload.trace.record(|recording| {
+            recording.add_produce(ProduceResult {
+                client: self.name.clone(),
+                place,
+                leader: (!self.workload.plan.forwards).then_some(broker),
+                acks_all: self.plan.acks_all,
+                code,
+                base_offset,
+                record_count: count,
+            });
+        });
         if code == NONE || code == DUPLICATE_SEQUENCE_NUMBER {
             let mut history = self.workload.history.borrow_mut();
             for record in 0..count {

@@ -18,6 +18,7 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::history::keyed::{KeyedRecord, ProducerEpoch};
 use crate::history::{Failure, TopicPartition};
+use crate::timeline::ProduceResult;
 use crate::workload::producer::produce_request;
 use crate::workload::records::{ProducerSequence, encode_batch};
 use crate::workload::route::Router;
@@ -324,6 +325,17 @@ impl KeyedProducer {
         self.log(format!(
             "{place} records {records:?} at {base}: error {code}"
         ));
+        self.workload.trace.record(|recording| {
+            recording.add_produce(ProduceResult {
+                client: self.name.clone(),
+                place: *place,
+                leader: None,
+                acks_all: true,
+                code,
+                base_offset: base,
+                record_count: records.len(),
+            });
+        });
         // A deposed leader may also report a sequence error.
         let is_gap = code == OUT_OF_ORDER_SEQUENCE_NUMBER;
         self.route

@@ -1,0 +1,234 @@
+//! Turns a recording into the list of events that a reader steps through.
+
+use highwater_metadata::PartitionState;
+
+use super::acks::Survival;
+use super::faults::InjectedFault;
+use super::model::{Event, EventKind};
+use super::recorder::{PartitionRecording, Recording, ReplicaRecording, Role};
+use super::series::{Micros, seconds};
+use super::spans::{id_list, truncations};
+use crate::node::Status;
+use crate::trace::Event as TraceEvent;
+
+/// The longest text of a trace line, in characters.
+const LINE_CHARS_MAX: usize = 400;
+
+/// The fields of a log line that repeat its message.
+const LOG_FIELDS: [&str; 4] = ["topic=", "partition=", "epoch=", "broker="];
+
+/// All events except the violation, unsorted. `names` are those of the recorded partitions.
+pub(super) fn all(recording: &Recording, faults: &[InjectedFault], names: &[String]) -> Vec<Event> {
+    let mut events = fault_events(recording, faults);
+    events.extend(process_events(recording));
+    let lines = recording.lines.iter();
+    events.extend(lines.map(|(at, line)| line_event(*at, line, names)));
+    for (index, (name, partition)) in recording.partitions.iter().enumerate() {
+        let mut own = metadata_events(partition);
+        for (broker, replica) in &partition.replicas {
+            own.extend(replica_events(*broker, replica));
+        }
+        let survival = Survival::new(partition, recording.now);
+        let produces = recording.produces.iter().filter(|(_, result)| {
+            let place = result.place;
+            place.partition as u32 == name.partition && place.topic_name() == *name.topic
+        });
+        own.extend(produces.map(|(at, result)| survival.event(*at, result)));
+        for event in &mut own {
+            event.partition = Some(index);
+        }
+        events.append(&mut own);
+    }
+    events
+}
+
+/// The index in `names` of the first partition that `text` names.
+pub(super) fn partition_in(text: &str, names: &[String]) -> Option<usize> {
+    let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || "._-".contains(c)));
+    let mut words = words.filter(|word| word.contains('-'));
+    words.find_map(|word| {
+        names
+            .iter()
+            .position(|name| name == word.trim_end_matches('.'))
+    })
+}
+
+fn fault_events(recording: &Recording, faults: &[InjectedFault]) -> Vec<Event> {
+    let mut events = Vec::new();
+    for InjectedFault { broker, span } in faults {
+        let label = match broker {
+            Some(broker) => format!("Broker {broker}: {}", span.labels[0]),
+            None => format!("All brokers: {}", span.labels[0]),
+        };
+        let event = |at, kind, text: String| Event {
+            broker: *broker,
+            ..Event::new(at, kind, text)
+        };
+        if span.from < span.to && span.to < recording.now {
+            let text = format!("{label}, for {}", seconds(span.to - span.from));
+            events.push(event(span.from, EventKind::Fault, text));
+            let text = format!("End of fault. {label}");
+            events.push(event(span.to, EventKind::Process, text));
+        } else {
+            events.push(event(span.from, EventKind::Fault, label));
+        }
+    }
+    let text = "Fault injection ends: the cluster must recover";
+    events.extend(
+        recording
+            .healed
+            .map(|at| Event::new(at, EventKind::Process, text)),
+    );
+    events
+}
+
+fn process_events(recording: &Recording) -> Vec<Event> {
+    let mut events = Vec::new();
+    for (broker, process) in &recording.processes {
+        for (at, status) in process.changes() {
+            let text = match status {
+                Status::Down => format!("Broker {broker} is down"),
+                Status::Starting => format!("Broker {broker} starts"),
+                Status::Up => format!("Broker {broker} is up"),
+                Status::Ended(why) => format!("Broker {broker} exits: {why}"),
+            };
+            events.push(Event::new(*at, EventKind::Process, text).on(*broker));
+        }
+    }
+    if recording.processes.len() > 1 {
+        for (at, controller) in recording.controller.changes() {
+            let text = match controller {
+                Some(broker) => format!("Broker {broker} becomes the controller"),
+                None => "The cluster has no controller".to_owned(),
+            };
+            events.push(Event::new(*at, EventKind::Role, text));
+        }
+    }
+    events
+}
+
+fn line_event(at: Micros, line: &TraceEvent, names: &[String]) -> Event {
+    let mut event = match line {
+        TraceEvent::Broker { node, what } => match what.split_once(' ') {
+            Some((level @ ("WARN" | "ERROR"), message)) => {
+                let text = format!("{level} broker {node}: {}", without_fields(message));
+                Event::new(at, EventKind::Log, text).on(*node)
+            }
+            _ => Event::new(at, EventKind::Trace, format!("broker {node}: {what}")).on(*node),
+        },
+        TraceEvent::Disk { node, op, path, .. } => {
+            let text = format!("Disk of broker {node}: {op} of {path} fails");
+            Event::new(at, EventKind::Log, text).on(*node)
+        }
+        TraceEvent::Client { client, what } => {
+            Event::new(at, EventKind::Trace, format!("{client}: {what}"))
+        }
+        other => Event::new(at, EventKind::Trace, other.to_string()),
+    };
+    event.partition = partition_in(&event.text, names);
+    if let Some((cut, _)) = event.text.char_indices().nth(LINE_CHARS_MAX) {
+        event.text.replace_range(cut.., "…");
+    }
+    event
+}
+
+fn without_fields(mut message: &str) -> &str {
+    while let Some((rest, last)) = message.rsplit_once(' ')
+        && LOG_FIELDS.iter().any(|field| last.starts_with(field))
+    {
+        message = rest;
+    }
+    message
+}
+
+fn metadata_events(partition: &PartitionRecording) -> Vec<Event> {
+    let mut events = Vec::new();
+    for (at, before, after) in partition.metadata.transitions() {
+        let mut add = |kind, text: String| events.push(Event::new(at, kind, text));
+        match (before.and_then(Option::as_ref), after) {
+            (_, None) => add(EventKind::Isr, "The topic is deleted".to_owned()),
+            (None, Some(state)) => {
+                let replicas = id_list(&state.replicas);
+                let text = format!("The partition is created with replicas [{replicas}]");
+                add(EventKind::Isr, text);
+            }
+            (Some(old), Some(new)) => {
+                if (old.leader, old.leader_epoch) != (new.leader, new.leader_epoch) {
+                    add(EventKind::Election, election(old, new));
+                }
+                let sets = [
+                    ("The ISR", &old.in_sync, &new.in_sync),
+                    ("The ELR", &old.eligible, &new.eligible),
+                    ("The assignment", &old.replicas, &new.replicas),
+                ];
+                for (name, old, new) in sets {
+                    let (old, new) = (id_list(old), id_list(new));
+                    if old != new {
+                        add(
+                            EventKind::Isr,
+                            format!("{name} changes from [{old}] to [{new}]"),
+                        );
+                    }
+                }
+            }
+        }
+    }
+    events
+}
+
+fn election(old: &PartitionState, new: &PartitionState) -> String {
+    let epoch = new.leader_epoch;
+    let Some(leader) = new.leader else {
+        return format!("The partition has no leader in epoch {epoch}");
+    };
+    let what = match old.leader == new.leader {
+        true => "is elected leader again",
+        false => "is elected leader",
+    };
+    let unclean = match new.unclean == epoch {
+        true => " (unclean election)",
+        false => "",
+    };
+    format!("Broker {} {what} in epoch {epoch}{unclean}", leader.0)
+}
+
+fn replica_events(broker: u8, replica: &ReplicaRecording) -> Vec<Event> {
+    let mut events = Vec::new();
+    for (at, before, role) in replica.roles.transitions() {
+        let Some((role, epoch)) = *role else { continue };
+        let was_leader = matches!(before, Some(Some((Role::Leader, _))));
+        let what = match role {
+            Role::Leader => format!("becomes the leader in epoch {epoch}"),
+            Role::Follower(leader) => format!("follows broker {leader} in epoch {epoch}"),
+            Role::Idle if was_leader => "stops acting as the leader".to_owned(),
+            Role::Idle => continue,
+            Role::Offline => "takes its replica offline after a disk error".to_owned(),
+        };
+        events.push(Event::new(at, EventKind::Role, format!("Broker {broker} {what}")).on(broker));
+    }
+    for truncation in truncations(replica) {
+        let (old, new) = (truncation.old_end, truncation.new_end);
+        let mut text = match truncation.is_at_recovery {
+            true => format!("Broker {broker} recovers its log up to offset {new}, not {old}"),
+            false => format!("Broker {broker} truncates its log from offset {old} to {new}"),
+        };
+        if new < truncation.high_watermark {
+            text += &format!(", below its high watermark {}", truncation.high_watermark);
+        }
+        events.push(Event::new(truncation.at, EventKind::Truncation, text).on(broker));
+    }
+    events
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_found_by_its_whole_name() {
+        let names = ["t0-1".to_owned(), "t0-10".to_owned()];
+        assert_eq!(partition_in("read t0-10/0.msg of t0-1", &names), Some(1));
+        assert_eq!(partition_in("a gap in t0-1.", &names), Some(0));
+        assert_eq!(partition_in("kt0-1 and t0-11", &names), None);
+    }
+}

@@ -1,0 +1,238 @@
+//! The content of a timeline, ready to be drawn. The page gets it as JSON.
+
+use serde::Serialize;
+
+use super::series::{Micros, Series};
+
+/// One run.
+#[derive(Clone, Debug, Serialize)]
+pub struct Timeline {
+    /// The heading.
+    pub title: String,
+    /// The command that replays the run.
+    pub command: String,
+    /// When the first partition was created.
+    pub start: Micros,
+    /// When the run ended.
+    pub end: Micros,
+    /// The interval that the image shows, and that the page shows first.
+    pub view: (Micros, Micros),
+    /// The violation, if the run failed.
+    pub violation: Option<Violation>,
+    /// The index of the partition that the image shows, and that the page shows first.
+    pub selected: usize,
+    /// The active controller; empty for a single-node broker.
+    pub controller: Vec<Span>,
+    /// The machines, by broker id.
+    pub machines: Vec<Machine>,
+    /// The partitions, by name. There is at least one.
+    pub partitions: Vec<Partition>,
+    /// The events, in order of time.
+    pub events: Vec<Event>,
+}
+
+/// A violated property.
+#[derive(Clone, Debug, Serialize)]
+pub struct Violation {
+    /// When a checker detected it.
+    pub at: Micros,
+    /// The property that should have held.
+    pub property: String,
+    /// What the checker found.
+    pub detail: String,
+}
+
+/// The faults of one broker's machine.
+#[derive(Clone, Debug, Serialize)]
+pub struct Machine {
+    /// The broker id.
+    pub broker: u8,
+    /// When the process was down or starting.
+    pub outages: Vec<Span>,
+    /// The injected faults, by start time. They may overlap.
+    pub faults: Vec<Span>,
+}
+
+/// One partition. A topic that is recreated under the same name continues its partitions.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Partition {
+    /// The name, such as `t0-1`.
+    pub name: String,
+    /// The leader in the newest metadata of any broker.
+    pub leader: Vec<Span>,
+    /// The ISR and ELR in that metadata.
+    pub isr: Vec<Span>,
+    /// When more than one broker acted as the leader.
+    pub split_brain: Vec<Span>,
+    /// Every broker that ever had a replica.
+    pub replicas: Vec<Replica>,
+}
+
+/// One replica, as its own broker saw it.
+#[derive(Clone, Debug, Serialize)]
+pub struct Replica {
+    /// The broker id.
+    pub broker: u8,
+    /// The role and leader epoch.
+    pub roles: Vec<Span>,
+    /// The moments at which the log end offset went back.
+    pub truncations: Vec<Span>,
+    /// The offsets; `None` while the broker is down or does not have the replica open.
+    pub offsets: Series<Option<Offsets>>,
+    /// The leader epochs of the records, each with its first offset. The oldest has offset 0.
+    pub epochs: Series<Vec<(u32, u64)>>,
+}
+
+/// The offsets of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(into = "[u64; 5]")]
+pub struct Offsets {
+    /// The log start offset.
+    pub start: u64,
+    /// The last stable offset.
+    pub last_stable: u64,
+    /// The high watermark.
+    pub high_watermark: u64,
+    /// The offset below which the log is fsynced.
+    pub synced: u64,
+    /// The log end offset.
+    pub end: u64,
+}
+
+impl From<Offsets> for [u64; 5] {
+    fn from(at: Offsets) -> Self {
+        [
+            at.start,
+            at.last_stable,
+            at.high_watermark,
+            at.synced,
+            at.end,
+        ]
+    }
+}
+
+/// A labelled interval, or a moment if `from == to`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Span {
+    /// The start.
+    pub from: Micros,
+    /// The end, exclusive.
+    pub to: Micros,
+    /// How it is drawn.
+    pub style: Style,
+    /// The leader epoch, which selects the colour.
+    pub epoch: Option<u32>,
+    /// The label, then shorter forms for when it does not fit.
+    pub labels: Vec<String>,
+}
+
+/// How a [`Span`] is drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Style {
+    /// Solid, in the colour of the epoch.
+    Leader,
+    /// Pale, in the colour of the epoch.
+    Follower,
+    /// Grey: nothing is wrong.
+    Normal,
+    /// Amber: a shrunk ISR, a replica that is offline, a fault that is not of the network.
+    Degraded,
+    /// Red: no leader, several leaders, a truncation.
+    Critical,
+    /// Violet: a network fault.
+    Network,
+    /// Hatched: the process does not run.
+    Stopped,
+}
+
+/// Something that happened at one moment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Event {
+    /// When it happened.
+    pub at: Micros,
+    /// The category.
+    pub kind: EventKind,
+    /// The index of the partition, if the event concerns only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<usize>,
+    /// The broker, if the event concerns only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broker: Option<u8>,
+    /// For an acknowledgement: whether a later leader lacks the records.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
+    /// What happened.
+    pub text: String,
+}
+
+/// The category of an [`Event`]. Events of the same microsecond are in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    /// A fault was injected.
+    Fault,
+    /// A process stopped or started, or a fault ended.
+    Process,
+    /// The metadata has a new leader or leader epoch.
+    Election,
+    /// A replica changed its role, or another broker became the controller.
+    Role,
+    /// The ISR, the ELR or the assigned replicas changed.
+    Isr,
+    /// A log end offset went back.
+    Truncation,
+    /// A broker logged a warning or an error, or a disk operation failed.
+    Log,
+    /// A write with acks=all, or an MQTT PUBLISH, was acknowledged.
+    AckAll,
+    /// A write with acks=1 was acknowledged.
+    AckLeader,
+    /// A Produce request failed.
+    ProduceError,
+    /// Any other line of the trace.
+    Trace,
+    /// A checker detected the violation.
+    Violation,
+}
+
+impl Span {
+    pub(super) fn new(from: Micros, to: Micros, style: Style, label: impl Into<String>) -> Self {
+        Self {
+            from,
+            to,
+            style,
+            epoch: None,
+            labels: vec![label.into()],
+        }
+    }
+
+    /// Adds a shorter label.
+    pub(super) fn or(mut self, label: impl Into<String>) -> Self {
+        self.labels.push(label.into());
+        self
+    }
+
+    pub(super) fn in_epoch(mut self, epoch: u32) -> Self {
+        self.epoch = Some(epoch);
+        self
+    }
+}
+
+impl Event {
+    pub(super) fn new(at: Micros, kind: EventKind, text: impl Into<String>) -> Self {
+        Self {
+            at,
+            kind,
+            partition: None,
+            broker: None,
+            is_lost: false,
+            text: text.into(),
+        }
+    }
+
+    pub(super) fn on(mut self, broker: u8) -> Self {
+        self.broker = Some(broker);
+        self
+    }
+}
