@@ -7,6 +7,7 @@ use super::model::{Span, Style};
 use super::recorder::Recording;
 use super::series::{Micros, Series, micros};
 use super::spans::list;
+use crate::corruption::Files;
 use crate::exec;
 use crate::plan::{
     Action, Fault, KINDS, MessageFault, MessageKind, MessageRule, REQUESTS, TRANSACTION_REQUESTS,
@@ -101,6 +102,11 @@ fn machine_label(fault: &Fault) -> String {
         Fault::FailDirSyncs { count } => next(count, "directory fsync"),
         Fault::FailAppends { count } => next(count, "write"),
         Fault::FailReads { count } => next(count, "read"),
+        Fault::CorruptKv => "index store corrupted".into(),
+        Fault::UnreadableFiles { what, .. } => match what {
+            Files::Index => "index files unreadable".into(),
+            Files::Quorum => "quorum journal unreadable".into(),
+        },
         Fault::Wipe { .. } => "disk replaced with an empty one".into(),
         Fault::OldDisk { .. } => "disk restored from an old copy".into(),
         Fault::LoseLogHead { .. } => "oldest segments deleted".into(),
@@ -133,8 +139,10 @@ fn message_label(rule: &MessageRule) -> String {
 /// The intervals in which brokers had blocked links.
 fn network_partitions(blocked: &Series<Vec<(u8, u8)>>, end: Micros) -> Vec<InjectedFault> {
     let mut all: Vec<InjectedFault> = Vec::new();
+    let mut labels = BTreeMap::new();
     for (from, to, links) in blocked.intervals(end) {
-        for (broker, label) in attribute(links) {
+        labels = attribute(links, labels);
+        for (broker, label) in labels.clone() {
             let span = Span::new(from, to, Style::Network, label);
             let continued = all.iter_mut().find(|fault| {
                 let is_same = fault.broker == Some(broker) && fault.span.labels == span.labels;
@@ -152,31 +160,37 @@ fn network_partitions(blocked: &Series<Vec<(u8, u8)>>, end: Micros) -> Vec<Injec
     all
 }
 
-/// Describes each of the blocked `links` at one of its ends. The broker with the most blocked links
-/// goes first, so that an isolated broker gets one label and the majority none.
-fn attribute(links: &[(u8, u8)]) -> BTreeMap<u8, String> {
-    let mut links = links.to_vec();
-    let mut labels = BTreeMap::new();
+/// Describes each of the blocked `links` at one of its ends, at least. Those of the previous
+/// `labels` that still hold are kept. Then the broker with the most undescribed links goes first, so
+/// that an isolated broker gets one label and the majority none.
+fn attribute(links: &[(u8, u8)], mut labels: BTreeMap<u8, String>) -> BTreeMap<u8, String> {
+    labels.retain(|broker, label| *label == links_label(*broker, links));
     loop {
-        let ends = links.iter().flat_map(|(from, to)| [*from, *to]);
-        let count = |broker: &u8| ends.clone().filter(|end| end == broker).count();
-        let Some(broker) = ends.clone().filter(|end| *end != CLIENTS).max_by_key(count) else {
-            return labels;
+        let ends = links.iter().map(|(from, to)| [*from, *to]);
+        let ends = ends.filter(|ends| !ends.iter().any(|end| labels.contains_key(end)));
+        let ends: Vec<u8> = ends.flatten().filter(|end| *end != CLIENTS).collect();
+        let count = |broker: &&u8| ends.iter().filter(|end| end == broker).count();
+        match ends.iter().max_by_key(count) {
+            Some(broker) => labels.insert(*broker, links_label(*broker, links)),
+            None => return labels,
         };
-        let out = links.iter().filter(|link| link.0 == broker);
-        let out: BTreeSet<u8> = out.map(|link| link.1).collect();
-        let back = links.iter().filter(|link| link.1 == broker);
-        let back: BTreeSet<u8> = back.map(|link| link.0).collect();
-        let directions = [
-            ("partitioned from", &out & &back),
-            ("cannot send to", &out - &back),
-            ("cannot receive from", &back - &out),
-        ];
-        let parts = directions.iter().filter(|(_, peers)| !peers.is_empty());
-        let parts = parts.map(|(verb, peers)| format!("{verb} {}", machines(peers)));
-        labels.insert(broker, parts.collect::<Vec<_>>().join("; "));
-        links.retain(|link| link.0 != broker && link.1 != broker);
     }
+}
+
+/// Describes those of the blocked `links` that begin or end at `broker`.
+fn links_label(broker: u8, links: &[(u8, u8)]) -> String {
+    let out = links.iter().filter(|link| link.0 == broker);
+    let out: BTreeSet<u8> = out.map(|link| link.1).collect();
+    let back = links.iter().filter(|link| link.1 == broker);
+    let back: BTreeSet<u8> = back.map(|link| link.0).collect();
+    let directions = [
+        ("partitioned from", &out & &back),
+        ("cannot send to", &out - &back),
+        ("cannot receive from", &back - &out),
+    ];
+    let parts = directions.iter().filter(|(_, peers)| !peers.is_empty());
+    let parts = parts.map(|(verb, peers)| format!("{verb} {}", machines(peers)));
+    parts.collect::<Vec<_>>().join("; ")
 }
 
 fn machines(all: &BTreeSet<u8>) -> String {
@@ -196,11 +210,22 @@ mod tests {
 
     #[test]
     fn blocked_links_are_described_at_the_isolated_broker() {
-        let links = [(1, 2), (2, 1), (2, 3), (3, 2), (CLIENTS, 2), (3, CLIENTS)];
-        let labels = attribute(&links);
+        let links = [(1, 2), (2, 1), (2, 3), (3, 2), (CLIENTS, 2)];
         let isolated = "partitioned from brokers 1, 3; cannot receive from clients";
-        assert_eq!(labels[&2], isolated);
-        assert_eq!(labels[&3], "cannot send to clients");
-        assert_eq!(labels.len(), 2);
+        let expected = BTreeMap::from([(2, isolated.to_owned())]);
+        assert_eq!(attribute(&links, BTreeMap::new()), expected);
+    }
+
+    #[test]
+    fn a_network_partition_is_not_interrupted_by_another() {
+        let first = vec![(1, 2), (2, 1), (1, 3), (3, 1)];
+        let both = [&first[..], &[(2, 3), (3, 2)]].concat();
+        let mut blocked = Series::default();
+        for (at, links) in [(10, first.clone()), (20, both), (30, first), (40, vec![])] {
+            blocked.set(at, links);
+        }
+        let spans = network_partitions(&blocked, 50);
+        let times: Vec<_> = spans.iter().map(|it| it.span.from..it.span.to).collect();
+        assert_eq!(times, [10..40, 20..30]);
     }
 }

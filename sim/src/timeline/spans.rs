@@ -111,7 +111,7 @@ fn roles(
     let spans = states.intervals(end).filter_map(|(from, to, state)| {
         let (role, epoch, is_in_sync, is_stale) = (*state)?;
         let (style, name, initial) = match role {
-            Role::Leader if is_stale => (Style::Leader, "stale leader", "L"),
+            Role::Leader if is_stale => (Style::Leader, "stale leader", "stale"),
             Role::Leader => (Style::Leader, "leader", "L"),
             Role::Follower(_) => (Style::Follower, "follower", "F"),
             Role::Idle => (Style::Normal, "idle", "idle"),

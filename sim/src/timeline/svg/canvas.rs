@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// The average width of a character at the default font size, in pixels.
-const CHAR_WIDTH: f64 = 5.9;
+const CHAR_WIDTH: f64 = 6.1;
 
 /// The elements of an image so far.
 #[derive(Default)]
