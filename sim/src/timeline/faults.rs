@@ -161,8 +161,8 @@ fn network_partitions(blocked: &Series<Vec<(u8, u8)>>, end: Micros) -> Vec<Injec
 }
 
 /// Describes each of the blocked `links` at one of its ends, at least. Those of the previous
-/// `labels` that still hold are kept. Then the broker with the most undescribed links goes first, so
-/// that an isolated broker gets one label and the majority none.
+/// `labels` that still hold are kept. Then the broker with the most undescribed links goes first,
+/// so that an isolated broker gets one label and the majority none.
 fn attribute(links: &[(u8, u8)], mut labels: BTreeMap<u8, String>) -> BTreeMap<u8, String> {
     labels.retain(|broker, label| *label == links_label(*broker, links));
     loop {

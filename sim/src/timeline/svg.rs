@@ -52,7 +52,8 @@ impl Timeline {
 <title>{title}</title>
 <style>
 {palette}{styles}</style>
-<pattern id="hatch" width="6" height="6" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">
+<pattern id="hatch" width="6" height="6" patternUnits="userSpaceOnUse"
+ patternTransform="rotate(45)">
 <path class="line normal" d="M3 0v6" opacity=".5"/>
 </pattern>
 <rect class="frame" x=".5" y=".5" {frame} rx="8"/>
