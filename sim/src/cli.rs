@@ -1,25 +1,40 @@
 //! The command line of `highwater-sim`.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Parser};
 
 use crate::mutant::Mutant;
-use crate::output::line;
-use crate::plan::CLUSTER_SEEDS;
+use crate::output::Format;
+use crate::plan::{CLUSTER_SEEDS, Plan};
+use crate::report::Origin;
 use crate::run::Options;
+use crate::scenario::Scenario;
 use crate::timeline::TimelineArgs;
-use crate::{doctor, hunt, report, run, swarm};
+use crate::{doctor, hunt, replay, shrink, swarm};
 
-const EXIT_CODES: &str = "\
+const AFTER_HELP: &str = "\
 Exit codes: 0 success, 1 a property was violated, 2 usage error, 3 a seed is not deterministic,
-5 an expected coverage event never occurred in a large batch or in a scenario.";
+5 an expected coverage event never occurred in a large batch or in a scenario.
+
+The guide is docs/simulation.md.";
 
 /// Deterministic simulation testing of the Highwater broker.
 #[derive(Parser)]
-#[command(name = "highwater-sim", after_help = EXIT_CODES)]
+#[command(name = "highwater-sim", after_help = AFTER_HELP)]
 enum Command {
-    /// Run many seeds. Seeds below 1000000 simulate a single-node broker, the others a cluster.
+    /// Run many seeds, each with a random cluster, workload and fault schedule.
+    ///
+    /// Seeds below 1000000 simulate a single-node broker, the others a cluster.
+    /// Each failure is reported with the command that replays it; the batch stops after 8.
+    /// One seed in 20 is repeated in another process, to check that it is deterministic.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  ./simulate swarm --cluster --seeds 100
+  ./simulate swarm --cluster --seeds 100 --mutant ack-before-replicas"
+    )]
     Swarm {
         /// The number of seeds.
         #[arg(long, value_name = "N")]
@@ -40,19 +55,66 @@ enum Command {
         jobs: Jobs,
         #[command(flatten)]
         bug: PlantedBug,
-    },
-    /// Replay one seed and print every event.
-    Replay {
-        /// The seed.
-        #[arg(long)]
-        seed: u64,
-        /// Print only the result and the trace fingerprint.
-        #[arg(long)]
-        quiet: bool,
         #[command(flatten)]
-        bug: PlantedBug,
+        format: OutputFormat,
     },
-    /// Run scenarios under all their schedules.
+    /// Repeat one run and print its summary, or its events.
+    ///
+    /// The summary has the verdict, the cluster and the faults, and after a violation the
+    /// events around it. --only, --from and --until list events before the summary.
+    /// The last line is a fingerprint of the trace, equal in every run of the same build.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  ./simulate replay --seed 1000007
+  ./simulate replay --seed 1000007 --only t0-0,fault --from 7 --until 9.5
+  ./simulate replay scenarios/replication/isolated-leader.toml --schedule 3 --only metadata"
+    )]
+    Replay {
+        #[command(flatten)]
+        run: OneRun,
+        #[command(flatten)]
+        filter: replay::Filter,
+        /// Print the raw trace: every event as it happens, including all disk operations.
+        #[arg(long, conflicts_with_all = ["only", "from", "until", "output"])]
+        trace: bool,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
+    /// Reduce a failing run to a small scenario file that fails the same way.
+    ///
+    /// Removes faults, then topics, brokers and clients, restores default settings and shortens
+    /// durations, as long as the same property is violated under some schedule.
+    /// The file always holds the best result so far, also if the command is interrupted.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  ./simulate shrink --seed 1000007 -o small.toml
+  ./simulate run small.toml"
+    )]
+    Shrink {
+        #[command(flatten)]
+        run: OneRun,
+        /// The scenario file to write [default: shrunk-SEED.toml].
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<String>,
+        /// The CPU time to spend, in seconds.
+        #[arg(long, value_name = "TIME", default_value = "120", value_parser = replay::parse_time)]
+        budget: Duration,
+        /// Print the result as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Run scenario files under all their schedules.
+    ///
+    /// A scenario fixes the cluster, the clients and the faults (scenarios/README.md).
+    /// A schedule is the seed of everything else, such as task order and latencies.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  ./simulate run scenarios/*/*.toml
+  ./simulate run scenarios/replication/isolated-leader.toml --mutant ack-before-replicas"
+    )]
     Run {
         /// Scenario files.
         #[arg(required = true, value_name = "FILE.toml")]
@@ -60,13 +122,15 @@ enum Command {
         /// Run only this schedule.
         #[arg(long, value_name = "N")]
         schedule: Option<u64>,
-        /// Print every event.
-        #[arg(long)]
+        /// Print the raw trace of each run.
+        #[arg(long, conflicts_with = "output")]
         trace: bool,
         #[command(flatten)]
         jobs: Jobs,
         #[command(flatten)]
         bug: PlantedBug,
+        #[command(flatten)]
+        format: OutputFormat,
     },
     /// Draw a seed or a scenario as an interactive page or an SVG image.
     Timeline {
@@ -75,20 +139,82 @@ enum Command {
         #[command(flatten)]
         bug: PlantedBug,
     },
-    /// Check that this build is deterministic, within one process and across processes.
-    Doctor {
-        /// The seed to check [default: one single-node seed and one cluster seed].
-        #[arg(long)]
-        seed: Option<u64>,
-    },
-    /// Enable each planted bug in turn; its scenario must fail with it and pass without it.
+    /// Check that the simulator catches each planted bug.
+    ///
+    /// Enables one bug at a time and runs its scenario until a schedule fails. That schedule
+    /// must pass without the bug. The table shows how many seeds (schedules) were needed.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  ./simulate mutants
+  ./simulate mutants --swarm 200 ack-before-replicas no-fsync"
+    )]
     Mutants {
+        /// The planted bugs [default: all].
+        #[arg(value_name = "NAME", value_parser = parse_mutant)]
+        names: Vec<Mutant>,
+        /// Try up to this many random seeds instead of the bug's scenario.
+        #[arg(long, value_name = "N")]
+        swarm: Option<u64>,
         /// Skip the run without the bug.
         #[arg(long)]
         quick: bool,
         #[command(flatten)]
         jobs: Jobs,
+        #[command(flatten)]
+        format: OutputFormat,
     },
+    /// Check that this build is deterministic.
+    ///
+    /// Runs a seed twice in this process and once in another, and prints the first event
+    /// that differs.
+    #[command(verbatim_doc_comment)]
+    Doctor {
+        /// The seed to check [default: one single-node seed and one cluster seed].
+        #[arg(long)]
+        seed: Option<u64>,
+    },
+}
+
+// One run: a seed, or a scenario under one schedule.
+#[derive(Args)]
+struct OneRun {
+    /// A scenario file, instead of --seed.
+    #[arg(value_name = "FILE.toml")]
+    file: Option<String>,
+    /// The seed.
+    #[arg(long, required_unless_present = "file", conflicts_with_all = ["file", "schedule"])]
+    seed: Option<u64>,
+    /// The scenario's schedule [default: its first].
+    #[arg(long, value_name = "N")]
+    schedule: Option<u64>,
+    #[command(flatten)]
+    bug: PlantedBug,
+}
+
+impl OneRun {
+    fn load(self) -> Result<(Origin, Plan), String> {
+        let plan = match &self.file {
+            None => Plan::draw(self.seed.expect("clap requires a seed or a file")),
+            Some(path) => {
+                let scenario = Scenario::read(path)?;
+                scenario.plan(self.schedule.unwrap_or(scenario.first_schedule))
+            }
+        };
+        let origin = Origin {
+            file: self.file,
+            seed: plan.seed,
+            mutant: self.bug.mutant,
+        };
+        Ok((origin, plan))
+    }
+}
+
+#[derive(Args)]
+struct OutputFormat {
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT", default_value = "text")]
+    output: Format,
 }
 
 #[derive(Args)]
@@ -122,7 +248,7 @@ fn parse_mutant(name: &str) -> Result<Mutant, String> {
 /// Runs the command line of this process and returns the exit code.
 pub fn main() -> ExitCode {
     ExitCode::from(execute(Command::parse()).unwrap_or_else(|usage| {
-        line(&usage);
+        eprintln!("error: {usage}");
         2
     }))
 }
@@ -137,6 +263,7 @@ fn execute(command: Command) -> Result<u8, String> {
             first,
             jobs,
             bug,
+            format,
         } => {
             let first = first.unwrap_or(if cluster { CLUSTER_SEEDS } else { 1 });
             if cluster && first < CLUSTER_SEEDS {
@@ -144,14 +271,41 @@ fn execute(command: Command) -> Result<u8, String> {
                     "Cluster seeds start at {CLUSTER_SEEDS}; --first {first} is a single-node seed."
                 ));
             }
-            Ok(swarm::swarm(swarm::Batch {
+            let batch = swarm::Batch {
                 first,
                 seeds,
                 only_mqtt: mqtt,
                 only_keyed: keyed,
                 jobs: jobs.count(),
                 mutant: bug.mutant,
-            }))
+            };
+            Ok(swarm::swarm(batch, format.output))
+        }
+        Command::Replay {
+            run,
+            filter,
+            trace,
+            format,
+        } => {
+            let (origin, plan) = run.load()?;
+            Ok(replay::replay(
+                &origin,
+                &plan,
+                &filter,
+                trace,
+                format.output,
+            ))
+        }
+        Command::Shrink {
+            run,
+            output,
+            budget,
+            json,
+        } => {
+            let (origin, plan) = run.load()?;
+            let path = output.unwrap_or_else(|| format!("shrunk-{}.toml", plan.seed));
+            let format = if json { Format::Json } else { Format::Text };
+            shrink::shrink(&origin, &plan, &path, budget, format).map(|()| 0)
         }
         Command::Run {
             files,
@@ -159,32 +313,35 @@ fn execute(command: Command) -> Result<u8, String> {
             trace,
             jobs,
             bug,
+            format,
         } => {
             let jobs = if trace { 1 } else { jobs.count() };
-            files.iter().try_fold(0, |worst, file| {
-                let options = Options {
-                    print: trace,
-                    mutant: bug.mutant,
-                };
-                Ok(swarm::scenario(file, schedule, options, jobs)?.max(worst))
-            })
+            let options = Options {
+                print: trace,
+                mutant: bug.mutant,
+            };
+            swarm::scenarios(&files, schedule, options, jobs, format.output)
         }
-        Command::Replay { seed, quiet, bug } => Ok(replay(seed, !quiet, bug.mutant)),
+        Command::Mutants {
+            mut names,
+            swarm,
+            quick,
+            jobs,
+            format,
+        } => {
+            if names.is_empty() {
+                names.extend(Mutant::all());
+            }
+            let jobs = jobs.count();
+            Ok(hunt::mutants(
+                &names,
+                hunt::Search { swarm, quick, jobs },
+                format.output,
+            ))
+        }
         Command::Timeline { args, bug } => args.run(bug.mutant),
         Command::Doctor { seed } => Ok(doctor::doctor(seed)),
-        Command::Mutants { quick, jobs } => Ok(hunt::mutants(quick, jobs.count())),
     }
-}
-
-fn replay(seed: u64, print: bool, mutant: Option<Mutant>) -> u8 {
-    let outcome = run::run(seed, Options { print, mutant });
-    report::failure(&outcome, mutant.map(Mutant::name));
-    if outcome.failure.is_none() {
-        line(&format!("seed {seed}: all properties held"));
-    }
-    // Must be the last line: it is used to compare runs of one seed across processes.
-    line(&doctor::fingerprint(&outcome));
-    u8::from(outcome.failure.is_some())
 }
 
 #[cfg(test)]

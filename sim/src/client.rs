@@ -31,6 +31,18 @@ pub enum ClientError {
     NoLeader,
 }
 
+impl std::fmt::Display for ClientError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Net(error) => write!(f, "network error: {error}"),
+            Self::Closed => f.write_str("the broker closed the connection"),
+            Self::TimedOut => f.write_str("the request timed out"),
+            Self::Malformed(why) => write!(f, "malformed response: {why}"),
+            Self::NoLeader => f.write_str("no leader or coordinator is known"),
+        }
+    }
+}
+
 /// One connection to a broker. Responses arrive in request order.
 pub struct Client {
     reader: SimReader,

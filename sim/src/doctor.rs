@@ -42,7 +42,8 @@ impl RecordedRun {
     }
 
     fn in_subprocess(seed: u64, mutant: Option<Mutant>) -> Self {
-        let printed = swarm::replay_in_subprocess(seed, mutant, &[]).unwrap_or_else(|why| why);
+        let printed =
+            swarm::replay_in_subprocess(seed, mutant, &["--trace"]).unwrap_or_else(|why| why);
         let lines = printed.lines().map(str::to_owned);
         // The trace is followed by the result and, on the last line, the fingerprint.
         let trace = lines.take_while(|line| !line.starts_with("seed "));
@@ -78,11 +79,11 @@ impl RecordedRun {
     }
 }
 
-/// Runs `seed` in this process and in a subprocess, and prints the first difference.
-pub fn print_first_difference(seed: u64, mutant: Option<Mutant>) {
+/// Runs `seed` in this process and in a subprocess, and describes the first difference.
+pub fn describe_difference(seed: u64, mutant: Option<Mutant>) -> String {
     let leak = RecordedRun::in_process(seed, mutant)
         .first_difference(&RecordedRun::in_subprocess(seed, mutant));
-    line(&leak.unwrap_or_else(|| "the difference did not reproduce on a rerun".to_owned()));
+    leak.unwrap_or_else(|| "the difference did not reproduce on a rerun".to_owned())
 }
 
 /// Checks the seed `only`, or else one single-node and one cluster seed. Prints the results and

@@ -153,6 +153,9 @@ pub struct Failure {
     pub detail: String,
     /// True for a liveness violation, false for a safety violation.
     pub liveness: bool,
+    /// The virtual time at which the broken promise was made, such as the acknowledgement of a lost
+    /// record. A report starts there, because the violation may be detected much later.
+    pub since: Option<Duration>,
 }
 
 impl Failure {
@@ -162,6 +165,7 @@ impl Failure {
             property: property.to_owned(),
             detail: place,
             liveness: false,
+            since: None,
         }
     }
 
@@ -171,7 +175,15 @@ impl Failure {
             property: property.to_owned(),
             detail: place,
             liveness: true,
+            since: None,
         }
+    }
+
+    /// Sets [`Failure::since`].
+    #[must_use]
+    pub fn since(self, at: Duration) -> Self {
+        let since = Some(at);
+        Self { since, ..self }
     }
 }
 

@@ -1,84 +1,148 @@
-//! The `mutants` command: checks that each planted bug is detected by its scenario.
+//! The `mutants` command: checks that the simulator catches each planted bug.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Range;
+use std::sync::Mutex;
+
+use serde_json::{Value, json};
 
 use crate::mutant::Mutant;
-use crate::output::line;
-use crate::plan::Plan;
-use crate::run::{self, Options, Outcome};
+use crate::output::{Format, Output};
+use crate::plan::{CLUSTER_SEEDS, Plan, counted};
+use crate::run::{self, Options};
 use crate::scenario::Scenario;
+use crate::swarm::for_each;
 
-/// The detection of a planted bug.
-pub struct Detection {
-    /// Number of schedules that were run, including the failing one.
-    pub runs: usize,
-    /// The run that detected the bug.
-    pub outcome: Outcome,
+/// How to search for planted bugs.
+#[derive(Clone, Copy, Debug)]
+pub struct Search {
+    /// The number of random seeds to try. With `None`, the bug's scenario is run instead.
+    pub swarm: Option<u64>,
+    /// Whether to skip the check that the failing seed passes without the bug.
+    pub quick: bool,
+    /// Number of bugs that are searched for in parallel.
+    pub jobs: u64,
 }
 
-/// Tests every planted bug, `jobs` in parallel, and returns the exit code. `quick` skips the check
-/// that the failing schedule passes without the bug.
-pub fn mutants(quick: bool, jobs: u64) -> u8 {
-    let all: Vec<Mutant> = Mutant::all().collect();
-    let next = AtomicU64::new(0);
-    let missed = AtomicU64::new(0);
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                while let Some(mutant) = all.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                    let found = detect(*mutant, quick);
-                    missed.fetch_add(u64::from(found.is_err()), Ordering::Relaxed);
-                    line(&report_line(*mutant, found));
-                }
-            });
-        }
+/// The result of the search for one planted bug.
+struct Row {
+    mutant: Mutant,
+    /// The scenario's name, or `None` for random seeds.
+    scenario: Option<&'static str>,
+    /// The seeds that the search may try.
+    seeds: Range<u64>,
+    /// The first failing seed and the violated property, or why the bug was not caught.
+    caught: Result<(u64, String), String>,
+}
+
+/// Searches for each of `mutants`, prints a table and returns the exit code.
+pub fn mutants(mutants: &[Mutant], search: Search, format: Format) -> u8 {
+    let count = mutants.len() as u64;
+    let output = Output::with_progress(format, count, "planted bugs");
+    let rows = Mutex::new(Vec::new());
+    for_each(0..count, search.jobs, |nth| {
+        let mutant = mutants[nth as usize];
+        output.bar().set_message(mutant.name());
+        let row = detect(mutant, search);
+        rows.lock().expect("adding never panics").push((nth, row));
+        output.bar().inc(1);
+        true
     });
-    let missed = missed.into_inner();
-    line(&format!("{} planted, {missed} not found", all.len()));
+    let mut rows = rows.into_inner().expect("adding never panics");
+    rows.sort_by_key(|(nth, _)| *nth);
+    let rows: Vec<Row> = rows.into_iter().map(|(_, row)| row).collect();
+    output.finish(&rows.iter().map(Row::json).collect());
+    let header = ["PLANTED BUG", "RESULT", "SEEDS NEEDED", "RUN", "PROPERTY"].map(str::to_owned);
+    let cells = std::iter::once(header).chain(rows.iter().map(Row::cells));
+    output.text(&table(&cells.collect::<Vec<_>>()));
+    let missed = rows.iter().filter(|row| row.caught.is_err()).count();
+    let (planted, caught) = (counted(count, "planted bug"), rows.len() - missed);
+    output.text(&format!("{planted}: {caught} caught, {missed} missed"));
     u8::from(missed > 0)
 }
 
-/// Formats one report line: the number of runs until detection, the scenario and the violated
-/// property.
-fn report_line(mutant: Mutant, found: Result<Detection, String>) -> String {
-    let (name, story) = (mutant.name(), mutant.scenario().name);
-    let budget = plans(mutant).len();
-    match found {
-        Ok(Detection { runs, outcome }) => {
-            let property = outcome.failure.map(|failure| failure.property);
-            let property = property.unwrap_or_default();
-            format!("{name:<32} run {runs:>2} of at most {budget}, {story}.toml: {property}")
-        }
-        Err(why) => format!("{name:<32} NOT FOUND by {story}.toml: {why}"),
-    }
-}
-
-/// Runs the schedules of the scenario for `mutant` until one detects the bug.
-///
-/// # Errors
-/// No schedule detects it, or (unless `quick`) the failing schedule also fails without the bug.
-pub fn detect(mutant: Mutant, quick: bool) -> Result<Detection, String> {
-    let fails = |plan: &Plan, mutant| {
-        let print = false;
-        let outcome = run::run_plan(plan.clone(), Options { print, mutant });
-        outcome.failure.is_some().then_some(outcome)
+/// Tries seeds until one fails with `mutant`.
+fn detect(mutant: Mutant, search: Search) -> Row {
+    let file = mutant.scenario();
+    let scenario = Scenario::parse(file.text).expect("a test parses every scenario");
+    // Most bugs in the engine need a cluster. The others are found faster without one.
+    let first = if mutant.site().is_some() {
+        CLUSTER_SEEDS
+    } else {
+        1
     };
-    let plans = plans(mutant);
-    for (plan, runs) in plans.iter().zip(1..) {
-        let Some(outcome) = fails(plan, Some(mutant)) else {
-            continue;
+    let seeds = (search.swarm).map_or(scenario.seeds(), |count| first..first + count);
+    let failure = |seed, mutant| {
+        let plan = match search.swarm {
+            Some(_) => Plan::draw(seed),
+            None => scenario.plan(seed),
         };
-        if !quick && fails(plan, None).is_some() {
-            return Err(format!("schedule {} also fails without the bug", plan.seed));
+        let print = false;
+        run::run_plan(plan, Options { print, mutant }).failure
+    };
+    let mut failures =
+        (seeds.clone()).filter_map(|seed| Some((seed, failure(seed, Some(mutant))?)));
+    let caught = match failures.next() {
+        None => Err("every seed passes".to_owned()),
+        Some((seed, _)) if !search.quick && failure(seed, None).is_some() => {
+            Err(format!("seed {seed} also fails without the bug"))
         }
-        return Ok(Detection { runs, outcome });
+        Some((seed, failure)) => Ok((seed, failure.property)),
+    };
+    let scenario = search.swarm.is_none().then_some(file.name);
+    Row {
+        mutant,
+        scenario,
+        seeds,
+        caught,
     }
-    Err(format!("all {} schedules pass", plans.len()))
 }
 
-/// The plans of all schedules of the scenario for `mutant`.
-fn plans(mutant: Mutant) -> Vec<Plan> {
-    let scenario = Scenario::parse(mutant.scenario().text).expect("a test parses every scenario");
-    let schedules = 1..=scenario.schedules;
-    schedules.map(|seed| scenario.plan(seed)).collect()
+impl Row {
+    /// Number of seeds that were run, including the failing one.
+    fn seeds_needed(&self) -> Option<u64> {
+        let (seed, _) = self.caught.as_ref().ok()?;
+        Some(seed - self.seeds.start + 1)
+    }
+
+    fn cells(&self) -> [String; 5] {
+        let (result, remark) = match &self.caught {
+            // The part before the colon is the property's name.
+            Ok((_, property)) => ("caught", property.split(':').next().unwrap_or_default()),
+            Err(why) => ("MISSED", why.as_str()),
+        };
+        let needed = self
+            .seeds_needed()
+            .map_or("-".to_owned(), |n| n.to_string());
+        let run = match (self.scenario, &self.caught) {
+            (Some(name), _) => format!("{name}.toml"),
+            (None, Ok((seed, _))) => format!("seed {seed}"),
+            (None, Err(_)) => "-".to_owned(),
+        };
+        let needed = format!("{needed:>3} of {}", self.seeds.clone().count());
+        [self.mutant.name(), result, &needed, &run, remark].map(str::to_owned)
+    }
+
+    fn json(&self) -> Value {
+        let caught = self.caught.as_ref().ok();
+        json!({
+            "mutant": self.mutant.name(),
+            "caught": caught.is_some(),
+            "scenario": self.scenario.map(|name| format!("scenarios/{name}.toml")),
+            "seed": caught.map(|(seed, _)| seed),
+            "seeds_needed": self.seeds_needed(),
+            "seeds_max": self.seeds.clone().count(),
+            "property": caught.map(|(_, property)| property),
+            "reason": self.caught.as_ref().err(),
+        })
+    }
+}
+
+/// Aligns `rows` in columns.
+fn table<const N: usize>(rows: &[[String; N]]) -> String {
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let lines = rows.iter().map(|row| {
+        let cells = (0..N).map(|column| format!("{:1$}", row[column], width(column)));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }

@@ -185,8 +185,9 @@ impl State {
             MessageFault::Duplicate => "message.duplicated",
             MessageFault::Delay(_) => "message.delayed",
         });
-        let what = format!("{transport:?} of broker {from}: {outcome:?}");
-        self.trace.add(exec::now(), Event::Fault(what.into()));
+        let what = format!("{transport} of broker {from} {outcome}").into();
+        let client = "network".into();
+        self.trace.add(exec::now(), Event::Client { client, what });
         Some(outcome)
     }
 }

@@ -32,6 +32,9 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(1);
 /// Timeout for a broker that cannot start to exit with an error.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The text of the event that ends the safety phase.
+pub const HEALING: &str = "healing all faults";
+
 /// The number of injected faults, by kind.
 pub type FaultCounts = BTreeMap<&'static str, u64>;
 
@@ -49,7 +52,7 @@ pub async fn run(workload: &Rc<Workload>) -> FaultCounts {
             break;
         }
         *strikes.entry(fault.kind()).or_default() += 1;
-        trace_fault(workload, format!("{fault:?}"));
+        trace_fault(workload, format!("broker 1: {fault}"));
         let index = workload.history.borrow_mut().begin_fault(exec::now());
         inject(workload, node, fault).await;
         workload.history.borrow_mut().faults[index].end = exec::now();
@@ -371,7 +374,7 @@ async fn degrade_disk(workload: &Workload, node: &Node, fault: &Fault) {
 /// # Errors
 /// A liveness failure if a broker does not start in time.
 pub async fn heal(workload: &Workload) -> Result<(), Failure> {
-    trace_fault(workload, "healing all faults".to_owned());
+    trace_fault(workload, HEALING.to_owned());
     workload.cluster.heal_net();
     for fault in &mut workload.history.borrow_mut().faults {
         fault.end = fault.end.min(exec::now());

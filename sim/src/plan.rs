@@ -1,6 +1,7 @@
 //! The plan of a run, generated from its seed: cluster configuration, workload and fault schedule.
 
 mod cluster;
+mod describe;
 mod fault;
 mod keyed;
 mod mqtt;
@@ -19,6 +20,7 @@ use crate::mutant::Mutant;
 use crate::runtime::{Buggify, Clock};
 
 pub use cluster::kind;
+pub use describe::counted;
 pub use fault::{Fault, SequentialFault};
 pub use keyed::{
     CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,

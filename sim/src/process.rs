@@ -10,7 +10,7 @@ use highwater_server::Server;
 use highwater_types::BrokerId;
 
 use crate::node::Node;
-use crate::plan::Plan;
+use crate::plan::{Plan, counted};
 use crate::runtime::SimRuntime;
 
 /// The directory of the broker's index store.
@@ -31,7 +31,19 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         Ok(started) => started,
         Err(error) => return format!("cannot start: {error}"),
     };
-    node.log(format!("recovered: {report:?}"));
+    let shutdown = if report.was_clean {
+        "a clean"
+    } else {
+        "an unclean"
+    };
+    node.log(match report.is_new {
+        true => "starts with an empty disk".to_owned(),
+        false => format!(
+            "recovered after {shutdown} shutdown: {} bytes truncated, {} offline",
+            report.truncated_bytes,
+            counted(report.offline.len(), "partition"),
+        ),
+    });
     let hubs = plan.hub_count();
     // Each call of `serve` stands for one core. The first also has the Kafka listener.
     for core in 0..hubs.max(1) {

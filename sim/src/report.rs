@@ -1,50 +1,20 @@
 //! The simulator's output: failure reports, batch totals and coverage requirements.
 
+mod entry;
+mod plain;
+mod run_report;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::output::line;
+use serde_json::{Value, json};
+
 use crate::plan::CLUSTER_SEEDS;
 use crate::run::Outcome;
 
-/// Prints the property violation of a seed, if there is one.
-pub fn failure(outcome: &Outcome, mutant: Option<&str>) {
-    let mutant = mutant.map_or(String::new(), |name| format!(" --mutant {name}"));
-    violation(outcome, &format!("replay --seed {}{mutant}", outcome.seed));
-}
-
-/// Prints a violation: the property, the details, the last events, and the command `again` that
-/// reproduces it.
-pub fn violation(outcome: &Outcome, again: &str) {
-    let Some(failure) = &outcome.failure else {
-        return;
-    };
-    let what = if failure.liveness {
-        "liveness violation"
-    } else {
-        "safety violation"
-    };
-    line(&format!(
-        "seed {}: {what}: {}.",
-        outcome.seed, failure.property
-    ));
-    line(&format!("  detail: {}", failure.detail));
-    line(&format!(
-        "  at {:.3} s of virtual time; last events:",
-        outcome.virtual_time.as_secs_f64()
-    ));
-    for event in &outcome.last[outcome.last.len().saturating_sub(24)..] {
-        line(&format!("  {}", shortened(event)));
-    }
-    line(&format!("  highwater-sim {again}"));
-}
-
-fn shortened(event: &str) -> String {
-    match event.char_indices().nth(200) {
-        Some((at, _)) => format!("{} ...", &event[..at]),
-        None => event.to_owned(),
-    }
-}
+pub use entry::Entry;
+pub use plain::plain;
+pub use run_report::{Origin, RunReport};
 
 /// Totals over the runs of a batch.
 #[derive(Clone, Debug, Default)]
@@ -98,6 +68,21 @@ impl Totals {
             .chain(due(&RARELY, single_node, RARELY_SEEDS))
             .chain(due(&IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
+    }
+
+    /// The totals as a JSON object.
+    pub fn json(&self, cpu: Duration) -> Value {
+        json!({
+            "seeds": self.seeds,
+            "failed": self.failed,
+            "simulated_s": self.virtual_time.as_secs_f64(),
+            "cpu_s": cpu.as_secs_f64(),
+            "records_acknowledged": self.acked,
+            "records_read": self.read,
+            "faults": self.fault_counts,
+            "coverage": self.marks,
+            "missing_coverage": self.unhit(),
+        })
     }
 
     /// Formats the summary, the last line of a batch's output.

@@ -16,7 +16,7 @@ use crate::nemesis::{self, FaultCounts};
 use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::Marks;
-use crate::trace::{Event, Trace};
+use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::workload::{Phase, Workload, keyed, mqtt};
 use crate::world::SimCluster;
 use crate::{converge, watch};
@@ -56,8 +56,8 @@ pub struct Outcome {
     pub hash: u64,
     /// Number of events in the trace.
     pub events: u64,
-    /// The last events.
-    pub last: Vec<String>,
+    /// The events with their times; see [`Trace::events`].
+    pub log: Vec<(Duration, Event)>,
     /// Injected faults, by kind.
     pub fault_counts: FaultCounts,
     /// Coverage events, by name.
@@ -71,6 +71,20 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// When the safety phase began; `None` if the run ended earlier.
+    pub fn clients_started(&self) -> Option<Duration> {
+        let is_start =
+            |event: &Event| matches!(event, Event::Client { what, .. } if &**what == CLIENTS_START);
+        let start = self.log.iter().find(|(_, event)| is_start(event));
+        start.map(|(at, _)| *at)
+    }
+
+    /// When the violation was detected, or else when the run ended. Unlike `virtual_time`, it is
+    /// also known after a panic.
+    pub fn last_event(&self) -> Duration {
+        self.log.last().map_or(Duration::ZERO, |(at, _)| *at)
+    }
+
     /// The counts of coverage events, faults and disk events, by name.
     pub fn events(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let disk = &self.disk;
@@ -115,7 +129,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
             let _ = thread.join();
             outcome.hash = trace.hash();
             outcome.events = trace.count();
-            outcome.last = trace.last(40);
+            outcome.log = trace.events();
             outcome
         }
         Err(mpsc::RecvTimeoutError::Disconnected) => {
@@ -160,7 +174,7 @@ fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
         virtual_time: Duration::ZERO,
         hash: trace.hash(),
         events: trace.count(),
-        last: trace.last(40),
+        log: trace.events(),
         fault_counts: FaultCounts::new(),
         marks: BTreeMap::new(),
         disk: DiskCounts::default(),
@@ -182,7 +196,7 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
     });
     trace.add(
         exec::now(),
-        Event::Fault(format!("plan of seed {seed}: {plan:?}").into()),
+        Event::Fault(format!("{PLAN} {seed}: {plan:?}").into()),
     );
     let node = |number| Node::new(number, plan.clone(), &net, trace.clone(), marks.clone());
     let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
@@ -203,7 +217,7 @@ async fn simulate(plan: Plan, trace: Trace) -> Outcome {
         Err(failure) => (FaultCounts::new(), Some(failure)),
     };
     if let Some(failure) = &failure {
-        let what = format!("VIOLATION: {}: {}", failure.property, failure.detail);
+        let what = format!("{VIOLATION}: {}: {}", failure.property, failure.detail);
         trace.add(exec::now(), Event::Fault(what.into()));
         trace.freeze();
     }
@@ -220,7 +234,7 @@ async fn simulate(plan: Plan, trace: Trace) -> Outcome {
         virtual_time,
         hash: 0,
         events: 0,
-        last: Vec::new(),
+        log: Vec::new(),
         fault_counts: strikes,
         marks: marks.counts(),
         disk,
@@ -250,6 +264,7 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
 async fn phases(workload: &Rc<Workload>) -> Result<(FaultCounts, Option<Failure>), Failure> {
     start_brokers(workload).await?;
     workload.set_up().await?;
+    workload.log("run", CLIENTS_START.to_owned());
     workload.start();
     let is_single_node = workload.cluster.is_single_node();
     if !is_single_node {

@@ -3,20 +3,23 @@
 //! A scenario must pass under many schedules. Each run randomizes everything that the file leaves
 //! unspecified, from task order to fsync latency.
 
+mod cluster;
+mod document;
 mod fields;
 mod keyed;
 mod mqtt;
 mod steps;
+mod write;
 
 use std::time::Duration;
 
 use highwater_sim_disk::Tear;
-use kafka_protocol::records::Compression;
 
-use crate::history::TopicPartition;
-use crate::plan::{Durability, Plan, ProducerPlan, Timeouts, TopicPlan};
-use crate::runtime::{Buggify, Clock};
+use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
+use crate::plan::{Plan, ProducerPlan, TopicPlan};
+use crate::workload::CODECS;
 
+pub use document::{Document, Key, Value};
 use fields::Fields;
 
 /// The default number of schedules.
@@ -28,6 +31,9 @@ const TEAR: Tear = Tear {
     keep_percent: 50,
 };
 
+/// The values of a producer's `codec`, in the order of [`CODECS`].
+const CODEC_NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+
 /// A parsed scenario file.
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -35,6 +41,8 @@ pub struct Scenario {
     pub title: String,
     /// Number of schedules under which the scenario must pass.
     pub schedules: u64,
+    /// The seed of the first schedule. The others follow consecutively.
+    pub first_schedule: u64,
     /// Coverage events that must each occur under at least one schedule.
     pub sometimes: Vec<String>,
     /// Coverage events that must each occur under every schedule.
@@ -56,21 +64,28 @@ impl Scenario {
         let title = file.text("title")?.ok_or("the scenario has no title")?;
         let empty = toml::Table::new();
         let cluster = file.table("cluster")?;
-        let mut plan = base_plan(&cluster.unwrap_or_else(|| Fields::new("cluster", &empty)))?;
+        let cluster = cluster.unwrap_or_else(|| Fields::new("cluster", &empty));
+        let mut plan = cluster::base_plan(&cluster)?;
         plan.safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
-        plan.producers.clear();
+        let mut mqtt_topic = None;
         for topic in file.tables("topic")? {
-            keyed::add_topic(&mut plan, &topic)?;
+            match topic.text("name")? {
+                None => keyed::add_topic(&mut plan, &topic)?,
+                Some(name) => add_named_topic(&mut plan, &mut mqtt_topic, &name, &topic)?,
+            }
         }
         for client in file.tables("client")? {
             add_client(&mut plan, &client)?;
         }
-        if let Some(mqtt) = &mut plan.mqtt {
-            // `mqtt.messages` takes the place of `t0`.
-            mqtt.topic = plan.topics.remove(0);
+        mqtt::configure(&mut plan, mqtt_topic, file.table("mqtt")?)?;
+        if let Some(settings) = file.table("keyed")? {
+            keyed::configure(&mut plan, &settings)?;
         }
         for step in file.tables("at")? {
-            plan.steps.push(steps::step(&step)?);
+            match plan.brokers {
+                1 => plan.sequential_faults.push(steps::sequential(&step)?),
+                _ => plan.steps.push(steps::step(&step)?),
+            }
         }
         plan.minority_fails = match file.text("heal")?.as_deref() {
             None | Some("all") => false,
@@ -78,7 +93,9 @@ impl Scenario {
             Some(other) => return Err(format!("heal = {other:?}: expected all or majority")),
         };
         plan.steps.sort_by_key(|step| step.at);
-        if let Some(late) = plan.steps.iter().find(|step| step.at >= plan.safety) {
+        let allows_late = file.flag("late_faults")?.unwrap_or(false);
+        let late = plan.steps.iter().find(|step| step.at >= plan.safety);
+        if let Some(late) = late.filter(|_| !allows_late) {
             let (at, safety) = (late.at, plan.safety);
             return Err(format!(
                 "the step at {at:?} would never run: safety = {safety:?} ends first"
@@ -95,6 +112,7 @@ impl Scenario {
         let scenario = Self {
             title,
             schedules: file.number("schedules")?.unwrap_or(SCHEDULES),
+            first_schedule: file.number("first_schedule")?.unwrap_or(1),
             sometimes: events("sometimes")?,
             always: events("always")?,
             never: events("never")?,
@@ -103,6 +121,20 @@ impl Scenario {
         expect.map_or(Ok(()), |expect| expect.done())?;
         file.done()?;
         Ok(scenario)
+    }
+
+    /// Reads and parses the file at `path`.
+    ///
+    /// # Errors
+    /// A message that starts with the path: the file cannot be read, or see [`Scenario::parse`].
+    pub fn read(path: &str) -> Result<Self, String> {
+        let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
+        Self::parse(&text).map_err(|error| format!("{path}: {error}"))
+    }
+
+    /// The seeds of the scenario's schedules.
+    pub fn seeds(&self) -> std::ops::Range<u64> {
+        self.first_schedule..self.first_schedule + self.schedules
     }
 
     /// The scenario's plan for the schedule `seed`.
@@ -114,97 +146,23 @@ impl Scenario {
     }
 }
 
-/// Builds a plan without clients or faults from the `[cluster]` table.
-fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
-    let half_open = cluster.flag("half_open")?.unwrap_or(false);
-    let cache_reverts = match cluster.text("cache")?.as_deref() {
-        None | Some("keeps") => false,
-        Some("reverts") => true,
-        Some(other) => return Err(format!("cache = {other:?}: expected keeps or reverts")),
-    };
-    let number = |key, default| Ok::<u64, String>(cluster.number(key)?.unwrap_or(default));
-    let time = |key, default| {
-        let ms = Duration::from_millis(default);
-        Ok::<Duration, String>(cluster.time(key)?.unwrap_or(ms))
-    };
-    let brokers = number("brokers", 3)? as u8;
-    if !(2..=9).contains(&brokers) {
-        return Err(format!("brokers = {brokers}: expected 2 to 9"));
+/// Adds the topic of a `[[topic]]` table that has a `name`, for the clients that use `t0`.
+fn add_named_topic(
+    plan: &mut Plan,
+    mqtt_topic: &mut Option<TopicPlan>,
+    name: &str,
+    fields: &Fields<'_>,
+) -> Result<(), String> {
+    let topic = cluster::topic(fields, &cluster::further_topic(plan))?;
+    let (next, mqtt) = (topic_name(plan.topics.len() as u16), topic_name(MQTT_TOPIC));
+    if name == next {
+        plan.topics.push(topic);
+    } else if name == mqtt {
+        *mqtt_topic = Some(topic);
+    } else {
+        return Err(format!("name = {name:?}: expected {next} or {mqtt}"));
     }
-    let durability = cluster.text("durability")?;
-    let topic = TopicPlan {
-        partitions: number("partitions", 1)? as i32,
-        durability: match durability.as_deref() {
-            None | Some("fsync") => Durability::Fsync,
-            Some("replicated") => Durability::Replicated,
-            Some(other) => {
-                return Err(format!(
-                    "durability = {other:?}: expected fsync or replicated"
-                ));
-            }
-        },
-        segment_bytes: number("segment_bytes", 16_384)? as u32,
-        retention_ms: cluster
-            .time("retention")?
-            .map(|time| time.as_millis() as u64),
-        retention_bytes: cluster.number("retention_bytes")?,
-        deletes_records: false,
-        compaction: None,
-        replicas: number("replicas", 3)? as u8,
-        min_in_sync: number("min_isr", 2)? as u8,
-        unclean: cluster.flag("unclean")?.unwrap_or(false),
-    };
-    // Odd-numbered brokers get fast clocks, even-numbered ones slow clocks.
-    let drift = number("drift", 0)? as i64;
-    let clock = |node| Clock {
-        offset_ms: 0,
-        drift_ppm: [-drift, drift][usize::from(node % 2)],
-    };
-    let plan = Plan {
-        seed: 0,
-        brokers,
-        timeouts: Timeouts {
-            session: time("session", 600)?,
-            heartbeat: time("heartbeat", 100)?,
-            lag_max: time("lag", 800)?,
-        },
-        topics: vec![topic],
-        mqtt: None,
-        keyed: None,
-        producers: Vec::new(),
-        consumers: 0,
-        commits: false,
-        members: 0,
-        recreate: false,
-        churn: false,
-        reassigns: false,
-        alters_min_isr: false,
-        forwards: cluster.flag("forward_writes")?.unwrap_or(false),
-        racks: cluster.flag("racks")?.unwrap_or(false),
-        sequential_faults: Vec::new(),
-        steps: Vec::new(),
-        minority_fails: false,
-        any_segment: false,
-        safety: Duration::ZERO,
-        sync_mean: time("sync", 4)?,
-        write_back_permille: 50,
-        write_back_unit: number("unit", 512)?.max(1),
-        cache_reverts,
-        short_read_permille: 20,
-        half_open,
-        slow_net_permille: 0,
-        clocks: (1..=brokers).map(clock).collect(),
-        buggify: Buggify::default(),
-        fetch_version: 12,
-        sessions: true,
-        flush: time("flush", 500)?,
-        checkpoint: Duration::from_millis(500),
-        tail_bytes: 10_000,
-        unavailability_max: None,
-        mutant: None,
-    };
-    cluster.done()?;
-    Ok(plan)
+    fields.done()
 }
 
 fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
@@ -225,14 +183,17 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 Some(other) => return Err(format!("acks = {other:?}: expected all or leader")),
             };
             let pause_max = client.time("pause")?.unwrap_or(Duration::from_millis(60));
+            let codec = client.text("codec")?.unwrap_or_else(|| "none".to_owned());
+            let nth = CODEC_NAMES.iter().position(|name| *name == codec);
+            let nth = nth.ok_or_else(|| fields::unknown("codec", &codec, &CODEC_NAMES))?;
             let producer = ProducerPlan {
                 idempotent,
                 batch_max: client.number("batch")?.unwrap_or(3),
                 value_max: client.number("bytes")?.unwrap_or(100),
                 pause_max,
                 window: client.number("window")?.unwrap_or(3) as usize,
-                version: 9,
-                codec: Compression::None,
+                version: client.number_in("version", 3..=12)?.unwrap_or(9) as i16,
+                codec: CODECS[nth],
                 acks_all,
             };
             let all = std::iter::repeat_n(producer, count()? as usize);
@@ -292,6 +253,16 @@ mod tests {
         let text = "title = \"a\"\n[[at]]\nt = \"1s\"\ndo = \"kil\"\nnode = 1";
         let error = Scenario::parse(text).expect_err("kil is not a fault");
         assert!(error.contains("\"kill\""), "{error}");
+    }
+
+    #[test]
+    fn every_scenario_in_the_repository_can_be_written_again() {
+        for path in scenario_files() {
+            let plan = Scenario::read(&path.to_string_lossy()).expect("it is valid");
+            let plan = plan.plan(1);
+            let again = Document::of(&plan).plan(1).expect("the document is valid");
+            assert_eq!(format!("{again:?}"), format!("{plan:?}"), "{path:?}");
+        }
     }
 
     #[test]

@@ -1,14 +1,19 @@
 //! Runs batches of seeds, and the schedules of a scenario, on several threads.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
+use crate::doctor;
 use crate::mutant::Mutant;
-use crate::output::line;
-use crate::plan::Plan;
-use crate::report::{self, Totals};
+use crate::output::{Format, Output};
+use crate::plan::{Plan, counted};
+use crate::report::{Origin, RunReport, Totals};
 use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
 
@@ -18,7 +23,7 @@ const FAILURES_MAX: u64 = 8;
 /// One seed in this many is rerun in a subprocess to check determinism.
 const DETERMINISM_CHECK_EVERY: u64 = 20;
 
-/// Number of seeds between progress lines.
+/// Number of seeds between progress lines, which replace the progress bar without a terminal.
 const PROGRESS_EVERY: u64 = 1_000;
 
 /// A range of seeds to run.
@@ -39,112 +44,128 @@ pub struct Batch {
 }
 
 /// Runs a batch; returns the exit code.
-pub fn swarm(batch: Batch) -> u8 {
+pub fn swarm(batch: Batch, format: Format) -> u8 {
     let began = cpu_time();
-    let next = AtomicU64::new(batch.first);
-    let end = batch.first + batch.seeds;
-    let totals = Mutex::new(Totals::default());
-    let diverged = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        for _ in 0..batch.jobs {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let failed = totals.lock().expect("adding never panics").failed;
-                    if seed >= end || failed >= FAILURES_MAX {
-                        return;
-                    }
-                    let plan = Plan::draw(seed);
-                    if batch.only_mqtt && plan.mqtt.is_none()
-                        || batch.only_keyed && plan.keyed.is_none()
-                    {
-                        continue;
-                    }
-                    let outcome = run::run_plan(
-                        plan,
-                        Options {
-                            print: false,
-                            mutant: batch.mutant,
-                        },
-                    );
-                    count(&totals, &outcome, batch);
-                    if seed % DETERMINISM_CHECK_EVERY == 0
-                        && !is_deterministic(&outcome, batch.mutant)
-                    {
-                        diverged.store(true, Ordering::Relaxed);
-                    }
-                }
-            });
+    let output = Output::with_progress(format, batch.seeds, "seeds");
+    let results = Mutex::new(Results::default());
+    let lock = || results.lock().expect("adding never panics");
+    for_each(batch.first..batch.first + batch.seeds, batch.jobs, |seed| {
+        output.bar().inc(1);
+        let plan = Plan::draw(seed);
+        if batch.only_mqtt && plan.mqtt.is_none() || batch.only_keyed && plan.keyed.is_none() {
+            return true;
         }
+        let (print, mutant) = (false, batch.mutant);
+        let outcome = run::run_plan(plan.clone(), Options { print, mutant });
+        lock().add(&plan, &outcome, batch, &output);
+        if seed % DETERMINISM_CHECK_EVERY == 0
+            && let Err(difference) = check_determinism(&outcome, mutant)
+        {
+            output.text(&difference);
+            lock().differences.push(difference);
+        }
+        lock().totals.failed < FAILURES_MAX
     });
-    let totals = totals.into_inner().expect("adding never panics");
-    let unhit = totals.unhit();
-    let marks: Vec<String> = totals
-        .marks
-        .iter()
-        .map(|(k, n)| format!("{k} {n}"))
-        .collect();
-    line(&format!("coverage events: {}", marks.join(", ")));
+    let Results {
+        totals,
+        failures,
+        differences,
+    } = &*lock();
+    let (unhit, cpu) = (totals.unhit(), cpu_time().saturating_sub(began));
+    let mut json = totals.json(cpu);
+    json["failures"] = failures.values().cloned().collect();
+    json["not_deterministic"] = json!(differences);
+    output.finish(&json);
+    let marks = totals.marks.iter().map(|(k, n)| format!("{k} {n}"));
+    output.text(&format!(
+        "coverage events: {}",
+        marks.collect::<Vec<_>>().join(", ")
+    ));
     if !unhit.is_empty() {
-        line(&format!(
+        output.text(&format!(
             "missing coverage events, required in a batch of this size: {}",
             unhit.join(", ")
         ));
     }
     if totals.failed == 0 {
-        line("all properties held");
+        output.text("all properties held");
     }
-    line(&totals.summary(cpu_time().saturating_sub(began)));
+    output.text(&totals.summary(cpu));
     match () {
         () if totals.failed > 0 => 1,
-        () if diverged.load(Ordering::Relaxed) => 3,
+        () if !differences.is_empty() => 3,
         () if !unhit.is_empty() => 5,
         () => 0,
     }
 }
 
-/// Adds a run to `totals` and reports it. Holds the lock throughout, so that failure reports do not
-/// interleave.
-fn count(totals: &Mutex<Totals>, outcome: &Outcome, batch: Batch) {
-    let mut totals = totals.lock().expect("adding never panics");
-    totals.add(outcome);
-    report::failure(outcome, batch.mutant.map(Mutant::name));
-    let Totals { seeds, failed, .. } = *totals;
-    if seeds % PROGRESS_EVERY == 0 && seeds < batch.seeds {
-        line(&format!(
-            "{seeds} of {} seeds, {failed} failed",
-            batch.seeds
-        ));
+/// Calls `job` with each of `numbers`, in order and on `jobs` threads, until a call returns false.
+/// Every number below that one is still processed.
+pub(crate) fn for_each(numbers: Range<u64>, jobs: u64, job: impl Fn(u64) -> bool + Sync) {
+    let next = AtomicU64::new(numbers.start);
+    std::thread::scope(|scope| {
+        for _ in 0..jobs {
+            scope.spawn(|| {
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= numbers.end || !job(number) {
+                        next.fetch_max(numbers.end, Ordering::Relaxed);
+                        return;
+                    }
+                }
+            });
+        }
+    });
+}
+
+/// The results of a batch so far.
+#[derive(Default)]
+struct Results {
+    totals: Totals,
+    /// The reports of the failed seeds.
+    failures: BTreeMap<u64, Value>,
+    /// A description of each seed that is not deterministic.
+    differences: Vec<String>,
+}
+
+impl Results {
+    /// Adds a run and prints its report if it failed.
+    fn add(&mut self, plan: &Plan, outcome: &Outcome, batch: Batch, output: &Output) {
+        self.totals.add(outcome);
+        let Totals { seeds, failed, .. } = self.totals;
+        if outcome.failure.is_some() {
+            let origin = Origin {
+                file: None,
+                seed: outcome.seed,
+                mutant: batch.mutant,
+            };
+            let report = RunReport::new(&origin, plan, outcome);
+            output.text(&format!("{report}\n"));
+            output.bar().set_message(format!("{failed} failed"));
+            self.failures.insert(outcome.seed, report.json());
+        }
+        if output.bar().is_hidden() && seeds % PROGRESS_EVERY == 0 && seeds < batch.seeds {
+            output.text(&format!(
+                "{seeds} of {} seeds, {failed} failed",
+                batch.seeds
+            ));
+        }
     }
 }
 
 /// Runs the seed in another process and compares the traces.
-fn is_deterministic(outcome: &Outcome, mutant: Option<Mutant>) -> bool {
-    let here = crate::doctor::fingerprint(outcome);
-    match fingerprint_in_subprocess(outcome.seed, mutant) {
-        Ok(there) if there == here => true,
-        Ok(there) => {
-            line(&format!(
-                "seed {} is not deterministic:\n  here  {here}\n  there {there}",
-                outcome.seed
-            ));
-            crate::doctor::print_first_difference(outcome.seed, mutant);
-            false
-        }
-        Err(why) => {
-            line(&format!(
-                "seed {} could not be replayed in a subprocess: {why}",
-                outcome.seed
-            ));
-            false
-        }
+fn check_determinism(outcome: &Outcome, mutant: Option<Mutant>) -> Result<(), String> {
+    let (seed, here) = (outcome.seed, doctor::fingerprint(outcome));
+    let printed = replay_in_subprocess(seed, mutant, &[])
+        .map_err(|why| format!("seed {seed} could not be replayed in a subprocess: {why}"))?;
+    let there = printed.lines().last().unwrap_or_default();
+    if there == here {
+        return Ok(());
     }
-}
-
-/// The last line of a replay in another process.
-fn fingerprint_in_subprocess(seed: u64, mutant: Option<Mutant>) -> Result<String, String> {
-    let printed = replay_in_subprocess(seed, mutant, &["--quiet"])?;
-    Ok(printed.lines().last().unwrap_or_default().to_owned())
+    let difference = doctor::describe_difference(seed, mutant);
+    Err(format!(
+        "seed {seed} is not deterministic:\n  here  {here}\n  there {there}\n{difference}"
+    ))
 }
 
 /// Replays `seed` in a subprocess and returns its standard output.
@@ -170,43 +191,79 @@ pub fn replay_in_subprocess(
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs a scenario under each of its schedules, `jobs` at a time; returns the exit code.
+/// Runs each scenario under its schedules, or `only` one, `jobs` at a time; returns the exit code.
 ///
 /// # Errors
-/// The file cannot be read or parsed.
-pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> Result<u8, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-    let scenario = Scenario::parse(&text).map_err(|error| format!("{path}: {error}"))?;
-    let (first, end) = match only {
-        Some(seed) => (seed, seed + 1),
-        None => (1, 1 + scenario.schedules),
+/// A file cannot be read or parsed. No scenario has run.
+pub fn scenarios(
+    paths: &[String],
+    only: Option<u64>,
+    options: Options,
+    jobs: u64,
+    format: Format,
+) -> Result<u8, String> {
+    let scenarios = paths.iter().map(|path| Scenario::read(path));
+    let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
+    let seeds = |scenario: &Scenario| only.map_or(scenario.seeds(), |seed| seed..seed + 1);
+    let total: usize = scenarios.iter().map(|one| seeds(one).count()).sum();
+    let output = match options.print {
+        true => Output::new(format),
+        false => Output::with_progress(format, total as u64, "schedules"),
     };
-    let next = AtomicU64::new(first);
-    let outcomes = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let broken = |all: &Vec<Outcome>| all.iter().any(|one| one.failure.is_some());
-                    if seed >= end || broken(&outcomes.lock().expect("adding never panics")) {
-                        return;
-                    }
-                    let outcome = run::run_plan(scenario.plan(seed), options);
-                    outcomes.lock().expect("adding never panics").push(outcome);
-                }
+    let (mut worst, mut results) = (0, Vec::new());
+    for (path, scenario) in paths.iter().zip(&scenarios) {
+        output.bar().set_message(path.clone());
+        let outcomes = Mutex::new(Vec::new());
+        for_each(seeds(scenario), jobs, |seed| {
+            let outcome = run::run_plan(scenario.plan(seed), options);
+            let has_passed = outcome.failure.is_none();
+            outcomes.lock().expect("adding never panics").push(outcome);
+            output.bar().inc(1);
+            has_passed
+        });
+        let mut outcomes = outcomes.into_inner().expect("adding never panics");
+        outcomes.sort_by_key(|outcome| outcome.seed);
+        let (code, remark) = verdict(scenario, &outcomes, only.is_none());
+        let result = match code {
+            0 => "ok",
+            1 => "FAIL",
+            _ => "MISS",
+        };
+        let title = &scenario.title;
+        output.text(&format!("{result:<5} {path}: {title} ({remark})"));
+        let failure = outcomes
+            .iter()
+            .find(|one| one.failure.is_some())
+            .map(|failed| {
+                let (seed, mutant) = (failed.seed, options.mutant);
+                let origin = Origin {
+                    file: Some(path.clone()),
+                    seed,
+                    mutant,
+                };
+                let plan = scenario.plan(seed);
+                let report = RunReport::new(&origin, &plan, failed);
+                output.text(&format!("{report}\n"));
+                report.json()
             });
-        }
-    });
-    let mut outcomes = outcomes.into_inner().expect("adding never panics");
-    outcomes.sort_by_key(|outcome| outcome.seed);
-    if let Some(broken) = outcomes.iter().find(|one| one.failure.is_some()) {
-        line(&format!("{path}: {}", scenario.title));
-        let planted = options.mutant.map(Mutant::name);
-        let planted = planted.map_or_else(String::new, |name| format!(" --mutant {name}"));
-        let again = format!("run {path} --schedule {}{planted}", broken.seed);
-        report::violation(broken, &again);
-        return Ok(1);
+        results.push(json!({
+            "file": path,
+            "title": title,
+            "result": result.to_lowercase(),
+            "remark": remark,
+            "failure": failure,
+        }));
+        worst = worst.max(code);
+    }
+    output.finish(&results.into());
+    Ok(worst)
+}
+
+/// The exit code for the `outcomes` of a scenario, and the reason. Expected events are required
+/// only if `is_complete`: all schedules were run.
+fn verdict(scenario: &Scenario, outcomes: &[Outcome], is_complete: bool) -> (u8, String) {
+    if let Some(failed) = outcomes.iter().find(|one| one.failure.is_some()) {
+        return (1, format!("violation under schedule {}", failed.seed));
     }
     let happened = |one: &Outcome, event: &String| {
         let mut events = one.events();
@@ -214,11 +271,10 @@ pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> R
     };
     for event in &scenario.never {
         if let Some(one) = outcomes.iter().find(|one| happened(one, event)) {
-            let (seed, title) = (one.seed, &scenario.title);
-            line(&format!(
-                "FAIL  {path}: {title}: forbidden event {event} under schedule {seed}"
-            ));
-            return Ok(1);
+            return (
+                1,
+                format!("forbidden event {event} under schedule {}", one.seed),
+            );
         }
     }
     let never = scenario
@@ -230,20 +286,14 @@ pub fn scenario(path: &str, only: Option<u64>, options: Options, jobs: u64) -> R
         .iter()
         .filter(|event| !outcomes.iter().all(|one| happened(one, event)));
     let unhit: Vec<&str> = never.chain(not_always).map(String::as_str).collect();
-    let (count, title) = (outcomes.len(), &scenario.title);
-    if unhit.is_empty() || only.is_some() {
-        line(&format!("ok    {path}: {title} ({count} schedules)"));
-        return Ok(0);
+    match unhit.is_empty() || !is_complete {
+        true => (0, counted(outcomes.len(), "schedule")),
+        false => (5, format!("missing events: {}", unhit.join(", "))),
     }
-    line(&format!(
-        "MISS  {path}: {title}: missing events: {}",
-        unhit.join(", ")
-    ));
-    Ok(5)
 }
 
 /// CPU time of this process and its reaped children.
-fn cpu_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     // Fields 14 to 17 of /proc/self/stat, in ticks of 10 ms.
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);

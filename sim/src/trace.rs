@@ -1,5 +1,5 @@
-//! The trace of a run. Every event is hashed and the most recent ones are kept; optionally all are
-//! printed or kept.
+//! The trace of a run. Every event is hashed, and those that a report may show are kept. Optionally
+//! all are formatted, to be printed or compared.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,10 +11,19 @@ use crate::timeline::{Recorder, Recording};
 
 /// The version of the trace format, printed in the first line. It is incremented whenever the lines
 /// change, because traces of different versions cannot be compared.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
-/// Number of recent events kept for a failure report.
-const KEPT: usize = 4_000;
+/// The most events that are kept. Only a run that does not terminate has more.
+const KEPT: usize = 500_000;
+
+/// The start of the fault event that lists the plan.
+pub const PLAN: &str = "plan of seed";
+
+/// The start of the fault event that records a property violation.
+pub const VIOLATION: &str = "VIOLATION";
+
+/// The text of the event that begins the safety phase.
+pub const CLIENTS_START: &str = "the clients start";
 
 /// A trace event.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
@@ -89,6 +98,7 @@ struct Inner {
     hash: Fnv,
     count: u64,
     kept: VecDeque<(Duration, Event)>,
+    keeps_disk_events: bool,
     is_frozen: bool,
     text: Text,
     recorder: Option<Recorder>,
@@ -130,12 +140,18 @@ impl Trace {
         Self::with(Text::Kept(Vec::new()))
     }
 
+    /// Makes [`Trace::events`] include the successful disk operations.
+    pub fn keep_disk_events(&self) {
+        self.lock().keeps_disk_events = true;
+    }
+
     fn with(mut text: Text) -> Self {
         text.add(|| format!("trace version {VERSION}"));
         let inner = Inner {
             hash: Fnv::default(),
             count: 0,
             kept: VecDeque::new(),
+            keeps_disk_events: false,
             is_frozen: false,
             text,
             recorder: None,
@@ -178,7 +194,8 @@ impl Trace {
             recorder.lock().add_line(at, &event);
         }
         inner.text.add(|| format_line(at, &event));
-        if inner.is_frozen {
+        let is_routine = matches!(event, Event::Disk { ok: true, .. });
+        if inner.is_frozen || is_routine && !inner.keeps_disk_events {
             return;
         }
         if inner.kept.len() == KEPT {
@@ -205,26 +222,15 @@ impl Trace {
         }
     }
 
-    /// Stops keeping events for [`Trace::last`]. Called at a violation, because later events do not
+    /// Stops keeping events for [`Trace::events`]. Called at a violation, because later events do not
     /// help to explain it.
     pub fn freeze(&self) {
         self.lock().is_frozen = true;
     }
 
-    /// Formats the last `count` events, omitting successful disk operations.
-    pub fn last(&self, count: usize) -> Vec<String> {
-        let inner = self.lock();
-        let events = inner
-            .kept
-            .iter()
-            .filter(|(_, event)| !matches!(event, Event::Disk { ok: true, .. }));
-        let mut lines: Vec<String> = events
-            .rev()
-            .take(count)
-            .map(|(at, event)| format_line(*at, event))
-            .collect();
-        lines.reverse();
-        lines
+    /// Takes the events up to the first violation, without the successful disk operations.
+    pub fn events(&self) -> Vec<(Duration, Event)> {
+        std::mem::take(&mut self.lock().kept).into()
     }
 }
 

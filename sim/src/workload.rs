@@ -33,7 +33,7 @@ use crate::exec;
 use crate::history::{Failure, History, TopicPartition};
 use crate::plan::{Durability, Plan};
 use crate::runtime::Marks;
-use crate::trace::{Event, Trace};
+use crate::trace::{Event, Trace, VIOLATION};
 use crate::watch::mqtt_log;
 use crate::world::{CLIENTS, SimCluster};
 
@@ -345,7 +345,7 @@ impl Workload {
     pub fn fail(&self, failure: Failure) {
         self.trace.add(
             exec::now(),
-            Event::Fault(format!("VIOLATION: {}", failure.property).into()),
+            Event::Fault(format!("{VIOLATION}: {}", failure.property).into()),
         );
         self.trace.freeze();
         self.history.borrow_mut().failures.push(failure);
@@ -353,7 +353,7 @@ impl Workload {
 
     /// Logs a failed request. Only a malformed response is a violation.
     pub fn log_error(&self, client: &str, error: &ClientError) {
-        self.log(client, format!("{error:?}"));
+        self.log(client, error.to_string());
         if let ClientError::Malformed(why) = error {
             let failure = Failure::safety(
                 "protocol conformance: every response is well-formed",

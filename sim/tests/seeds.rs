@@ -5,6 +5,7 @@ use std::process::Command;
 use highwater_sim::doctor::fingerprint;
 use highwater_sim::mutant::Mutant;
 use highwater_sim::run::{Options, run};
+use serde_json::Value;
 
 fn sim(args: &[&str]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_highwater-sim"))
@@ -26,7 +27,7 @@ fn a_seed_is_deterministic_within_and_across_processes() {
             fingerprint(&run(seed, Options::default())),
             "in one process"
         );
-        let (_, printed) = sim(&["replay", "--quiet", "--seed", &seed.to_string()]);
+        let (_, printed) = sim(&["replay", "--seed", &seed.to_string()]);
         assert_eq!(
             Some(here.as_str()),
             printed.lines().last(),
@@ -60,8 +61,55 @@ fn a_failure_report_has_the_property_and_the_replay_command() {
     assert_eq!(code, 1, "{printed}");
     let property = caught.failure.expect("it failed").property;
     assert!(printed.contains(&property), "{printed}");
-    let replay = format!("highwater-sim replay --seed {seed} --mutant no-fsync");
+    let replay = format!("./simulate replay --seed {seed} --mutant no-fsync");
     assert!(printed.contains(&replay), "{printed}");
+    assert!(printed.contains("broker 1: power loss"), "{printed}");
+    for syntax in ["Some(", " { "] {
+        assert!(!printed.contains(syntax), "{printed}");
+    }
+}
+
+fn json(args: &[&str]) -> (i32, Value) {
+    let (code, printed) = sim(args);
+    let parsed = serde_json::from_str(&printed);
+    (
+        code,
+        parsed.unwrap_or_else(|error| panic!("{error}: {printed}")),
+    )
+}
+
+#[test]
+fn replay_lists_only_the_selected_events() {
+    let (_, result) = json(&[
+        "replay", "--seed", "3", "--only", "t0-0", "--from", "1", "--until", "3s", "-o", "json",
+    ]);
+    let events = result["events"].as_array().expect("it is a list");
+    assert!(!events.is_empty());
+    for event in events {
+        let (time, text) = (event["time_s"].as_f64(), event["text"].as_str());
+        assert!(
+            time.is_some_and(|time| (1.0..=3.0).contains(&time)),
+            "{event}"
+        );
+        assert!(text.is_some_and(|text| text.contains("t0-0")), "{event}");
+    }
+}
+
+#[test]
+fn a_shrunk_scenario_fails_the_same_way_and_only_with_the_bug() {
+    let (code, found) = json(&["mutants", "no-fsync", "--swarm", "60", "-o", "json"]);
+    assert_eq!(code, 0, "{found}");
+    let seed = found[0]["seed"].to_string();
+    let file = format!("{}/shrunk.toml", env!("CARGO_TARGET_TMPDIR"));
+    // The result is valid however far the search gets.
+    let (code, printed) = sim(&[
+        "shrink", "--seed", &seed, "--mutant", "no-fsync", "--budget", "5", "-o", &file,
+    ]);
+    assert_eq!(code, 0, "{printed}");
+    let (code, result) = json(&["run", &file, "--mutant", "no-fsync", "-o", "json"]);
+    let property = &result[0]["failure"]["violation"]["property"];
+    assert_eq!((code, property), (1, &found[0]["property"]));
+    assert_eq!(sim(&["replay", &file]).0, 0);
 }
 
 #[test]

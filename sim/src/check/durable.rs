@@ -21,8 +21,12 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             let found = by_value.get(&record.value[..]);
             let story = || {
                 let name = String::from_utf8_lossy(&record.value[..record.value.len().min(24)]);
-                let offset = record.offset;
-                format!("{place}: {name:?}, acknowledged at {at:?} with offset {offset:?}")
+                let offset = record
+                    .offset
+                    .map_or("unknown".to_owned(), |at| at.to_string());
+                format!(
+                    "{place}: record {name:?} was acknowledged at {at:.3?} with offset {offset}"
+                )
             };
             let Some(found) = found else {
                 // `starts.rs` checks whether this log start offset is legitimate.
@@ -38,15 +42,18 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     true => "loss reporting: the metadata records any loss of acknowledged data",
                     false => "durability: an acknowledged record is never lost",
                 };
-                return Err(Failure::safety(property, story()));
+                return Err(
+                    Failure::safety(property, format!("{} and is missing", story())).since(at),
+                );
             };
             if record.offset.is_some_and(|offset| offset != found.offset)
                 && !evidence.may_lose(*place)
             {
                 return Err(Failure::safety(
                     "offset stability: a record stays at its acknowledged offset",
-                    format!("{}, found at {}", story(), found.offset),
-                ));
+                    format!("{} and is now at {}", story(), found.offset),
+                )
+                .since(at));
             }
             if !same(record, found) {
                 return Err(Failure::safety(

@@ -85,12 +85,18 @@ impl ClusterNemesis {
         exec::sleep(time.min(left)).await;
     }
 
+    /// Counts and traces the fault of `step`, whose target is the broker `node`.
+    fn count_at(&self, step: &Step, node: u8) {
+        let target = step.action.target().unwrap_or(Target::Node(node));
+        self.count(step, &target.describe(node));
+    }
+
     fn count(&self, step: &Step, whom: &str) {
         let trace = &self.workload.trace;
         trace.record(|recording| recording.add_cluster_fault(&step.action, whom));
         let mut strikes = self.fault_counts.borrow_mut();
         *strikes.entry(step.action.kind()).or_default() += 1;
-        trace_fault(&self.workload, format!("{:?} -> {whom}", step.action));
+        trace_fault(&self.workload, format!("{whom}: {}", step.action));
     }
 
     async fn run_step(&self, step: &Step) {
@@ -112,14 +118,14 @@ impl ClusterNemesis {
                 let Some(node) = find(*who) else { return };
                 let others = self.side(node, *from);
                 let links = links(node, &others, *way);
-                self.count(step, &format!("broker {node}, {others:?}"));
+                self.count_at(step, node);
                 self.block_links(links, *lasts).await;
             }
             Action::Split { group, lasts } => {
                 let group: BTreeSet<u8> = group.iter().copied().filter_map(find).collect();
                 let others = world.nodes().iter().map(Node::number);
                 let others: BTreeSet<u8> = others.filter(|node| !group.contains(node)).collect();
-                self.count(step, &format!("{group:?} and {others:?}"));
+                self.count(step, &format!("brokers {group:?} and {others:?}"));
                 self.block_links(between(&group, &others), *lasts).await;
             }
             Action::Bridge { target: who, lasts } => {
@@ -127,7 +133,7 @@ impl ClusterNemesis {
                 let others = self.side(node, Peers::Others);
                 let (one, other) = others.split_at(others.len() / 2);
                 let (one, other) = (one.iter().copied(), other.iter().copied());
-                self.count(step, &format!("broker {node}"));
+                self.count_at(step, node);
                 let links = between(&one.collect(), &other.collect());
                 self.block_links(links, *lasts).await;
             }
@@ -140,7 +146,7 @@ impl ClusterNemesis {
             } => {
                 let Some(node) = find(*who) else { return };
                 let links = links(node, &self.side(node, *from), *way);
-                self.count(step, &format!("broker {node}"));
+                self.count_at(step, node);
                 let set = |times| {
                     let all = links.iter();
                     all.for_each(|(from, to)| world.net().slow(*from, *to, times));
@@ -151,7 +157,7 @@ impl ClusterNemesis {
             }
             Action::Hang { target: who, lasts } => {
                 let Some(node) = find(*who) else { return };
-                self.count(step, &format!("broker {node}"));
+                self.count_at(step, node);
                 let set = |hangs| {
                     let others = self.side(node, Peers::All);
                     others
@@ -167,7 +173,10 @@ impl ClusterNemesis {
                 // The target does not resolve now, such as the leader of a leaderless partition.
                 let (None | Some(Some(_))) = from else { return };
                 let from = from.flatten();
-                self.count(step, &format!("from {from:?}"));
+                match from {
+                    Some(node) => self.count_at(step, node),
+                    None => self.count(step, "any broker"),
+                }
                 world.add_message_fault(*message, from);
             }
             Action::Roll { down } => {
@@ -218,7 +227,7 @@ impl ClusterNemesis {
         let is_too_much = fault.loses_disk() && !world.may_lose_disk(number)
             || leaves && world.has_replaced_disk();
         if !is_too_much {
-            self.count(step, &format!("broker {number}"));
+            self.count_at(step, number);
             inject(&self.workload, node, fault).await;
         }
         if ends_life {

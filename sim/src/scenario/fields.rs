@@ -1,6 +1,7 @@
 //! Typed access to a TOML table of a scenario file, with rejection of unknown keys.
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use toml::{Table, Value};
@@ -66,6 +67,30 @@ impl<'a> Fields<'a> {
         number
             .map(Some)
             .ok_or_else(|| self.type_error(key, "a non-negative integer"))
+    }
+
+    pub fn number_in(
+        &self,
+        key: &'static str,
+        range: RangeInclusive<u64>,
+    ) -> Result<Option<u64>, String> {
+        match self.number(key)? {
+            Some(number) if !range.contains(&number) => {
+                let (low, high) = range.into_inner();
+                Err(format!("{key} = {number}: expected {low} to {high}"))
+            }
+            number => Ok(number),
+        }
+    }
+
+    pub fn integers(&self, key: &'static str) -> Result<Option<Vec<i64>>, String> {
+        let Some(value) = self.value(key) else {
+            return Ok(None);
+        };
+        let all = value.as_array().map(|all| all.iter());
+        let all = all.and_then(|all| all.map(Value::as_integer).collect());
+        all.map(Some)
+            .ok_or_else(|| self.type_error(key, "a list of integers"))
     }
 
     pub fn flag(&self, key: &'static str) -> Result<Option<bool>, String> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::cluster;
 use super::fields::{Fields, unknown};
 use crate::history::{KEYED_TOPIC, MQTT_TOPIC};
 use crate::plan::{
@@ -17,26 +18,20 @@ pub(super) const CLIENTS: [&str; 4] = [
     "committed-subscriber",
 ];
 
-/// Adds the topic of one `[[topic]]` table to `plan`. What it omits is as for `t0`.
+/// Adds the topic of one `[[topic]]` table to `plan`. It has no `name`.
 pub(super) fn add_topic(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
     let compaction = CompactionPlan {
         delete_retention: (fields.time("delete_retention")?).unwrap_or(Duration::from_millis(500)),
-        lag_min: Duration::ZERO,
-        dirty_percent: 0,
+        lag_min: fields.time("compaction_lag")?.unwrap_or_default(),
+        dirty_percent: fields.number_in("dirty_percent", 0..=100)?.unwrap_or(0),
     };
-    let retention = fields.time("retention")?;
     let topic = TopicPlan {
-        partitions: fields.number("partitions")?.unwrap_or(1) as i32,
-        segment_bytes: fields.number("segment_bytes")?.unwrap_or(2_048) as u32,
-        retention_ms: retention.map(|time| time.as_millis() as u64),
-        retention_bytes: None,
-        deletes_records: fields.flag("delete_records")?.unwrap_or(false),
         compaction: match fields.text("cleanup")?.as_deref() {
             None | Some("delete") => None,
             Some("compact") => Some(compaction),
             Some(other) => return Err(unknown("cleanup", other, &["delete", "compact"])),
         },
-        ..plan.topics[0].clone()
+        ..cluster::topic(fields, &cluster::further_topic(plan))?
     };
     let keyed = plan.keyed.get_or_insert_with(|| KeyedPlan {
         topics: Vec::new(),
@@ -59,6 +54,19 @@ pub(super) fn add_topic(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), Stri
         _ => KEYED_TOPIC + keyed.topics.len() as u16,
     };
     keyed.topics.push((index, topic));
+    fields.done()
+}
+
+/// Applies the `keyed` table to `plan`.
+pub(super) fn configure(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
+    let keyed = plan.keyed.as_mut();
+    let keyed = keyed.ok_or("the table keyed needs a [[topic]] without a name")?;
+    keyed.key_count = fields.number("keys")?.unwrap_or(keyed.key_count).max(1);
+    keyed.cleaner_backoff = (fields.time("cleaner_backoff")?).unwrap_or(keyed.cleaner_backoff);
+    keyed.cleaner_keys = fields.number("cleaner_keys")?.unwrap_or(keyed.cleaner_keys);
+    if let Some(bytes) = fields.number("internal_segment_bytes")? {
+        keyed.internal_segment_bytes = bytes as u32;
+    }
     fields.done()
 }
 

@@ -6,7 +6,7 @@ use highwater_protocol_mqtt::{QoS, Version};
 
 use super::fields::Fields;
 use super::steps::parse_target;
-use crate::plan::{MqttClientPlan, MqttPlan, Plan, PublishPlan, SubscribePlan};
+use crate::plan::{MqttClientPlan, MqttPlan, Plan, PublishPlan, SubscribePlan, TopicPlan};
 
 /// Number of hubs on each broker.
 const HUBS: u16 = 2;
@@ -45,6 +45,31 @@ pub(super) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
         });
     }
     Ok(())
+}
+
+/// Applies the `mqtt` table to `plan`, and sets `mqtt.messages` to `topic`. Without a `topic`, it
+/// takes the place of `t0`.
+pub(super) fn configure(
+    plan: &mut Plan,
+    topic: Option<TopicPlan>,
+    fields: Option<Fields<'_>>,
+) -> Result<(), String> {
+    let Some(mqtt) = &mut plan.mqtt else {
+        return match (topic, fields) {
+            (None, None) => Ok(()),
+            _ => Err("the MQTT settings need a client of kind \"mqtt\"".to_owned()),
+        };
+    };
+    mqtt.topic = match topic {
+        Some(topic) => topic,
+        None if plan.topics.len() == 1 => plan.topics.remove(0),
+        None => return Err("with t1, MQTT clients need a [[topic]] named mqtt.messages".to_owned()),
+    };
+    let Some(fields) = fields else { return Ok(()) };
+    if let Some(hubs) = fields.number_in("hubs", 1..=8)? {
+        mqtt.hubs = hubs as u16;
+    }
+    fields.done()
 }
 
 fn publish(fields: Fields<'_>) -> Result<PublishPlan, String> {

@@ -8,8 +8,8 @@ use super::fields::{Fields, unknown};
 use super::{TEAR, parse_partition};
 use crate::corruption::{Corruption, Files};
 use crate::plan::{
-    Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
-    TRANSACTION_REQUESTS, Target, kind,
+    Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS,
+    SequentialFault, Step, TRANSACTION_REQUESTS, Target, kind,
 };
 
 /// The valid values of `do`.
@@ -66,6 +66,27 @@ pub(super) fn step(fields: &Fields<'_>) -> Result<Step, String> {
     let act = parse_action(fields, &deed)?;
     fields.done()?;
     Ok(Step { at, action: act })
+}
+
+/// Parses one `[[at]]` table of a single-node scenario.
+pub(super) fn sequential(fields: &Fields<'_>) -> Result<SequentialFault, String> {
+    let after = fields.time("after")?;
+    let after = after.ok_or("with brokers = 1, a step needs the key \"after\"")?;
+    let name = fields.text("do")?.ok_or("a step needs the key \"do\"")?;
+    let fault = fault(fields, &name)?;
+    if fault.affects_durable_data()
+        && !matches!(
+            fault,
+            Fault::UnreadableFiles {
+                what: Files::Index,
+                ..
+            }
+        )
+    {
+        return Err(format!("do = {name:?} needs more than one broker"));
+    }
+    fields.done()?;
+    Ok(SequentialFault { after, fault })
 }
 
 fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
@@ -240,6 +261,9 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             down: time("down", 300)?,
         },
         "reset" => Fault::Reset,
+        other if ACTIONS.contains(&other) => {
+            return Err(format!("do = {other:?} needs more than one broker"));
+        }
         other => return Err(unknown("do", other, &ACTIONS)),
     })
 }

@@ -42,7 +42,7 @@ pub(super) fn timeline(recording: &Recording, outcome: &Outcome) -> Timeline {
     let violation = outcome.failure.as_ref().map(|failure| Violation {
         at: recording.violated.unwrap_or(end).clamp(start, end),
         property: failure.property.clone(),
-        detail: failure.detail.clone(),
+        detail: crate::report::plain(&failure.detail),
     });
     let mut events = events::all(recording, &faults, &names);
     events.extend(violation.iter().map(|violation| {
@@ -56,7 +56,7 @@ pub(super) fn timeline(recording: &Recording, outcome: &Outcome) -> Timeline {
     let violated = violated.and_then(|violation| partition_in(&violation.detail, &names));
     Timeline {
         title: format!("Seed {}", outcome.seed),
-        command: format!("highwater-sim replay --seed {}", outcome.seed),
+        command: format!("./simulate replay --seed {}", outcome.seed),
         start,
         end,
         view: (start, end),

@@ -15,9 +15,9 @@ use crate::scenario::Scenario;
 
 const EXAMPLES: &str = "\
 Examples:
-  highwater-sim timeline --seed 1000007 -o run.html
-  highwater-sim timeline scenarios/replication/isolated-leader.toml --mutant leader-commits-alone
-  highwater-sim timeline --seed 1000007 --partition t0-0 --from 7s --until 12s -o run.svg
+  ./simulate timeline --seed 1000007 -o run.html
+  ./simulate timeline scenarios/replication/isolated-leader.toml --mutant leader-commits-alone
+  ./simulate timeline --seed 1000007 --partition t0-0 --from 7s --until 12s -o run.svg
 
 The exit code is 0 if the file was written, also for a run that violates a property.
 docs/timeline.md explains the picture.";
@@ -90,15 +90,13 @@ impl TimelineArgs {
             ..Options::default()
         };
         let fails = |seed: &u64| run_plan(scenario.plan(*seed), options).failure.is_some();
-        let schedule = self
-            .schedule
-            .or_else(|| (1..=scenario.schedules).find(fails));
-        let schedule = schedule.unwrap_or(1);
+        let schedule = self.schedule.or_else(|| scenario.seeds().find(fails));
+        let schedule = schedule.unwrap_or(scenario.first_schedule);
         let (_, mut timeline) = record(scenario.plan(schedule), mutant);
         let mut title = scenario.title.chars();
         let initial = title.next().into_iter().flat_map(char::to_uppercase);
         timeline.title = initial.chain(title).collect();
-        timeline.command = format!("highwater-sim run {path} --schedule {schedule}");
+        timeline.command = format!("./simulate replay {path} --schedule {schedule}");
         Ok(timeline)
     }
 

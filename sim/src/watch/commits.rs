@@ -76,7 +76,7 @@ impl Commits {
             match other.map(|(_, other)| *other) {
                 Some((other, _)) if other == batch => {}
                 Some((other, whose)) if other.base < batch.end => {
-                    conflict.get_or_insert(format!("{batch:?}, broker {whose} had {other:?}"));
+                    conflict.get_or_insert(format!("{batch}, but broker {whose} had {other}"));
                 }
                 _ => drop(known.insert(batch.end, (batch, node))),
             }

@@ -102,9 +102,10 @@ impl InSync {
                         return Err(Failure::safety(
                             "ISR completeness: ISR and ELR members hold all committed records",
                             format!(
-                                "{}-{partition}: broker {member} ends at {end}, synced to {synced}; \
-                                 committed up to {committed}; {state:?}",
-                                topic.name
+                                "{}-{partition} is committed up to offset {committed}, but the log \
+                                 of broker {member} ends at {end} and is fsynced up to {synced}; \
+                                 ISR {:?}, ELR {:?}",
+                                topic.name, state.in_sync, state.eligible
                             ),
                         ));
                     }

@@ -41,6 +41,21 @@ pub struct Batch {
     pub crc: u32,
 }
 
+impl std::fmt::Display for Batch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            base,
+            end,
+            epoch,
+            crc,
+        } = self;
+        write!(
+            f,
+            "offsets {base}..{end} in epoch {epoch} (checksum {crc:08x})"
+        )
+    }
+}
+
 /// Calls `take` for every complete batch from `cursor` on that ends at or below `to`. Stops before
 /// an unreadable batch; the next call resumes there. `seed` is the one that the broker uses, so
 /// `take` sees exactly the batches that the broker would serve.

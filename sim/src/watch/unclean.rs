@@ -24,7 +24,10 @@ pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> 
         if !is_allowed && !workload.may_lose(place) {
             return Err(Failure::safety(
                 "no unclean election: a leader has all committed records unless the topic opts out",
-                format!("{place}: {state:?}"),
+                format!(
+                    "{place} had an unclean election in leader epoch {}",
+                    state.unclean
+                ),
             ));
         }
         workload.history.borrow_mut().declared_unclean.insert(place);

@@ -459,7 +459,9 @@ impl Consumer {
         }
         if count > 0 {
             let next = cursor.next;
-            let what = format!("read {place} {count} to {next}, high watermark {high_watermark}");
+            let what = format!(
+                "{place}: read {count} up to offset {next}, high watermark {high_watermark}"
+            );
             self.workload.log(&self.name, what);
         }
         Ok(())

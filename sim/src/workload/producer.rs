@@ -397,7 +397,8 @@ impl Producer {
             if at == 0 {
                 lane.acknowledged = (base_offset >= 0).then_some(base_offset + count as i64);
             }
-            let what = format!("acked {place} {index}+{count} at {base_offset} code {code}");
+            let what =
+                format!("{place}: batch of {count} acked at offset {base_offset}, error {code}");
             self.workload.log(&self.name, what);
             return true;
         }
@@ -408,7 +409,7 @@ impl Producer {
             .record_error(place, records, code);
         self.workload.log(
             &self.name,
-            format!("rejected {place} {index}+{count}: error {code}"),
+            format!("{place}: batch of {count} from record {index} rejected, error {code}"),
         );
         let place_of = || format!("{}, {place}, record {index}, error {code}", self.name);
         if code == OUT_OF_ORDER_SEQUENCE_NUMBER {

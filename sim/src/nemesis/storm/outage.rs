@@ -82,7 +82,7 @@ impl ClusterNemesis {
         await_metadata_commit(&self.workload).await;
         let may = self.workload.cluster.may_lose_disk(hit.number());
         if may {
-            self.count(step, &format!("broker {}", hit.number()));
+            self.count_at(step, hit.number());
         }
         may
     }

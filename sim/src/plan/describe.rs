@@ -1,0 +1,306 @@
+//! Describes a plan and its faults in English, for traces and reports.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::{
+    Action, Direction, Durability, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers,
+    Plan, REQUESTS, TRANSACTION_REQUESTS, Target,
+};
+use crate::corruption::{Corruption, Files};
+use crate::history::topic_name;
+
+/// Formats a count with its noun: "1 fault", "2 faults".
+pub fn counted(count: impl fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    let plural = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
+/// Formats a duration to the millisecond.
+fn time(time: &Duration) -> String {
+    match time.as_millis() {
+        ms @ ..1_000 => format!("{ms} ms"),
+        ms => format!("{} s", ms as f64 / 1_000.0),
+    }
+}
+
+impl Plan {
+    /// Describes each topic: its size, replication and deletion settings.
+    pub fn describe_topics(&self) -> Vec<String> {
+        let topics = self.all_topics().map(|(index, topic)| {
+            let mut parts = vec![counted(topic.partitions, "partition")];
+            if self.brokers > 1 {
+                parts.push(counted(topic.replicas, "replica"));
+                parts.push(format!("min.insync.replicas={}", topic.min_in_sync));
+            }
+            let has_retention = topic.retention_ms.or(topic.retention_bytes).is_some();
+            let optional = [
+                (
+                    topic.durability == Durability::Replicated,
+                    "durability=replicated",
+                ),
+                (topic.unclean, "unclean elections"),
+                (topic.compaction.is_some(), "compacted"),
+                (has_retention, "retention"),
+                (topic.deletes_records, "DeleteRecords"),
+            ];
+            let optional = optional.iter().filter(|(is_set, _)| *is_set);
+            parts.extend(optional.map(|(_, name)| (*name).to_owned()));
+            format!("{}: {}", topic_name(index), parts.join(", "))
+        });
+        topics.collect()
+    }
+
+    /// The number of clients of each kind that the plan has.
+    pub fn client_counts(&self) -> impl Iterator<Item = (usize, &'static str)> {
+        let keyed = self.keyed.as_ref();
+        let writers = |is_transactional: bool| {
+            let all = keyed.iter().flat_map(|keyed| &keyed.writers);
+            all.filter(|one| one.transactions.is_some() == is_transactional)
+                .count()
+        };
+        let admins = [
+            self.commits,
+            self.recreate,
+            self.churn,
+            self.reassigns,
+            self.alters_min_isr,
+        ];
+        let mqtt = self.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len());
+        let subscribers = keyed.map_or(0, |keyed| usize::from(keyed.subscribers));
+        let counts = [
+            (self.producers.len() + writers(false), "producer"),
+            (writers(true), "transactional producer"),
+            (self.consumers.into(), "consumer"),
+            (
+                keyed.map_or(0, |keyed| keyed.readers.len()),
+                "read_committed consumer",
+            ),
+            (self.members.into(), "group member"),
+            (mqtt + subscribers, "MQTT client"),
+            (admins.into_iter().map(usize::from).sum(), "admin client"),
+        ];
+        counts.into_iter().filter(|(count, _)| *count > 0)
+    }
+
+    /// Number of faults in the plan.
+    pub fn fault_count(&self) -> usize {
+        self.steps.len() + self.sequential_faults.len()
+    }
+}
+
+/// The syntax of scenario files.
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(node) => write!(f, "{node}"),
+            Self::Leader(place) => write!(f, "leader({place})"),
+            Self::OldLeader(place) => write!(f, "old-leader({place})"),
+            Self::Follower(place) => write!(f, "follower({place})"),
+            Self::Controller => f.write_str("controller"),
+            Self::TransactionCoordinator => f.write_str("transaction-coordinator"),
+            Self::GroupCoordinator => f.write_str("group-coordinator"),
+        }
+    }
+}
+
+impl Target {
+    /// Names the broker `node` to which the target was resolved, with its role.
+    pub fn describe(self, node: u8) -> String {
+        match self {
+            Self::Node(_) => format!("broker {node}"),
+            role => format!("broker {node}, {role}"),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let down_for = |what: &str, down| format!("{what}, down for {}", time(down));
+        let lasting = |what: &str, lasts| format!("{what} for {}", time(lasts));
+        let next = |count: &u32, what: &str| match count {
+            1 => format!("the next {what}"),
+            _ => format!("the next {count} {what}s"),
+        };
+        let failing = |count, what| format!("I/O error in {}", next(count, what));
+        f.write_str(&match self {
+            Self::Kill { down } => down_for("killed", down),
+            Self::Stop { down } => down_for("clean shutdown", down),
+            Self::Power { down, tear } => {
+                let kept = tear.keep_percent;
+                down_for(
+                    &format!("power loss that keeps {kept} % of the unsynced data"),
+                    down,
+                )
+            }
+            Self::PowerAt { trap, down, .. } => {
+                let (op, file) = (&trap.op, &trap.file);
+                down_for(&format!("power loss after the next {op} of *{file}*"), down)
+            }
+            Self::FailSyncs { count } => failing(count, "fsync"),
+            Self::FailDirSyncs { count } => failing(count, "directory fsync"),
+            Self::FailAppends { count } => failing(count, "append"),
+            Self::FailReads { count } => failing(count, "read"),
+            Self::NoSpaceOnSync { count } => {
+                format!("ENOSPC in {}", next(count, "fsync"))
+            }
+            Self::Stall { lasts } => lasting("disk stalls", lasts),
+            Self::Slow { mean, lasts } => lasting(&format!("fsyncs take {}", time(mean)), lasts),
+            Self::Full { free, lasts } => lasting(&format!("disk has {free} bytes free"), lasts),
+            Self::FullPower { free, lasts, .. } => {
+                let lasts = time(lasts);
+                format!("disk has {free} bytes free for {lasts}, with a power loss halfway")
+            }
+            Self::Reset => "all connections reset".to_owned(),
+            Self::CorruptKv => "killed, index store and checkpoint corrupted".to_owned(),
+            Self::CorruptSegment { how, down } => {
+                let how = match how {
+                    Corruption::Bit => "bit flip",
+                    Corruption::Misplaced | Corruption::OtherPartition => "misdirected write",
+                    Corruption::Unreadable => "unreadable sector",
+                    Corruption::Stale => "stale read",
+                };
+                down_for(&format!("killed, {how} in a sealed segment"), down)
+            }
+            Self::UnreadableFiles { what, down } => match what {
+                Files::Index => down_for("killed, index files unreadable", down),
+                Files::Quorum => down_for("killed, quorum journal unreadable", down),
+            },
+            Self::Pause { lasts } => lasting("process paused", lasts),
+            Self::Suspend { lasts } => lasting("machine suspended", lasts),
+            Self::ClockStep { by_ms } => format!("wall clock set to {:+} s", *by_ms as f64 / 1e3),
+            Self::Wipe { down } => down_for("disk replaced with an empty one", down),
+            Self::LoseLogHead { down } => down_for("oldest segments lost", down),
+            Self::SwapDirs { down } => down_for("two partition directories swapped", down),
+            Self::OldDisk { age, down } => down_for(
+                &format!("disk restored from a copy that is {} old", time(age)),
+                down,
+            ),
+        })
+    }
+}
+
+impl Action {
+    /// The broker that the fault targets, if it has one target.
+    pub fn target(&self) -> Option<Target> {
+        match self {
+            Self::Machine { target, .. }
+            | Self::Isolate { target, .. }
+            | Self::Bridge { target, .. }
+            | Self::SlowLinks { target, .. }
+            | Self::Hang { target, .. }
+            | Self::ColdStart { target, .. }
+            | Self::Blackout { target, .. } => Some(*target),
+            Self::Messages(rule) => rule.from,
+            Self::Split { .. } | Self::Roll { .. } => None,
+        }
+    }
+}
+
+/// What happens to the fault's target, which the text does not name.
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&match self {
+            Self::Machine { fault, .. } => fault.to_string(),
+            Self::Isolate {
+                from,
+                direction,
+                lasts,
+                ..
+            } => {
+                format!("{} blocked for {}", traffic(*from, *direction), time(lasts))
+            }
+            Self::Split { lasts, .. } => format!("network partition for {}", time(lasts)),
+            Self::Bridge { lasts, .. } => {
+                format!(
+                    "bridges a network partition of the others for {}",
+                    time(lasts)
+                )
+            }
+            Self::SlowLinks {
+                from,
+                direction,
+                times,
+                lasts,
+                ..
+            } => {
+                let traffic = traffic(*from, *direction);
+                format!("{traffic} {times} times slower for {}", time(lasts))
+            }
+            Self::Hang { lasts, .. } => format!("new connections hang for {}", time(lasts)),
+            Self::Messages(MessageRule {
+                kind,
+                after,
+                count,
+                fault,
+                ..
+            }) => {
+                let messages = counted(count, &kind.to_string());
+                match after {
+                    0 => format!("{messages} {fault}"),
+                    _ => format!("{messages} {fault}, after {after} delivered normally"),
+                }
+            }
+            Self::Roll { down } => format!("rolling restart, each down for {}", time(down)),
+            Self::ColdStart { age, .. } => {
+                let age = time(age);
+                format!("starts first after a full shutdown, from a disk copy that is {age} old")
+            }
+            Self::Blackout { .. } => {
+                "starts first after a power loss of all brokers, without some fsynced data"
+                    .to_owned()
+            }
+        })
+    }
+}
+
+fn traffic(peers: Peers, direction: Direction) -> String {
+    let direction = match direction {
+        Direction::Both => "to and from",
+        Direction::Out => "to",
+        Direction::In => "from",
+    };
+    match peers {
+        Peers::Others => format!("traffic {direction} the other brokers"),
+        Peers::Clients => format!("traffic {direction} the clients"),
+        Peers::All => format!("traffic {direction} brokers and clients"),
+        Peers::One(Target::Node(node)) => format!("traffic {direction} broker {node}"),
+        Peers::One(role) => format!("traffic {direction} {role}"),
+    }
+}
+
+impl MessageKind {
+    /// The name of the peer message or of the API, as in scenario files.
+    pub fn name(self) -> &'static str {
+        let name = match self {
+            Self::Peer(kind) => KINDS.iter().find(|one| one.1 == kind).map(|one| one.0),
+            Self::Request(api) | Self::Response(api) => {
+                let mut all = REQUESTS.iter().chain(&TRANSACTION_REQUESTS);
+                all.find(|one| one.1 == api).map(|one| one.0)
+            }
+        };
+        name.expect("faults select only the listed messages")
+    }
+}
+
+impl fmt::Display for MessageKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = match self {
+            Self::Peer(_) => "peer message",
+            Self::Request(_) => "request",
+            Self::Response(_) => "response",
+        };
+        write!(f, "{} {noun}", self.name())
+    }
+}
+
+impl fmt::Display for MessageFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Delay(by) => write!(f, "delayed by {}", time(by)),
+            Self::Drop => f.write_str("dropped"),
+            Self::Duplicate => f.write_str("duplicated"),
+        }
+    }
+}

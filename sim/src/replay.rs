@@ -1,0 +1,76 @@
+//! The `replay` command: repeats one run and prints its summary, or some or all of its events.
+
+use std::time::Duration;
+
+use crate::doctor;
+use crate::output::{Format, Output};
+use crate::plan::Plan;
+use crate::report::{Entry, Origin, RunReport};
+use crate::run;
+use crate::trace::{Event, Trace};
+
+/// A selection of events. The default selects none.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Filter {
+    /// List the events that match one of these words: a partition (t0-1), a source (fault, broker2,
+    /// prod0, metadata, mark), or any word of the text. Successful disk operations are listed only
+    /// if a word starts with "disk".
+    #[arg(long, value_name = "WORD", value_delimiter = ',')]
+    only: Vec<String>,
+    /// List the events from this virtual time on, such as 7.5, 7.5s or 7500ms.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    from: Option<Duration>,
+    /// List the events up to this virtual time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<Duration>,
+}
+
+impl Filter {
+    fn select(&self, log: &[(Duration, Event)]) -> Vec<Entry> {
+        if self.only.is_empty() && self.from.is_none() && self.until.is_none() {
+            return Vec::new();
+        }
+        let times = self.from.unwrap_or_default()..=self.until.unwrap_or(Duration::MAX);
+        let matches = |entry: &Entry| {
+            self.only.is_empty() || self.only.iter().any(|word| entry.matches(word))
+        };
+        let in_time = log.iter().filter(|(at, _)| times.contains(at));
+        in_time.filter_map(Entry::of).filter(matches).collect()
+    }
+}
+
+/// Parses a number of seconds, with an optional unit `s` or `ms`.
+pub fn parse_time(text: &str) -> Result<Duration, String> {
+    let seconds = match text.strip_suffix("ms") {
+        Some(ms) => ms.parse::<f64>().map(|ms| ms / 1_000.0),
+        None => text.trim_end_matches('s').parse(),
+    };
+    let time = seconds
+        .ok()
+        .and_then(|s| Duration::try_from_secs_f64(s).ok());
+    time.ok_or_else(|| "expected a time such as 7.5, 7.5s or 7500ms".to_owned())
+}
+
+/// Runs `plan` and returns the exit code. With `print`, every event is printed as it happens.
+pub fn replay(origin: &Origin, plan: &Plan, filter: &Filter, print: bool, format: Format) -> u8 {
+    let (output, trace) = (Output::new(format), Trace::new(print));
+    if filter.only.iter().any(|word| word.starts_with("disk")) {
+        trace.keep_disk_events();
+    }
+    let mut outcome = run::run_traced(plan.clone(), origin.mutant, &trace);
+    let events = filter.select(&outcome.log);
+    for entry in &events {
+        output.text(&entry.to_string());
+    }
+    if !events.is_empty() {
+        output.text("");
+    }
+    (outcome.log).retain(|(_, event)| !matches!(event, Event::Disk { ok: true, .. }));
+    let report = RunReport::new(origin, plan, &outcome);
+    // The fingerprint must be the last line: it is used to compare runs across processes.
+    output.text(&format!("{report}\n\n{}", doctor::fingerprint(&outcome)));
+    let mut json = report.json();
+    json["events"] = events.iter().map(Entry::json).collect();
+    output.finish(&json);
+    u8::from(outcome.failure.is_some())
+}

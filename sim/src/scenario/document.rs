@@ -1,0 +1,199 @@
+//! A scenario file as a list of tables, which can be edited, printed and parsed into a plan.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::Scenario;
+use crate::plan::Plan;
+
+/// The keys and tables of a scenario file that make up its plan: all but the title, the schedules
+/// and the expected events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Document {
+    pub(super) tables: Vec<Table>,
+}
+
+/// One table of a [`Document`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Table {
+    /// The header line, such as `[[at]]`. Empty for the top level.
+    pub header: &'static str,
+    /// The keys in file order. Those of nested tables are dotted.
+    pub entries: Vec<(&'static str, Value)>,
+}
+
+/// The position of a key in a [`Document`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Key {
+    table: usize,
+    /// The key's name.
+    pub name: &'static str,
+}
+
+/// The value of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// A duration.
+    Time(Duration),
+    /// Any other value, in TOML syntax.
+    Toml(String),
+}
+
+impl Document {
+    /// Parses the document into the plan for the schedule `seed`.
+    ///
+    /// # Errors
+    /// See [`Scenario::parse`].
+    pub fn plan(&self, seed: u64) -> Result<Plan, String> {
+        Ok(Scenario::parse(&format!("title = \"\"\n{self}"))?.plan(seed))
+    }
+
+    /// Removes every key whose removal does not change the plan.
+    #[must_use]
+    pub fn without_defaults(mut self) -> Self {
+        let expanded = |document: &Self| document.plan(0).map(|plan| Self::of(&plan));
+        let full = expanded(&self);
+        let keys: Vec<Key> = self.entries().map(|(key, _)| key).collect();
+        for key in keys {
+            let mut shorter = self.clone();
+            shorter.remove(key);
+            if expanded(&shorter) == full {
+                self = shorter;
+            }
+        }
+        self
+    }
+
+    /// All keys with their values, in file order.
+    pub fn entries(&self) -> impl Iterator<Item = (Key, &Value)> {
+        self.tables.iter().enumerate().flat_map(|(table, one)| {
+            let entries = one.entries.iter();
+            entries.map(move |(name, value)| (Key { table, name }, value))
+        })
+    }
+
+    /// Removes `key`, so that its default applies.
+    pub fn remove(&mut self, key: Key) {
+        let entries = &mut self.tables[key.table].entries;
+        entries.retain(|(name, _)| *name != key.name);
+    }
+
+    /// Replaces the value of `key`.
+    pub fn set(&mut self, key: Key, value: Value) {
+        let mut entries = self.tables[key.table].entries.iter_mut();
+        let entry = entries.find(|(name, _)| *name == key.name);
+        entry.expect("the key is in the document").1 = value;
+    }
+
+    /// The positions of the `[[client]]` tables.
+    pub fn clients(&self) -> Vec<usize> {
+        let is_client = |nth: &usize| self.tables[*nth].header == "[[client]]";
+        (0..self.tables.len()).filter(is_client).collect()
+    }
+
+    /// Removes the table at position `nth`. The other tables keep their positions.
+    pub fn remove_table(&mut self, nth: usize) {
+        self.tables[nth] = Table::new("");
+    }
+}
+
+impl fmt::Display for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Table { header, entries } in &self.tables {
+            // An empty `[[topic]]` still adds a topic.
+            if header.starts_with("[[") || !header.is_empty() && !entries.is_empty() {
+                writeln!(f, "\n{header}")?;
+            }
+            for (name, value) in entries {
+                match value {
+                    Value::Toml(text) => writeln!(f, "{name} = {text}")?,
+                    // `Debug` is exact, but scenario files have no units below a millisecond.
+                    Value::Time(time) if time.as_millis() > 0 => {
+                        writeln!(f, "{name} = \"{time:?}\"")?;
+                    }
+                    Value::Time(time) => {
+                        writeln!(f, "{name} = \"{}ms\"", time.as_nanos() as f64 / 1e6)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Table {
+    pub fn new(header: &'static str) -> Self {
+        let entries = Vec::new();
+        Self { header, entries }
+    }
+
+    /// Adds a number or a boolean.
+    pub fn plain(mut self, key: &'static str, value: impl fmt::Display) -> Self {
+        self.entries.push((key, Value::Toml(value.to_string())));
+        self
+    }
+
+    /// Adds a string.
+    pub fn text(self, key: &'static str, value: impl fmt::Display) -> Self {
+        self.plain(key, toml::Value::String(value.to_string()))
+    }
+
+    pub fn time(mut self, key: &'static str, time: Duration) -> Self {
+        self.entries.push((key, Value::Time(time)));
+        self
+    }
+
+    /// Adds `value` with `add`, if there is one.
+    pub fn optional<T>(
+        self,
+        key: &'static str,
+        value: Option<T>,
+        add: fn(Self, &'static str, T) -> Self,
+    ) -> Self {
+        match value {
+            Some(value) => add(self, key, value),
+            None => self,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::CLUSTER_SEEDS;
+
+    fn seeds(count: u64) -> impl Iterator<Item = u64> {
+        (1..=count).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + count)
+    }
+
+    fn assert_describes(document: &Document, plan: &Plan) {
+        let seed = plan.seed;
+        let parsed = document.plan(seed);
+        let parsed = parsed.unwrap_or_else(|why| panic!("seed {seed}: {why}\n{document}"));
+        assert_eq!(format!("{parsed:?}"), format!("{plan:?}"), "seed {seed}");
+    }
+
+    #[test]
+    fn every_drawn_plan_is_expressible_as_a_scenario() {
+        for plan in seeds(1_000).map(Plan::draw) {
+            assert_describes(&Document::of(&plan), &plan);
+        }
+    }
+
+    #[test]
+    fn removing_the_defaults_keeps_the_plan() {
+        for plan in seeds(3).map(Plan::draw) {
+            assert_describes(&Document::of(&plan).without_defaults(), &plan);
+        }
+    }
+
+    #[test]
+    fn a_document_without_defaults_has_only_the_keys_that_matter() {
+        let text = "safety = \"3.5s\"\n\n[cluster]\nlag = \"0.25ms\"\n\n\
+                    [[client]]\nkind = \"producer\"\n\n\
+                    [[at]]\nt = \"1s\"\ndo = \"kill\"\nnode = \"leader(t0-0)\"\n";
+        let scenario = Scenario::parse(&format!("title = \"a\"\n{text}")).expect("it is valid");
+        let document = Document::of(&scenario.plan(1)).without_defaults();
+        assert_eq!(document.to_string(), text);
+    }
+}

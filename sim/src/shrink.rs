@@ -1,0 +1,262 @@
+//! The `shrink` command: reduces a failing run to a small scenario file that fails the same way.
+//!
+//! A changed plan changes the schedule too, so a candidate that passes under one schedule proves
+//! little. Each candidate therefore runs under several, and is accepted if one of them fails.
+
+mod candidates;
+mod search;
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use self::search::{Oracle, Pass, Reproduction, Search};
+use crate::history::Failure;
+use crate::mutant::Mutant;
+use crate::output::{Format, Output};
+use crate::plan::{Plan, counted};
+use crate::report::{Origin, RunReport};
+use crate::run::{self, Options, Outcome};
+use crate::scenario::{Document, Scenario};
+use crate::swarm::cpu_time;
+
+/// The share of the CPU budget that the search may use. The rest is for the last run, which may
+/// have just begun, and for checking the file.
+const SEARCH_SHARE: f64 = 0.93;
+
+/// Shrinks the failing run of `plan` within `budget` of CPU time, and writes the scenario to `path`.
+/// The file holds the best result so far from the first run on.
+///
+/// # Errors
+/// The run passes, it fails regardless of its planted bug, or `path` cannot be written.
+pub fn shrink(
+    origin: &Origin,
+    plan: &Plan,
+    path: &str,
+    budget: Duration,
+    format: Format,
+) -> Result<(), String> {
+    let began = cpu_time();
+    let output = Output::with_progress(format, budget.as_secs(), "CPU s");
+    let outcome = run_with(plan, origin.mutant);
+    let Some(failure) = outcome.failure.clone() else {
+        return Err(format!(
+            "{origin}: all properties held; there is nothing to shrink"
+        ));
+    };
+    if origin.mutant.is_some() && run_with(plan, None).failure.is_some() {
+        return Err(format!(
+            "{origin} also fails without the planted bug; omit --mutant"
+        ));
+    }
+    output.text(&format!("{origin} violates {}.", failure.property));
+    let file = ShrunkFile {
+        path,
+        origin,
+        failure: &failure,
+    };
+    file.write(plan)?;
+    output.text(&format!("{:<10} {}", "original", Size::of(plan)));
+    let mut oracle = Simulator {
+        failure: &failure,
+        mutant: origin.mutant,
+        began,
+        budget: budget.mul_f64(SEARCH_SHARE),
+        runs: 0,
+        output: &output,
+    };
+    let mut search = Search::new(plan.clone(), reproduction(&outcome), &mut oracle);
+    for (pass, schedules, share) in Pass::sequence() {
+        output.bar().set_message(format!(
+            "{}, {schedules} schedules a candidate",
+            pass.name()
+        ));
+        if search.apply(pass, schedules, share) {
+            file.write(search.best())?;
+            output.text(&format!("{:<10} {}", pass.name(), Size::of(search.best())));
+        }
+    }
+    // Report the run of the file itself, which is what `run` will do.
+    let scenario = Scenario::read(path)?;
+    let best = scenario.plan(scenario.first_schedule);
+    let (shrunk, outcome) = (file.origin_of(&best), run_with(&best, origin.mutant));
+    let fails_alike = outcome
+        .failure
+        .as_ref()
+        .is_some_and(|one| is_same(one, &failure));
+    assert!(fails_alike, "{shrunk} does not repeat the failure");
+    let report = RunReport::new(&shrunk, &best, &outcome);
+    let (runs, cpu) = (oracle.runs, cpu_time().saturating_sub(began));
+    output.finish(&json!({
+        "file": path,
+        "runs": runs,
+        "cpu_s": cpu.as_secs_f64(),
+        "original": Size::of(plan).json(),
+        "shrunk": Size::of(&best).json(),
+        "report": report.json(),
+    }));
+    let (runs, cpu) = (counted(runs, "run"), cpu.as_secs());
+    output.text(&format!(
+        "wrote {path} after {runs} in {cpu} CPU s\n\n{report}"
+    ));
+    Ok(())
+}
+
+fn run_with(plan: &Plan, mutant: Option<Mutant>) -> Outcome {
+    let print = false;
+    run::run_plan(plan.clone(), Options { print, mutant })
+}
+
+/// Whether two failures violate the same property. Panics must also be at the same source line.
+fn is_same(one: &Failure, other: &Failure) -> bool {
+    fn location(failure: &Failure) -> Option<&str> {
+        failure
+            .detail
+            .strip_prefix("panicked at ")?
+            .split(' ')
+            .next()
+    }
+    one.property == other.property && location(one) == location(other)
+}
+
+fn reproduction(outcome: &Outcome) -> Reproduction {
+    let ended = outcome.last_event();
+    Reproduction {
+        detected: ended - outcome.clients_started().unwrap_or(ended),
+    }
+}
+
+/// Tests candidates by simulating them.
+struct Simulator<'a> {
+    failure: &'a Failure,
+    mutant: Option<Mutant>,
+    /// The process's CPU time when shrinking began.
+    began: Duration,
+    budget: Duration,
+    runs: u64,
+    output: &'a Output,
+}
+
+impl Oracle for Simulator<'_> {
+    fn reproduce(&mut self, plan: &Plan) -> Option<Reproduction> {
+        self.runs += 1;
+        let outcome = run_with(plan, self.mutant);
+        if !is_same(outcome.failure.as_ref()?, self.failure) {
+            return None;
+        }
+        // The failure must still be due to the planted bug, and not to the simplification.
+        if self.mutant.is_some() {
+            self.runs += 1;
+            if run_with(plan, None).failure.is_some() {
+                return None;
+            }
+        }
+        Some(reproduction(&outcome))
+    }
+
+    fn has_spent(&self, share: f64) -> bool {
+        let spent = cpu_time().saturating_sub(self.began);
+        self.output.bar().set_position(spent.as_secs());
+        spent >= self.budget.mul_f64(share)
+    }
+}
+
+/// The scenario file that receives the result.
+struct ShrunkFile<'a> {
+    path: &'a str,
+    /// The original run.
+    origin: &'a Origin,
+    failure: &'a Failure,
+}
+
+impl ShrunkFile<'_> {
+    fn origin_of(&self, plan: &Plan) -> Origin {
+        let file = Some(self.path.to_owned());
+        Origin {
+            file,
+            seed: plan.seed,
+            mutant: self.origin.mutant,
+        }
+    }
+
+    fn write(&self, plan: &Plan) -> Result<(), String> {
+        let text = format!(
+            "# Shrunk from {}. To repeat the failure:\n#   {}\n\
+             title = {}\nfirst_schedule = {}\n{}",
+            self.origin,
+            self.origin_of(plan).command("run"),
+            toml::Value::from(self.failure.property.as_str()),
+            plan.seed,
+            Document::of(plan).without_defaults(),
+        );
+        std::fs::write(self.path, text).map_err(|error| format!("{}: {error}", self.path))
+    }
+}
+
+/// The size of a plan.
+struct Size {
+    faults: usize,
+    brokers: u8,
+    partitions: usize,
+    clients: usize,
+    safety: Duration,
+    /// The number of keys in its scenario file.
+    keys: usize,
+}
+
+impl Size {
+    fn of(plan: &Plan) -> Self {
+        Self {
+            faults: plan.fault_count(),
+            brokers: plan.brokers,
+            partitions: plan.partitions().count(),
+            clients: plan.client_counts().map(|(count, _)| count).sum(),
+            safety: plan.safety,
+            keys: Document::of(plan).without_defaults().entries().count(),
+        }
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "faults": self.faults,
+            "brokers": self.brokers,
+            "partitions": self.partitions,
+            "clients": self.clients,
+            "safety_s": self.safety.as_secs_f64(),
+            "keys": self.keys,
+        })
+    }
+}
+
+impl std::fmt::Display for Size {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} in {:.1} s, {}, {}, {}, {}",
+            counted(self.faults, "fault"),
+            self.safety.as_secs_f64(),
+            counted(self.brokers, "broker"),
+            counted(self.partitions, "partition"),
+            counted(self.clients, "client"),
+            counted(self.keys, "key"),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn panics_are_the_same_failure_only_at_the_same_line() {
+        let panic = |detail: &str| Failure::safety("no panics", format!("panicked at {detail}"));
+        assert!(is_same(
+            &panic("a.rs:1:5: 3 > 2"),
+            &panic("a.rs:1:5: 7 > 4")
+        ));
+        assert!(!is_same(
+            &panic("a.rs:1:5: 3 > 2"),
+            &panic("a.rs:9:5: 3 > 2")
+        ));
+    }
+}
