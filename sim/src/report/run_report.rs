@@ -130,7 +130,7 @@ impl<'a> RunReport<'a> {
     }
 
     /// The events around the first bad moment that concern the partition of `failure`. A state
-    /// change that names no partition concerns all of them.
+    /// change that names no partition or topic concerns all of them.
     fn around(&self, failure: &Failure) -> Vec<Entry> {
         let partition = partition_in(&failure.detail);
         let started = self.outcome.clients_started().unwrap_or_default();
@@ -141,7 +141,11 @@ impl<'a> RunReport<'a> {
             (_, "mark") => false,
             (None, _) | (_, "fault" | "network") => true,
             (Some(name), _) => {
-                entry.matches(name) || is_change(entry) && partition_in(&entry.text).is_none()
+                let topic = name.rsplit_once('-').map(|(topic, _)| topic);
+                let changed = entry.text.strip_prefix("INFO topic ");
+                let is_elsewhere = partition_in(&entry.text).is_some()
+                    || changed.is_some_and(|rest| rest.split(' ').next() != topic);
+                entry.matches(name) || is_change(entry) && !is_elsewhere
             }
         };
         // Retries until a timeout would hide how a liveness violation began.
