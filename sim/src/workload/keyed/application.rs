@@ -119,6 +119,10 @@ impl Application {
         plan: TransactionPlan,
     ) -> bool {
         let marks = self.workload.marks.clone();
+        if client.needs_epoch() {
+            // Before version 3, InitProducerId succeeds even if another instance ran meanwhile.
+            self.position = None;
+        }
         if client.begin().await.is_err() {
             marks.add("workload.producer-fenced");
             pause(&mut self.rng, RESTART_MAX).await;

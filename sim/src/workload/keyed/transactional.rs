@@ -108,6 +108,11 @@ impl TransactionalProducer {
         self.needs_epoch = true;
     }
 
+    /// Whether the next transaction begins with InitProducerId.
+    pub fn needs_epoch(&self) -> bool {
+        self.needs_epoch
+    }
+
     /// Begins a transaction, with a new epoch if one is needed.
     ///
     /// # Errors
