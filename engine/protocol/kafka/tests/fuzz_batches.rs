@@ -152,7 +152,11 @@ fn decode(wire: &[u8], scratch: &mut Scratch, context: &str) -> bool {
     batch::encode(&stored, Offset(0), usize::MAX, &mut out).expect("verified");
     assert_eq!(stored.head.facts.wire_len as usize, out.len(), "{context}");
     let served = batch::read(&out).unwrap_or_else(|error| panic!("{context}: {error}"));
-    let sent = batch::read(&wire[..wire_len]).unwrap_or_else(|error| panic!("{context}: {error}"));
+    // As in Kafka, a topic with CreateTime ignores a producer's LogAppendTime flag.
+    let mut sent = BytesMut::from(&wire[..wire_len]);
+    sent[22] &= !8;
+    reseal(&mut sent);
+    let sent = batch::read(&sent).unwrap_or_else(|error| panic!("{context}: {error}"));
     let served: Vec<_> = served.into_iter().flat_map(|batch| batch.records).collect();
     assert_eq!(served, sent[0].records, "{context}, {codec}");
     true
