@@ -1,6 +1,11 @@
 //! Applies one operation to several names, continuing after failures.
 
+use std::io::{self, Write};
+
+use serde_json::Value;
+
 use super::failure::{Failure, exit};
+use super::output::{self, Output};
 
 /// Calls `verb` for each of `names`.
 ///
@@ -24,6 +29,31 @@ pub fn each(
         }
     }
     first.map_or(Ok(()), Err)
+}
+
+/// Prints the JSON or the text that `describe` returns for each of `names`.
+///
+/// # Errors
+/// As for [`each`]; the other names are still printed.
+pub fn describe_each(
+    names: &[String],
+    output: Output,
+    mut describe: impl FnMut(&str) -> Result<(Value, String), Failure>,
+) -> Result<(), Failure> {
+    let mut json = Vec::new();
+    let described = each(names, |name| {
+        let (value, text) = describe(name)?;
+        if output == Output::Table {
+            let gap = if json.is_empty() { "" } else { "\n" };
+            io::stdout().write_all(format!("{gap}{text}").as_bytes())?;
+        }
+        json.push(value);
+        Ok(())
+    });
+    if output == Output::Json {
+        output::print_json(&json.into())?;
+    }
+    described
 }
 
 #[cfg(test)]

@@ -3,13 +3,12 @@
 mod change;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Bootstrap;
-use super::each::each;
+use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
 use crate::client::{Client, ClientError, GroupDetail, OffsetSpec};
@@ -100,21 +99,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
-    let mut json = Vec::new();
-    let described = each(&args.groups, |name| {
+    describe_each(&args.groups, args.output, |name| {
         let group = existing(&mut client, name)?;
         let rows = rows(&mut client, &group)?;
-        if args.output == Output::Table {
-            let gap = if json.is_empty() { "" } else { "\n" };
-            io::stdout().write_all(format!("{gap}{}", to_text(&group, &rows)).as_bytes())?;
-        }
-        json.push(to_json(&group, &rows));
-        Ok(())
-    });
-    if args.output == Output::Json {
-        output::print_json(&json.into())?;
-    }
-    described
+        Ok((to_json(&group, &rows), to_text(&group, &rows)))
+    })
 }
 
 fn existing(client: &mut Client, name: &str) -> Result<GroupDetail, Failure> {

@@ -4,13 +4,11 @@ mod alter;
 mod change;
 mod delete_records;
 
-use std::io::{self, Write};
-
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Bootstrap;
-use super::each::each;
+use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
 use crate::client::{Client, Config, ConfigResource, OffsetSpec};
@@ -164,20 +162,9 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
-    let mut json = Vec::new();
-    let described = each(&args.topics, |name| {
-        let (described, text) = describe_one(&mut client, name)?;
-        if args.output == Output::Table {
-            let gap = if json.is_empty() { "" } else { "\n" };
-            io::stdout().write_all(format!("{gap}{text}").as_bytes())?;
-        }
-        json.push(described);
-        Ok(())
-    });
-    if args.output == Output::Json {
-        output::print_json(&json.into())?;
-    }
-    described
+    describe_each(&args.topics, args.output, |name| {
+        describe_one(&mut client, name)
+    })
 }
 
 /// A topic's id as Kafka's tools show it.

@@ -3,14 +3,12 @@
 mod abort;
 mod hanging;
 
-use std::io::{self, Write};
-
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_real_runtime::time;
 use serde_json::{Value, json};
 
 use super::Bootstrap;
-use super::each::each;
+use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
 use super::place;
@@ -157,20 +155,9 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
-    let mut json = Vec::new();
-    let described = each(&args.ids, |id| {
-        let (described, text) = describe_one(&mut client, id)?;
-        if args.output == Output::Table {
-            let gap = if json.is_empty() { "" } else { "\n" };
-            io::stdout().write_all(format!("{gap}{text}").as_bytes())?;
-        }
-        json.push(described);
-        Ok(())
-    });
-    if args.output == Output::Json {
-        output::print_json(&json.into())?;
-    }
-    described
+    describe_each(&args.ids, args.output, |name| {
+        describe_one(&mut client, name)
+    })
 }
 
 fn describe_one(client: &mut Client, id: &str) -> Result<(Value, String), Failure> {
