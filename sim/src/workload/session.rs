@@ -17,7 +17,7 @@ pub(super) struct FetchSession {
     id: i32,
     /// The epoch of the next request; 0 requests a new session.
     epoch: i32,
-    /// The partitions that the broker has cached for this session.
+    /// The partitions that the broker has cached for the fetch session (KIP-227).
     held: BTreeMap<TopicPartition, FetchPosition>,
 }
 
