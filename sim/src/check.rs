@@ -16,6 +16,7 @@ mod producers;
 mod starts;
 mod topics;
 
+use crate::exemption::Exemptions;
 use crate::history::{Failure, History, TopicPartition};
 use crate::plan::{Durability, Plan};
 use crate::workload::{FinalState, may_lose};
@@ -28,6 +29,8 @@ pub struct CheckInput<'a> {
     pub history: &'a History,
     /// The final state, as read back by new clients.
     pub final_state: &'a FinalState,
+    /// Counts the exemptions that the checkers use.
+    pub exemptions: &'a Exemptions,
 }
 
 /// Runs all checkers and returns the violations, in checker order.

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use serde_json::{Value, json};
 
-use crate::mutant::Mutant;
+use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
 use crate::plan::{CLUSTER_SEEDS, Plan, counted};
 use crate::run::{self, Options};
@@ -15,7 +15,7 @@ use crate::swarm::for_each;
 /// How to search for planted bugs.
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
-    /// The number of random seeds to try. With `None`, the bug's scenario is run instead.
+    /// The number of random seeds to try. With `None`, the bug's own detector runs.
     pub swarm: Option<u64>,
     /// Whether to skip the check that the failing seed passes without the bug.
     pub quick: bool,
@@ -62,19 +62,23 @@ pub fn mutants(mutants: &[Mutant], search: Search, format: Format) -> u8 {
 
 /// Tries seeds until one fails with `mutant`.
 fn detect(mutant: Mutant, search: Search) -> Row {
-    let file = mutant.scenario();
-    let scenario = Scenario::parse(file.text).expect("a test parses every scenario");
-    // Most bugs in the engine need a cluster. The others are found faster without one.
-    let first = if mutant.site().is_some() {
-        CLUSTER_SEEDS
-    } else {
-        1
+    let (file, seeds) = match (mutant.detector(), search.swarm) {
+        (Detector::Scenario(file), None) => (Some(file), 0..0),
+        (Detector::Swarm(seeds), None) => (None, seeds),
+        (Detector::Swarm(seeds), Some(count)) => (None, seeds.start..seeds.start + count),
+        // Most bugs in the engine need a cluster. The others are found faster without one.
+        (Detector::Scenario(_), Some(count)) => {
+            let first = mutant.site().map_or(1, |_| CLUSTER_SEEDS);
+            (None, first..first + count)
+        }
     };
-    let seeds = (search.swarm).map_or(scenario.seeds(), |count| first..first + count);
+    let parse = |file: ScenarioFile| Scenario::parse(file.text).expect("a test parses it");
+    let scenario = file.map(parse);
+    let seeds = scenario.as_ref().map_or(seeds, Scenario::seeds);
     let failure = |seed, mutant| {
-        let plan = match search.swarm {
-            Some(_) => Plan::draw(seed),
-            None => scenario.plan(seed),
+        let plan = match &scenario {
+            Some(scenario) => scenario.plan(seed),
+            None => Plan::draw(seed),
         };
         let print = false;
         run::run_plan(plan, Options { print, mutant }).failure
@@ -88,10 +92,9 @@ fn detect(mutant: Mutant, search: Search) -> Row {
         }
         Some((seed, failure)) => Ok((seed, failure.property)),
     };
-    let scenario = search.swarm.is_none().then_some(file.name);
     Row {
         mutant,
-        scenario,
+        scenario: file.map(|file| file.name),
         seeds,
         caught,
     }

@@ -14,6 +14,7 @@ mod converge;
 mod corruption;
 pub mod doctor;
 mod exec;
+pub mod exemption;
 pub mod history;
 pub mod hunt;
 mod latency;

@@ -6,6 +6,10 @@
 //!
 //! `docs/planted-bugs.md` lists the known bugs of other brokers that they model.
 
+use std::ops::Range;
+
+use crate::plan::CLUSTER_SEEDS;
+
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
@@ -40,6 +44,15 @@ pub struct ScenarioFile {
     pub text: &'static str,
 }
 
+/// The runs that must detect a planted bug.
+#[derive(Clone, Debug)]
+pub enum Detector {
+    /// A scenario, under at least one of its schedules.
+    Scenario(ScenarioFile),
+    /// The swarm, under at least one of these seeds.
+    Swarm(Range<u64>),
+}
+
 macro_rules! planted {
     ($($mutant:expr => $name:literal,)*) => {
         &[$(($mutant, ScenarioFile {
@@ -49,8 +62,8 @@ macro_rules! planted {
     };
 }
 
-/// Every planted bug, with the scenario that must detect it under at least one schedule. A fixed
-/// seed would be too fragile: any change to the random draws could make it miss the bug.
+/// Planted bugs with the scenario that must detect each under at least one schedule. A fixed seed
+/// would be too fragile: any change to the random draws could make it miss the bug.
 const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::NoFsync => "power-loss/all-brokers",
     Mutant::NoDirSync => "power-loss/all-brokers",
@@ -121,10 +134,27 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.swap-without-fsync") => "compaction/power-loss-on-only-replica",
 };
 
+/// The single-node seeds that `.ci/run` runs.
+const SINGLE_NODE: Range<u64> = 1..2_001;
+
+/// The cluster seeds that `.ci/run` runs.
+const CLUSTER: Range<u64> = CLUSTER_SEEDS..CLUSTER_SEEDS + 300;
+
+/// Bugs in the engine that have no scenario: they test the random plans as well as the checkers.
+/// Each should fail at least 2 % of its seeds, so that a change to the draws does not hide it.
+const FOR_THE_SWARM: &[(&str, Range<u64>)] = &[
+    // Time, retention and outages.
+
+    // The metadata quorum, leases and topic changes.
+
+    // Client behaviour.
+];
+
 impl Mutant {
     /// All planted bugs.
     pub fn all() -> impl Iterator<Item = Self> {
-        PLANTED.iter().map(|(mutant, _)| *mutant)
+        let for_swarm = FOR_THE_SWARM.iter().map(|(site, _)| Self::Engine(site));
+        PLANTED.iter().map(|(mutant, _)| *mutant).chain(for_swarm)
     }
 
     /// The name on the command line.
@@ -151,13 +181,13 @@ impl Mutant {
         }
     }
 
-    /// The scenario that must detect this bug.
-    pub fn scenario(self) -> ScenarioFile {
-        let mut planted = PLANTED.iter();
-        let (_, story) = planted
-            .find(|(mutant, _)| *mutant == self)
-            .expect("every mutant has a scenario");
-        *story
+    /// The runs that must detect this bug.
+    pub fn detector(self) -> Detector {
+        let scenario = PLANTED.iter().find(|(mutant, _)| *mutant == self);
+        let scenario = scenario.map(|(_, file)| Detector::Scenario(*file));
+        let swarm = (FOR_THE_SWARM.iter()).find(|(site, _)| self.site() == Some(site));
+        let swarm = swarm.map(|(_, seeds)| Detector::Swarm(seeds.clone()));
+        scenario.or(swarm).expect("every mutant is listed")
     }
 
     /// Looks up a mutant by its command-line name.

@@ -332,6 +332,7 @@ async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result
         plan: &workload.plan,
         history: &history,
         final_state: &finals,
+        exemptions: &workload.exemptions,
     };
     let mut failures = check::all(&evidence);
     for node in workload.cluster.nodes() {

@@ -30,6 +30,7 @@ use highwater_types::LeaderEpoch;
 
 use crate::client::ClientError;
 use crate::exec;
+use crate::exemption::Exemptions;
 use crate::history::{Failure, History, TopicPartition};
 use crate::plan::{Durability, Plan};
 use crate::runtime::Marks;
@@ -75,6 +76,8 @@ pub struct Workload {
     pub trace: Trace,
     /// The client history.
     pub history: RefCell<History>,
+    /// How often each exemption was used.
+    pub exemptions: Exemptions,
     /// The current phase.
     pub phase: Cell<Phase>,
     /// Set when the faults end, to stop new reassignments. Each one replicates a whole log.
@@ -102,6 +105,7 @@ impl Workload {
             cluster: world,
             trace,
             history: RefCell::new(History::default()),
+            exemptions: Exemptions::default(),
             phase: Cell::new(Phase::Faults),
             reassignments_stopped: Cell::new(false),
             recreated: RefCell::default(),
