@@ -9,6 +9,7 @@ mod durable;
 mod fenced;
 mod groups;
 mod invented;
+mod judged;
 pub mod keyed;
 pub mod mqtt;
 mod offsets;
@@ -16,10 +17,12 @@ mod producers;
 mod starts;
 mod topics;
 
-use crate::exemption::Exemptions;
-use crate::history::{Failure, History, TopicPartition};
-use crate::plan::{Durability, Plan};
-use crate::workload::{FinalState, may_lose};
+use crate::exemption::{Exemption, Exemptions};
+use crate::history::{Failure, History, SentRecord, TopicPartition};
+use crate::plan::Plan;
+use crate::workload::FinalState;
+
+pub use judged::Judged;
 
 /// The input of every checker.
 pub struct CheckInput<'a> {
@@ -29,6 +32,8 @@ pub struct CheckInput<'a> {
     pub history: &'a History,
     /// The final state, as read back by new clients.
     pub final_state: &'a FinalState,
+    /// Whether an fsync has failed on any broker.
+    pub has_failed_syncs: bool,
     /// Counts the exemptions that the checkers use.
     pub exemptions: &'a Exemptions,
 }
@@ -58,22 +63,30 @@ pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
 impl CheckInput<'_> {
     /// Whether a fault may legitimately have lost acknowledged records of `place`.
     fn may_lose(&self, place: TopicPartition) -> bool {
-        may_lose(self.plan, self.history, place)
+        self.history.losses.any(place)
     }
 
     /// Whether `place` may have lost acknowledged records and the loss was reported, either in the
     /// metadata or by a failed fsync. No report is required if there is only one replica.
     fn is_loss_reported(&self, place: TopicPartition) -> bool {
         let topic = self.plan.topic(place);
-        let is_told =
-            self.plan.brokers == 1 || topic.replicas == 1 || !self.history.failed_syncs.is_empty();
-        self.may_lose(place) && (is_told || self.history.declared_unclean.contains(&place))
+        let is_told = self.plan.brokers == 1 || topic.replicas == 1 || self.has_failed_syncs;
+        self.may_lose(place) && (is_told || self.history.declared_unclean.contains_key(&place))
     }
 
-    /// Whether every record of `place` that was visible to clients must still exist, unchanged.
-    fn is_durable(&self, place: TopicPartition) -> bool {
-        let topic = self.plan.topic(place);
-        let is_kept = topic.durability == Durability::Fsync || self.plan.brokers > 1;
-        is_kept && !self.may_lose(place)
+    /// Why `record` of `place` may legitimately be lost or stored at another offset, if it may.
+    fn loss_exemption(&self, place: TopicPartition, record: &SentRecord) -> Option<Exemption> {
+        let losses = &self.history.losses;
+        losses.of_record(place, record.offset, record.timestamp)
+    }
+
+    /// Why whatever was at `offset` of `place` may legitimately have been lost, if it may.
+    fn offset_exemption(&self, place: TopicPartition, offset: i64) -> Option<Exemption> {
+        self.history.losses.of_record(place, Some(offset), 0)
+    }
+
+    /// Whether there is an `exemption`. If so, counts its use.
+    fn excuses(&self, exemption: Option<Exemption>) -> bool {
+        exemption.is_some_and(|exemption| self.exemptions.excuses(exemption, true))
     }
 }

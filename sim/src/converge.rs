@@ -7,6 +7,7 @@ use highwater_metadata::state::{MetadataState, Topic};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::watch::{Batch, Cursor, KeyIndex, is_compacted, read_batches};
 use crate::workload::Workload;
@@ -38,6 +39,10 @@ pub async fn await_full_isr(workload: &Workload) -> Result<(), Failure> {
 /// A liveness failure with the first difference.
 pub async fn await_equal_replicas(workload: &Workload) -> Result<(), Failure> {
     let differs = exec::wait(EQUAL_REPLICAS_TIMEOUT, || difference(workload)).await;
+    for node in workload.cluster.nodes() {
+        let is_left = differs.is_none() && workload.cluster.has_corruption(node.number());
+        (workload.exemptions).excuses(Exemption::UnrepairableSegment, is_left);
+    }
     differs.map_or(Ok(()), |differs| {
         let property = "replica convergence: all replicas are identical once writes stop";
         let what = format!("{differs}, {EQUAL_REPLICAS_TIMEOUT:?} after the last fault");

@@ -11,6 +11,27 @@ use std::collections::BTreeMap;
 pub enum Exemption {
     /// A record that was acknowledged with acks=1 is missing after a failover.
     AcksOneLost,
+    /// A record is missing or has moved after all replicas that had it may have lost their page
+    /// cache, with `durability=replicated`.
+    PageCacheLost,
+    /// A record is missing or has moved after an unclean election that the topic allows.
+    UncleanElection,
+    /// The metadata records a possible loss because a broker could not verify its log.
+    UnverifiableLog,
+    /// An ISR member lacks records after a failed fsync, and has not left the ISR yet.
+    FailedFsyncInIsr,
+    /// The log start offset advanced after a DeleteRecords request with offset -1 that got no
+    /// response.
+    UnansweredDeleteRecords,
+    /// A record is stored although its producer was told that it was not written, and the network
+    /// duplicated Produce requests.
+    DuplicatedProduce,
+    /// A replica is left out of the final comparison: no other replica still has the records of its
+    /// corrupt segment.
+    UnrepairableSegment,
+    /// A partition is left out of the final checks for MQTT, transactions or compaction, because it
+    /// may have lost records.
+    LossyPartitionSkipped,
     /// A broker responded as the leader or coordinator after it was deposed, within its lease.
     WithinLease,
 }
@@ -20,6 +41,14 @@ impl Exemption {
     pub fn name(self) -> &'static str {
         match self {
             Self::AcksOneLost => "acks-1-lost",
+            Self::PageCacheLost => "page-cache-lost",
+            Self::UncleanElection => "unclean-election",
+            Self::UnverifiableLog => "unverifiable-log",
+            Self::FailedFsyncInIsr => "failed-fsync-in-isr",
+            Self::UnansweredDeleteRecords => "unanswered-delete-records",
+            Self::DuplicatedProduce => "duplicated-produce",
+            Self::UnrepairableSegment => "unrepairable-segment",
+            Self::LossyPartitionSkipped => "lossy-partition-skipped",
             Self::WithinLease => "within-lease",
         }
     }

@@ -1,6 +1,7 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
 pub mod keyed;
+pub mod losses;
 pub mod mqtt;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,9 @@ use bytes::Bytes;
 /// How long after a fault brokers may still be fenced, or unreachable for each other. A broker
 /// whose request was lost retries after 5.5 s.
 pub const RECOVERY_TIME: Duration = Duration::from_secs(7);
+
+/// The wall-clock time at which every run begins, 2026-01-01T00:00:00Z, in milliseconds.
+pub const EPOCH_MS: i64 = 1_767_225_600_000;
 
 /// The index of `mqtt.messages` among the topics of a plan.
 pub const MQTT_TOPIC: u16 = u16::MAX - 1;
@@ -272,23 +276,17 @@ pub struct History {
     pub topics: BTreeMap<String, Vec<(TopicChange, Outcome)>>,
     /// The largest log start offset in a DeleteRecords response. That offset is durable.
     pub acked_log_starts: BTreeMap<TopicPartition, i64>,
-    /// The largest offset in a DeleteRecords request.
-    pub requested_log_starts: BTreeMap<TopicPartition, i64>,
-    /// The number of DeleteRecords requests with offset -1 that got no successful response. How far
-    /// they deleted is unknown.
-    pub pending_delete_all: BTreeMap<TopicPartition, u32>,
-    /// Partitions of a cluster that may have lost records acknowledged before fsync, because all
-    /// replicas that had them may have lost their page cache.
-    pub may_have_lost_unsynced: std::collections::BTreeSet<TopicPartition>,
+    /// The intervals in which partitions may legitimately have lost acknowledged records.
+    pub losses: losses::LossWindows,
     /// Partitions with a replica whose checkpoint may be unusable, so that its broker cannot prove
     /// that the log is complete.
     pub unverifiable: std::collections::BTreeSet<TopicPartition>,
     /// Brokers whose checkpoint was corrupted. Their recovery cannot distinguish a torn tail from
     /// corruption in the middle of a log.
     pub corrupt_checkpoints: std::collections::BTreeSet<u8>,
-    /// Partitions for which the metadata records an unclean election: a leader may have started
-    /// without some committed records.
-    pub declared_unclean: std::collections::BTreeSet<TopicPartition>,
+    /// The leader epoch of the last unclean election that the metadata records: that leader may
+    /// have started without some committed records.
+    pub declared_unclean: BTreeMap<TopicPartition, u32>,
     /// The start offset of each observed leader epoch.
     pub epoch_starts: BTreeMap<TopicPartition, BTreeMap<u32, i64>>,
     /// The highest committed end offset that was observed in each leader epoch.
@@ -299,8 +297,6 @@ pub struct History {
     pub deaths: Vec<Duration>,
     /// The times of power losses.
     pub power_losses: Vec<Duration>,
-    /// The times of injected fsync failures.
-    pub failed_syncs: Vec<Duration>,
     /// The history of the MQTT clients.
     pub mqtt: mqtt::MqttHistory,
     /// The history of the keyed workload.
@@ -337,33 +333,6 @@ impl History {
         let from = time.start.saturating_sub(RECOVERY_TIME);
         let overlaps = |fault: &&Range<Duration>| fault.start <= time.end && from <= fault.end;
         self.faults.iter().filter(overlaps).count()
-    }
-
-    /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.
-    pub fn record_delete_request(&mut self, place: TopicPartition, to: i64) {
-        match to {
-            ..0 => *self.pending_delete_all.entry(place).or_default() += 1,
-            _ => self.raise_requested_log_start(place, to),
-        }
-    }
-
-    fn raise_requested_log_start(&mut self, place: TopicPartition, to: i64) {
-        let requested = self.requested_log_starts.entry(place).or_default();
-        *requested = (*requested).max(to);
-    }
-
-    /// The largest log start offset of `place` that the DeleteRecords requests allow.
-    pub fn start_max(&self, place: TopicPartition) -> i64 {
-        match self.pending_delete_all.get(&place) {
-            Some(1..) => i64::MAX,
-            _ => self.requested_log_starts.get(&place).copied().unwrap_or(0),
-        }
-    }
-
-    /// Records that a DeleteRecords request with offset -1 returned the log start offset `start`.
-    pub fn deleted_all_up_to(&mut self, place: TopicPartition, start: i64) {
-        *self.pending_delete_all.entry(place).or_default() -= 1;
-        self.raise_requested_log_start(place, start);
     }
 
     /// Records that leader epoch `epoch` of `place` starts at offset `at`.

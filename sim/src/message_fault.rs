@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use highwater_sim_disk::{Delivery, Framing, InFlightMessage, SimNet};
 
 use crate::exec;
-use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step};
+use crate::nemesis::{FaultCounts, Scope};
+use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step, kind};
 use crate::process::{PEER_PORT, PORT};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
@@ -24,6 +26,9 @@ const REPLIES: std::ops::Range<u8> = 64..128;
 /// connection does after the caller has given up on the old one.
 const TRANSACTION_CALL: u8 = 21;
 
+/// How long a broker waits before it repeats a lost message.
+const RESEND_TIME_MAX: Duration = Duration::from_secs(6);
+
 /// The active message faults. Clones share the same state.
 #[derive(Clone)]
 pub struct MessageFaults(Arc<Mutex<State>>);
@@ -32,6 +37,10 @@ struct State {
     trace: Trace,
     marks: Marks,
     all: Vec<ActiveFault>,
+    /// Until when the faults so far may have an effect.
+    active_until: BTreeMap<Scope, Duration>,
+    /// The number of rules that have matched a message, by kind.
+    effective: FaultCounts,
     /// API keys of in-flight client requests, by connection and correlation id. A response does not
     /// carry its API key.
     in_flight: BTreeMap<(u16, i32), i16>,
@@ -51,6 +60,8 @@ impl MessageFaults {
             trace: trace.clone(),
             marks: marks.clone(),
             all: Vec::new(),
+            active_until: BTreeMap::new(),
+            effective: FaultCounts::new(),
             in_flight: BTreeMap::new(),
         })));
         let has = |is_meant: fn(&MessageKind) -> bool| {
@@ -97,6 +108,16 @@ impl MessageFaults {
             from,
             seen,
         });
+    }
+
+    /// Until when the faults so far may disturb each scope.
+    pub fn active_until(&self) -> BTreeMap<Scope, Duration> {
+        self.lock().active_until.clone()
+    }
+
+    /// The number of rules that have changed at least one message, by kind.
+    pub fn effective_counts(&self) -> FaultCounts {
+        self.lock().effective.clone()
     }
 
     /// Ends all message faults.
@@ -175,11 +196,27 @@ impl State {
         if stray.seen <= after {
             return None;
         }
+        if stray.seen == after + 1 {
+            let kind = Action::Messages(stray.message).kind();
+            *self.effective.entry(kind).or_default() += 1;
+        }
         if stray.seen >= after + count {
             let is_due =
                 |stray: &ActiveFault| stray.seen < stray.message.after + stray.message.count;
             self.all.retain(is_due);
         }
+        let is_one = |name: &&str| kind(name).map(MessageKind::Peer) == Some(transport);
+        let scope = match ["fetch", "fetched", "progress"].iter().any(is_one) {
+            true => Scope::Replication,
+            false => Scope::Cluster,
+        };
+        let lasts = match outcome {
+            MessageFault::Delay(by) => by,
+            MessageFault::Drop => RESEND_TIME_MAX,
+            MessageFault::Duplicate => Duration::ZERO,
+        };
+        let until = self.active_until.entry(scope).or_default();
+        *until = (exec::now() + lasts).max(*until);
         self.marks.add(match outcome {
             MessageFault::Drop => "message.lost",
             MessageFault::Duplicate => "message.duplicated",

@@ -144,7 +144,15 @@ const CLUSTER: Range<u64> = CLUSTER_SEEDS..CLUSTER_SEEDS + 300;
 /// Each should fail at least 2 % of its seeds, so that a change to the draws does not hide it.
 const FOR_THE_SWARM: &[(&str, Range<u64>)] = &[
     // Time, retention and outages.
-
+    ("bug.ack-waits-for-periodic-flush", SINGLE_NODE),
+    ("bug.commit-wakes-no-fetch", SINGLE_NODE),
+    ("bug.synced-offset-reported-late", CLUSTER),
+    ("bug.lag-time-in-seconds", CLUSTER),
+    ("bug.retention-bytes-off-by-one", SINGLE_NODE),
+    ("bug.retention-ms-off-by-one", SINGLE_NODE),
+    ("bug.lossy-replica-stays-in-isr", CLUSTER),
+    ("bug.outage-loss-not-recorded", CLUSTER),
+    ("bug.committed-never-truncated", CLUSTER),
     // The metadata quorum, leases and topic changes.
 
     // Client behaviour.

@@ -1,6 +1,8 @@
 //! The nemesis (fault injector): applies faults to machines, sequentially in single-node runs, and
 //! heals all faults at the end.
 
+mod activity;
+mod disk;
 mod minority;
 mod storm;
 
@@ -8,17 +10,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_log::PAGE_CACHE_TRUST_FILE;
-use highwater_runtime::Disk;
 use highwater_sim_disk::Tear;
 
-use crate::corruption::{self, Corruption, Files};
 use crate::exec;
-use crate::history::{Failure, TopicPartition};
+use crate::history::Failure;
 use crate::node::{Node, Status};
 use crate::plan::{Fault, SequentialFault};
 use crate::trace::Event;
 use crate::workload::Workload;
+
+pub use activity::{FaultActivity, Scope};
 
 /// Timeout for all brokers to be up after the faults end.
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -29,36 +30,30 @@ const START_TURN: Duration = Duration::from_secs(1);
 /// How long a fault waits for pending metadata changes to commit.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1);
 
-/// Timeout for a broker that cannot start to exit with an error.
-const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The text of the event that ends the safety phase.
 pub const HEALING: &str = "healing all faults";
 
-/// The number of injected faults, by kind.
+/// A number of faults for each kind.
 pub type FaultCounts = BTreeMap<&'static str, u64>;
 
-/// Injects the plan's faults until the safety phase ends, and returns their counts by kind.
-pub async fn run(workload: &Rc<Workload>) -> FaultCounts {
+/// Injects the plan's faults until the safety phase ends.
+pub async fn run(workload: &Rc<Workload>) {
     if !workload.cluster.is_single_node() {
         return storm::run(workload).await;
     }
     let node = &workload.cluster.nodes()[0];
-    let mut strikes = FaultCounts::new();
     let until = exec::now() + workload.plan.safety;
     for SequentialFault { after, fault } in &workload.plan.sequential_faults {
         wait(workload, node, *after, until).await;
-        if exec::now() >= until {
+        if exec::now() >= until || workload.first_violation().is_some() {
             break;
         }
-        *strikes.entry(fault.kind()).or_default() += 1;
         trace_fault(workload, format!("broker 1: {fault}"));
         let index = workload.history.borrow_mut().begin_fault(exec::now());
-        inject(workload, node, fault).await;
+        inject_and_count(workload, node, fault).await;
         workload.history.borrow_mut().faults[index].end = exec::now();
     }
     wait(workload, node, until.saturating_sub(exec::now()), until).await;
-    strikes
 }
 
 fn trace_fault(workload: &Workload, what: String) {
@@ -68,7 +63,7 @@ fn trace_fault(workload: &Workload, what: String) {
 /// Sleeps for `time`, but not beyond `until`. Restarts the process if it exits meanwhile.
 async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration) {
     let until = until.min(exec::now() + time);
-    while exec::now() < until {
+    while exec::now() < until && workload.first_violation().is_none() {
         if let Status::Ended(_) = node.status() {
             exec::sleep(Duration::from_millis(100)).await;
             restart(workload, node);
@@ -85,7 +80,7 @@ fn restart(workload: &Workload, node: &Node) {
 }
 
 fn lose_power(workload: &Workload, node: &Node, tear: Tear) {
-    workload.note_unsynced_lost(node.number());
+    workload.observe_logs();
     node.power_loss(tear);
     workload.history.borrow_mut().power_losses.push(exec::now());
 }
@@ -105,20 +100,6 @@ async fn stop(node: &Node) {
     }
 }
 
-/// Checks that a broker with an unreadable quorum log fails to start, then replaces its disk with
-/// an empty one.
-async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[String]) {
-    let has_not_ended = || (!matches!(node.status(), Status::Ended(_))).then(|| node.status());
-    if let Some(status) = exec::wait(FAILED_START_TIMEOUT, has_not_ended).await {
-        let what = format!("broker {}: {status:?} with {spoilt:?}", node.number());
-        let property = "fail-stop: a broker with an unreadable quorum log does not start";
-        workload.fail(Failure::safety(property, what));
-    }
-    node.kill();
-    node.replace_disk();
-    restart(workload, node);
-}
-
 /// Kills the process, calls `change`, and restarts the process after `down`. Returns the result of
 /// `change`.
 async fn while_down<T>(
@@ -127,6 +108,7 @@ async fn while_down<T>(
     down: Duration,
     change: impl FnOnce() -> T,
 ) -> T {
+    workload.observe_logs();
     node.kill();
     let changed = change();
     exec::sleep(down).await;
@@ -134,30 +116,27 @@ async fn while_down<T>(
     changed
 }
 
-/// Whether a process that started on this machine now would trust its page cache.
-fn trusts_page_cache(node: &Node) -> bool {
-    let disk = node.disk();
-    let boot = disk.boot().map(u64::to_be_bytes);
-    let noted = disk.peek(PAGE_CACHE_TRUST_FILE, |noted| {
-        boot.is_some_and(|boot| noted == boot)
-    });
-    noted == Some(true)
+/// Like [`inject`], and counts the fault.
+async fn inject_and_count(workload: &Workload, node: &Node, fault: &Fault) {
+    let faults = &workload.faults;
+    faults.count_injected();
+    let scope = Scope::Machine(node.number());
+    if let Some(kind) = faults.during(scope, inject(workload, node, fault)).await {
+        faults.count_effective(kind);
+    }
 }
 
-/// Injects `fault` into `node` and returns when the fault has ended.
-async fn inject(workload: &Workload, node: &Node, fault: &Fault) {
+/// Injects `fault` into `node` and returns when the fault has ended. The result is the kind of
+/// fault that took effect, which may be a lesser one: a broker without an old segment to corrupt is
+/// only killed. It is `None` if nothing has changed so far.
+async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'static str> {
+    let mut has_effect = matches!(node.status(), Status::Starting | Status::Up);
     let trace = &workload.trace;
     trace.record(|recording| recording.add_machine_fault(node.number(), fault));
     match fault {
-        Fault::Kill { down } => {
-            // The page cache outlives the process. The next process trusts it unless an fsync
-            // failed or was slow.
-            if !trusts_page_cache(node) {
-                workload.note_unsynced_lost(node.number());
-            }
-            while_down(workload, node, *down, || ()).await;
-        }
+        Fault::Kill { down } => while_down(workload, node, *down, || ()).await,
         Fault::Power { down, tear } => {
+            has_effect = true;
             lose_power(workload, node, *tear);
             exec::sleep(*down).await;
             restart(workload, node);
@@ -173,7 +152,8 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) {
             while !node.disk().is_crash_point_reached() && exec::now() < until {
                 exec::sleep(Duration::from_millis(1)).await;
             }
-            if node.disk().is_crash_point_reached() {
+            has_effect = node.disk().is_crash_point_reached();
+            if has_effect {
                 workload.marks.add("workload.power-lost-at-step");
                 lose_power(workload, node, *tear);
                 exec::sleep(*down).await;
@@ -204,15 +184,19 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) {
             node.wake_up();
             others().for_each(|other| net.unblock(other, node.number()));
         }
-        Fault::ClockStep { by_ms } => node.machine_state().step_wall_ms(*by_ms),
-        Fault::Reset => node.net().reset_connections(),
+        Fault::ClockStep { by_ms } => has_effect = node.machine_state().step_wall_ms(*by_ms),
+        Fault::Reset => {
+            let mut others = workload.cluster.senders_to(node.number());
+            has_effect = others.any(|other| node.net().is_connected(node.number(), other));
+            node.net().reset_connections();
+        }
         Fault::Wipe { .. }
         | Fault::OldDisk { .. }
         | Fault::LoseLogHead { .. }
         | Fault::SwapDirs { .. }
         | Fault::CorruptSegment { .. }
         | Fault::UnreadableFiles { .. }
-        | Fault::CorruptKv => change_disk(workload, node, fault).await,
+        | Fault::CorruptKv => return disk::change(workload, node, fault).await,
         Fault::FailSyncs { .. }
         | Fault::NoSpaceOnSync { .. }
         | Fault::FailDirSyncs { .. }
@@ -221,152 +205,9 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) {
         | Fault::Stall { .. }
         | Fault::Slow { .. }
         | Fault::Full { .. }
-        | Fault::FullPower { .. } => degrade_disk(workload, node, fault).await,
+        | Fault::FullPower { .. } => has_effect = disk::degrade(workload, node, fault).await,
     }
-}
-
-/// Injects a `fault` that modifies the disk's content while the process is down.
-async fn change_disk(workload: &Workload, node: &Node, fault: &Fault) {
-    match fault {
-        Fault::Wipe { down } => {
-            workload.note_unsynced_lost(node.number());
-            // The broker may just have sent an AlterIsr request that shrinks the ISR. It can still
-            // take effect after the disk is gone.
-            workload.note_checkpoint_unreliable(node.number());
-            while_down(workload, node, *down, || node.replace_disk()).await;
-        }
-        Fault::OldDisk { down, .. } => {
-            workload.note_unsynced_lost(node.number());
-            while_down(workload, node, *down, || node.restore_disk_copy()).await;
-        }
-        Fault::LoseLogHead { down } | Fault::SwapDirs { down } => {
-            stop(node).await;
-            if matches!(node.status(), Status::Ended(_)) {
-                await_metadata_commit(workload).await;
-                match fault {
-                    Fault::LoseLogHead { .. } => workload.cluster.lose_log_heads(node.number()),
-                    _ => workload.cluster.swap_dirs(node.number()),
-                }
-            } else {
-                node.kill();
-            }
-            exec::sleep(*down).await;
-            restart(workload, node);
-        }
-        // Skip unreadable segments after a checkpoint was corrupted: see `Fault::UnreadableFiles`
-        // below.
-        Fault::CorruptSegment {
-            how: Corruption::Unreadable,
-            ..
-        } if workload
-            .history
-            .borrow()
-            .corrupt_checkpoints
-            .contains(&node.number()) => {}
-        Fault::CorruptSegment { how, down } => {
-            workload.note_unsynced_lost(node.number());
-            let damage = || {
-                let turn = match workload.plan.any_segment {
-                    true => exec::now().as_micros() as usize,
-                    false => 0,
-                };
-                workload.cluster.corrupt_segment(node.number(), *how, turn);
-            };
-            while_down(workload, node, *down, damage).await;
-        }
-        // Recovery needs the checkpoint to distinguish a torn tail from corruption in the middle of
-        // a log, so checkpoints are not corrupted while a segment is.
-        Fault::UnreadableFiles { .. } if workload.cluster.has_corruption(node.number()) => {}
-        Fault::UnreadableFiles { what, down } => {
-            workload.note_unsynced_lost(node.number());
-            workload.note_checkpoint_corrupt(node.number());
-            let trims = |dir: &str| {
-                let place = TopicPartition::parse(dir);
-                place.is_some_and(|place| workload.plan.topic(place).deletes_records)
-            };
-            let spoil = || {
-                let spoilt = corruption::make_unreadable(&node.disk().reboot(), *what, &trims);
-                node.log(format!("made unreadable: {spoilt:?}"));
-                spoilt
-            };
-            let spoilt = while_down(workload, node, *down, spoil).await;
-            if *what == Files::Quorum && !spoilt.is_empty() {
-                replace_unreadable_disk(workload, node, &spoilt).await;
-            }
-        }
-        Fault::CorruptKv => {
-            workload.note_unsynced_lost(node.number());
-            // Until the broker writes a new checkpoint, it cannot determine whether records lost in
-            // a power loss had been fsynced.
-            workload.note_checkpoint_corrupt(node.number());
-            let corrupt = || {
-                node.disk().corrupt_kv(crate::process::KV_DIR);
-                if !workload.cluster.has_corruption(node.number()) {
-                    // Keep the checkpoint intact if segments are corrupt: recovery needs it to
-                    // distinguish corruption from a torn tail.
-                    node.disk().corrupt("checkpoint", 20, 3);
-                }
-            };
-            while_down(workload, node, Duration::from_millis(50), corrupt).await;
-        }
-        other => unreachable!("{other:?} does not modify the disk's content"),
-    }
-}
-
-/// Injects a `fault` that makes the disk fail, slow down or fill up while the process runs.
-async fn degrade_disk(workload: &Workload, node: &Node, fault: &Fault) {
-    match fault {
-        Fault::FailSyncs { count } => {
-            workload.note_failing_syncs(node.number());
-            workload.history.borrow_mut().failed_syncs.push(exec::now());
-            node.disk().fail_syncs(*count);
-        }
-        Fault::NoSpaceOnSync { count } => {
-            workload.note_failing_syncs(node.number());
-            workload.history.borrow_mut().failed_syncs.push(exec::now());
-            node.disk().fail_syncs_disk_full(*count);
-        }
-        Fault::FailDirSyncs { count } => {
-            workload.note_failing_syncs(node.number());
-            workload.history.borrow_mut().failed_syncs.push(exec::now());
-            node.disk().fail_dir_syncs(*count);
-        }
-        // A failed append or read may take a log offline. If the broker stops before the log has
-        // recovered, the next startup may consider the log incomplete.
-        Fault::FailAppends { count } => {
-            workload.note_checkpoint_unreliable(node.number());
-            node.disk().fail_appends(*count);
-        }
-        Fault::FailReads { count } => {
-            workload.note_checkpoint_unreliable(node.number());
-            node.disk().fail_reads(*count);
-        }
-        Fault::Stall { lasts } => {
-            node.device().stall(*lasts);
-            wait(workload, node, *lasts, Duration::MAX).await;
-        }
-        Fault::Slow { mean, lasts } => {
-            node.device().set_mean(*mean);
-            wait(workload, node, *lasts, Duration::MAX).await;
-            node.device().set_mean(workload.plan.sync_mean);
-        }
-        Fault::Full { free, lasts } => {
-            node.disk().set_free(*free);
-            wait(workload, node, *lasts, Duration::MAX).await;
-            node.disk().set_faults(|faults| faults.capacity = u64::MAX);
-        }
-        Fault::FullPower { free, lasts, tear } => {
-            node.disk().set_free(*free);
-            wait(workload, node, *lasts / 2, Duration::MAX).await;
-            lose_power(workload, node, *tear);
-            // The power loss has freed space: fill the disk again.
-            node.disk().set_free(*free);
-            restart(workload, node);
-            wait(workload, node, *lasts / 2, Duration::MAX).await;
-            node.disk().set_faults(|faults| faults.capacity = u64::MAX);
-        }
-        other => unreachable!("{other:?} does not degrade the disk"),
-    }
+    has_effect.then_some(fault.kind())
 }
 
 /// Ends all faults and waits until every broker is up.
@@ -375,6 +216,7 @@ async fn degrade_disk(workload: &Workload, node: &Node, fault: &Fault) {
 /// A liveness failure if a broker does not start in time.
 pub async fn heal(workload: &Workload) -> Result<(), Failure> {
     trace_fault(workload, HEALING.to_owned());
+    workload.faults.disarm(&workload.cluster);
     workload.cluster.heal_net();
     for fault in &mut workload.history.borrow_mut().faults {
         fault.end = fault.end.min(exec::now());

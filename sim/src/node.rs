@@ -6,6 +6,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_broker::Broker;
+use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::Disk;
 use highwater_sim_disk::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
 
@@ -33,6 +34,17 @@ pub enum Status {
     Ended(String),
 }
 
+/// How often a machine may have lost data, by cause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DataLosses {
+    /// Power losses and, in a cluster, startups at which the broker must assume one.
+    pub page_caches: u64,
+    /// Failed fsyncs.
+    pub failed_syncs: u64,
+    /// Faults that destroy fsynced data.
+    pub disks: u64,
+}
+
 /// A broker's machine. Clones share the same state.
 #[derive(Clone)]
 pub struct Node {
@@ -51,6 +63,8 @@ struct Inner {
     copy: Mutex<Option<Image>>,
     /// The disk was replaced, and the broker has not been up since.
     disk_replaced: Mutex<bool>,
+    /// The losses that the disk does not count itself.
+    losses: Mutex<DataLosses>,
     status: Mutex<Status>,
     broker: Mutex<Option<SimBroker>>,
     stop: Mutex<Stop>,
@@ -110,6 +124,7 @@ impl Node {
             disk: Mutex::new(disk),
             copy: Mutex::default(),
             disk_replaced: Mutex::default(),
+            losses: Mutex::default(),
             status: Mutex::new(Status::Down),
             broker: Mutex::new(None),
             stop: Mutex::default(),
@@ -177,6 +192,9 @@ impl Node {
         self.inner.net.power_on();
         if lock(&self.inner.machine).is_some() {
             self.apply_mutant();
+            if !self.trusts_page_cache() {
+                self.note_unverifiable_start();
+            }
         }
         // Set immediately, so that no other task also starts the process.
         *lock(&self.inner.status) = Status::Starting;
@@ -192,6 +210,36 @@ impl Node {
             };
             async move { node.run().await }
         }));
+    }
+
+    /// Whether a process that started now would trust the page cache, which it does unless the
+    /// machine has rebooted, or an fsync failed or was slow.
+    fn trusts_page_cache(&self) -> bool {
+        let disk = self.disk();
+        let boot = disk.boot().map(u64::to_be_bytes);
+        let is_same = |noted: &[u8]| boot.is_some_and(|boot| noted == boot);
+        disk.peek(PAGE_CACHE_TRUST_FILE, is_same) == Some(true)
+    }
+
+    /// Records that the next process cannot tell whether it has lost unsynced records. In a
+    /// cluster it then gives way to other replicas, even to one that really has.
+    pub fn note_unverifiable_start(&self) {
+        lock(&self.inner.losses).page_caches += u64::from(self.inner.plan.brokers > 1);
+    }
+
+    /// Records that a fault destroys fsynced data.
+    pub fn note_disk_loss(&self) {
+        lock(&self.inner.losses).disks += 1;
+    }
+
+    /// How often this machine may have lost data so far.
+    pub fn data_losses(&self) -> DataLosses {
+        let (noted, counts) = (*lock(&self.inner.losses), self.disk().counts());
+        DataLosses {
+            page_caches: noted.page_caches + counts.power_losses,
+            failed_syncs: counts.syncs_failed,
+            ..noted
+        }
     }
 
     /// Corrupts the disk before a restart, if the plan's planted bug calls for it.
@@ -310,6 +358,7 @@ impl Node {
     pub fn replace_disk(&self) {
         self.trace_line("disk replaced with an empty one".to_owned());
         *lock(&self.inner.disk_replaced) = true;
+        self.note_disk_loss();
         self.disk().wipe();
     }
 
@@ -328,6 +377,7 @@ impl Node {
         if let Some(copy) = lock(&self.inner.copy).take() {
             self.trace_line("disk restored from an old copy".to_owned());
             *lock(&self.inner.disk_replaced) = true;
+            self.note_disk_loss();
             self.disk().restore(copy);
         }
     }

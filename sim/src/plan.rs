@@ -7,6 +7,7 @@ mod keyed;
 mod mqtt;
 mod rare;
 mod single_node;
+mod staged;
 mod step;
 
 use std::time::Duration;
@@ -140,6 +141,8 @@ pub struct Plan {
     pub recreate: bool,
     /// Whether a client creates and deletes topics.
     pub churn: bool,
+    /// Whether a client measures the latency of Produce and Fetch between faults.
+    pub measures_latency: bool,
     /// Whether a client reassigns partitions.
     pub reassigns: bool,
     /// Whether producers write to any broker, which forwards to the leader (`forward_writes`).
@@ -209,6 +212,7 @@ impl Plan {
         };
         plan.add_mqtt();
         plan.add_keyed();
+        plan.add_staged();
         plan
     }
 
@@ -227,6 +231,13 @@ impl Plan {
         let offsets = || self.clocks.iter().map(|clock| clock.offset_ms);
         let spread = offsets().max().unwrap_or(0) - offsets().min().unwrap_or(0);
         Duration::from_millis(spread as u64 + 100)
+    }
+
+    /// A bound of the time that a healthy cluster needs to commit a write: about ten fsyncs with
+    /// exponentially distributed latency, and as many network hops.
+    pub fn commit_time_max(&self) -> Duration {
+        let network_ms = if self.slow_net_permille > 0 { 400 } else { 100 };
+        40 * self.sync_mean + Duration::from_millis(network_ms)
     }
 
     /// The topics that exist for the whole run, each with its index.

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::plan::CLUSTER_SEEDS;
+use crate::check::Judged;
+use crate::plan::{CLUSTER_SEEDS, counted};
 use crate::run::Outcome;
 
 pub use entry::Entry;
@@ -27,8 +28,14 @@ pub struct Totals {
     pub failed: u64,
     /// Virtual time of all runs.
     pub virtual_time: Duration,
-    /// Injected faults, by kind.
+    /// The faults that changed something, by kind.
     pub fault_counts: BTreeMap<&'static str, u64>,
+    /// The number of injected faults that changed nothing.
+    pub faults_without_effect: u64,
+    /// For each exemption, the number of uses and the number of runs with a use.
+    pub exemptions: BTreeMap<&'static str, (u64, u64)>,
+    /// How many acknowledged records the final checks have judged.
+    pub judged: Judged,
     /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
     /// Records acknowledged.
@@ -46,6 +53,12 @@ impl Totals {
         self.virtual_time += outcome.virtual_time;
         self.acked += outcome.acked;
         self.read += outcome.read;
+        self.faults_without_effect += outcome.faults_without_effect;
+        self.judged.add(outcome.judged);
+        for (name, count) in &outcome.exemptions {
+            let (uses, runs) = self.exemptions.entry(name).or_default();
+            (*uses, *runs) = (*uses + count, *runs + 1);
+        }
         for (kind, count) in &outcome.fault_counts {
             *self.fault_counts.entry(kind).or_default() += count;
         }
@@ -64,14 +77,17 @@ impl Totals {
             let never = |event: &&&str| self.marks.get(**event).is_none_or(|n| *n == 0);
             events.iter().filter(never).copied()
         };
-        due(&SOMETIMES, single_node, SOMETIMES_SEEDS)
-            .chain(due(&RARELY, single_node, RARELY_SEEDS))
-            .chain(due(&IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
+        due(SOMETIMES, single_node, SOMETIMES_SEEDS)
+            .chain(due(RARELY, single_node, RARELY_SEEDS))
+            .chain(due(IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
 
     /// The totals as a JSON object.
     pub fn json(&self, cpu: Duration) -> Value {
+        let exemptions = self.exemptions.iter().map(|(name, (uses, seeds))| {
+            ((*name).to_owned(), json!({ "uses": uses, "seeds": seeds }))
+        });
         json!({
             "seeds": self.seeds,
             "failed": self.failed,
@@ -79,10 +95,46 @@ impl Totals {
             "cpu_s": cpu.as_secs_f64(),
             "records_acknowledged": self.acked,
             "records_read": self.read,
+            "records_judged": self.judged.judged,
+            "records_exempt": self.judged.exempt,
+            "records_deleted": self.judged.deleted,
+            "judged_percent": self.judged.percent(),
+            "exemptions": exemptions.collect::<serde_json::Map<_, _>>(),
             "faults": self.fault_counts,
+            "faults_without_effect": self.faults_without_effect,
             "coverage": self.marks,
             "missing_coverage": self.unhit(),
         })
+    }
+
+    /// Whether the batch is large enough to tell, and the final checks have judged too few records.
+    pub fn judges_too_few(&self) -> bool {
+        self.seeds >= JUDGED_SEEDS && self.judged.percent() < JUDGED_PERCENT_MIN
+    }
+
+    /// Describes how strict the checks were: the share of judged records, and the exemptions.
+    pub fn strictness(&self) -> String {
+        let Judged {
+            deleted,
+            judged,
+            exempt,
+        } = self.judged;
+        let mut text = format!(
+            "judged: {:.1} % of the acks=all records that were not deleted \
+             ({judged} judged, {exempt} exempt, {deleted} deleted)",
+            self.judged.percent()
+        );
+        if self.judges_too_few() {
+            text += &format!("; a batch of this size requires {JUDGED_PERCENT_MIN} %");
+        }
+        text += "\nexemptions used:";
+        if self.exemptions.is_empty() {
+            text += " none";
+        }
+        for (name, (uses, seeds)) in &self.exemptions {
+            text += &format!("\n  {name:<28} {uses:>7} in {}", counted(seeds, "seed"));
+        }
+        text
     }
 
     /// Formats the summary, the last line of a batch's output.
@@ -95,7 +147,8 @@ impl Totals {
         let per_cpu = self.virtual_time.as_secs_f64() / cpu.as_secs_f64().max(0.001);
         format!(
             "{} seeds, {} failed, {:.2} simulated hours, {} records acknowledged, {} read, \
-             faults: {}; {} CPU s, {per_cpu:.0} simulated s per CPU s",
+             faults: {}; {} more had no effect; {} CPU s, \
+             {per_cpu:.0} simulated s per CPU s",
             self.seeds,
             self.failed,
             self.virtual_time.as_secs_f64() / 3_600.0,
@@ -106,14 +159,22 @@ impl Totals {
             } else {
                 faults.join(", ")
             },
+            self.faults_without_effect,
             cpu.as_secs(),
         )
     }
 }
 
+/// The share of the acknowledged records, in percent, that the final checks must judge in every
+/// batch of [`JUDGED_SEEDS`] seeds.
+pub const JUDGED_PERCENT_MIN: f64 = 90.0;
+
+/// The batch size from which [`JUDGED_PERCENT_MIN`] is required.
+pub const JUDGED_SEEDS: u64 = 300;
+
 /// Coverage events (engine marks and disk counters) that every batch of [`SOMETIMES_SEEDS`]
 /// single-node seeds must hit. A miss means that the faults or the workload are too weak.
-pub const SOMETIMES: [&str; 31] = [
+pub const SOMETIMES: &[&str] = &[
     "cleaner.segments-merged",
     "cleaner.swapped",
     "cleaner.tombstone-removed",
@@ -141,6 +202,7 @@ pub const SOMETIMES: [&str; 31] = [
     "workload.group-commit-fenced",
     "workload.late-end-txn",
     "workload.late-produce-rejected",
+    "workload.latency-judged",
     "workload.mqtt-kafka-record-received",
     "workload.topic-recreated",
     "workload.transaction-aborted",
@@ -151,7 +213,7 @@ pub const SOMETIMES: [&str; 31] = [
 pub const SOMETIMES_SEEDS: u64 = 80;
 
 /// Rarer coverage events, which every batch of [`RARELY_SEEDS`] single-node seeds must hit.
-pub const RARELY: [&str; 8] = [
+pub const RARELY: &[&str] = &[
     "cleaner.map-full",
     "fetch.skipped-removed",
     "log.awaits-space",
@@ -166,7 +228,7 @@ pub const RARELY: [&str; 8] = [
 pub const RARELY_SEEDS: u64 = 1_000;
 
 /// Coverage events that every batch of [`IN_CLUSTERS_SEEDS`] cluster seeds must hit.
-pub const IN_CLUSTERS: [&str; 25] = [
+pub const IN_CLUSTERS: &[&str] = &[
     "broker.fenced",
     "broker.fenced-immediately",
     "cleaner.tombstone-removed",
@@ -190,7 +252,10 @@ pub const IN_CLUSTERS: [&str; 25] = [
     "replica.rolled",
     "replica.truncated",
     "workload.end-txn-rejected",
+    "workload.latency-judged",
+    "workload.slow-follower-judged",
     "workload.transaction-committed",
+    "workload.unclean-election",
     "writer.retry",
 ];
 

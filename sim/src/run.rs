@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use highwater_sim_disk::{DiskCounts, SimNet};
 
-use crate::check::{self, CheckInput};
+use crate::check::{self, CheckInput, Judged};
 use crate::exec::{self, VirtualTime};
 use crate::history::Failure;
 use crate::mutant::Mutant;
@@ -58,8 +58,14 @@ pub struct Outcome {
     pub events: u64,
     /// The events with their times; see [`Trace::events`].
     pub log: Vec<(Duration, Event)>,
-    /// Injected faults, by kind.
+    /// The faults that changed something, by kind.
     pub fault_counts: FaultCounts,
+    /// The number of injected faults that changed nothing.
+    pub faults_without_effect: u64,
+    /// How often each exemption was used.
+    pub exemptions: BTreeMap<&'static str, u64>,
+    /// How many acknowledged records the final checks have judged.
+    pub judged: Judged,
     /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
     /// The counters of all disks, summed.
@@ -176,6 +182,9 @@ fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
         events: trace.count(),
         log: trace.events(),
         fault_counts: FaultCounts::new(),
+        faults_without_effect: 0,
+        exemptions: BTreeMap::new(),
+        judged: Judged::default(),
         marks: BTreeMap::new(),
         disk: DiskCounts::default(),
         acked: 0,
@@ -211,11 +220,9 @@ async fn simulate(plan: Plan, trace: Trace) -> Outcome {
         recorder.observe(&workload);
     }
     let world = Rc::clone(&workload.cluster);
-    let judged = phases(&workload).await;
-    let (strikes, failure) = match judged {
-        Ok((strikes, failure)) => (strikes, failure),
-        Err(failure) => (FaultCounts::new(), Some(failure)),
-    };
+    let result = phases(&workload).await;
+    let failure = workload.first_violation().or(result.clone().err());
+    let (fault_counts, faults_without_effect) = workload.faults.counts(&world);
     if let Some(failure) = &failure {
         let what = format!("{VIOLATION}: {}: {}", failure.property, failure.detail);
         trace.add(exec::now(), Event::Fault(what.into()));
@@ -235,7 +242,10 @@ async fn simulate(plan: Plan, trace: Trace) -> Outcome {
         hash: 0,
         events: 0,
         log: Vec::new(),
-        fault_counts: strikes,
+        fault_counts,
+        faults_without_effect,
+        exemptions: workload.exemptions.counts(),
+        judged: result.unwrap_or_default(),
         marks: marks.counts(),
         disk,
         acked: history.acked,
@@ -261,21 +271,17 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
 }
 
 /// Runs the phases in order: startup, faults, healing, liveness checks, final checks.
-async fn phases(workload: &Rc<Workload>) -> Result<(FaultCounts, Option<Failure>), Failure> {
+async fn phases(workload: &Rc<Workload>) -> Result<Judged, Failure> {
     start_brokers(workload).await?;
     workload.set_up().await?;
     workload.log("run", CLIENTS_START.to_owned());
     workload.start();
-    let is_single_node = workload.cluster.is_single_node();
-    if !is_single_node {
-        exec::spawn(watch::run(Rc::clone(workload)));
+    exec::spawn(watch::run(Rc::clone(workload)));
+    nemesis::run(workload).await;
+    match workload.first_violation() {
+        Some(seen) => Err(seen),
+        None => heal_and_check(workload).await,
     }
-    let strikes = nemesis::run(workload).await;
-    if let Some(seen) = workload.first_violation() {
-        return Ok((strikes, Some(seen)));
-    }
-    let failure = heal_and_check(workload, is_single_node).await.err();
-    Ok((strikes, workload.first_violation().or(failure)))
 }
 
 /// Starts every broker on its empty disk.
@@ -298,7 +304,8 @@ pub(crate) async fn start_brokers(workload: &Workload) -> Result<(), Failure> {
 }
 
 /// Ends the faults and checks that the cluster recovers and that every property holds.
-async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result<(), Failure> {
+async fn heal_and_check(workload: &Rc<Workload>) -> Result<Judged, Failure> {
+    let is_single_node = workload.cluster.is_single_node();
     nemesis::heal(workload).await?;
     workload.reassignments_stopped.set(true);
     if !is_single_node {
@@ -332,6 +339,7 @@ async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result
         plan: &workload.plan,
         history: &history,
         final_state: &finals,
+        has_failed_syncs: disk_counts(workload.cluster.nodes()).syncs_failed > 0,
         exemptions: &workload.exemptions,
     };
     let mut failures = check::all(&evidence);
@@ -340,5 +348,6 @@ async fn heal_and_check(workload: &Rc<Workload>, is_single_node: bool) -> Result
         let property = "disk contract: the broker uses the disk API correctly";
         failures.extend(violations.map(|violation| Failure::safety(property, violation)));
     }
-    failures.into_iter().next().map_or(Ok(()), Err)
+    let first = failures.into_iter().next();
+    first.map_or_else(|| Ok(Judged::of(&evidence)), Err)
 }

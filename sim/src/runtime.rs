@@ -12,10 +12,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
+use crate::history::EPOCH_MS;
 use crate::trace::{Event, Trace};
-
-/// 2026-01-01T00:00:00Z.
-const WALL_MS: i64 = 1_767_225_600_000;
 
 /// The longest delay before a job of [`Runtime::compute`] runs, in microseconds.
 const COMPUTE_US_MAX: u64 = 20_000;
@@ -85,9 +83,10 @@ pub struct MachineState {
 }
 
 impl MachineState {
-    /// Sets the wall clock to `to` milliseconds ahead of its original time.
-    pub fn step_wall_ms(&self, to: i64) {
-        self.stepped_ms.store(to, Ordering::Relaxed);
+    /// Sets the wall clock to `to` milliseconds ahead of its original time. Returns whether
+    /// that changed it.
+    pub fn step_wall_ms(&self, to: i64) -> bool {
+        self.stepped_ms.swap(to, Ordering::Relaxed) != to
     }
 
     /// Suspends or resumes the machine's monotonic clock.
@@ -229,7 +228,7 @@ impl Runtime for SimRuntime {
     fn wall_ms(&self) -> i64 {
         let clock = self.env().clock;
         let stepped_ms = self.env().machine_state.stepped_ms.load(Ordering::Relaxed);
-        WALL_MS + clock.offset_ms + stepped_ms + clock.seen(exec::now()).as_millis() as i64
+        EPOCH_MS + clock.offset_ms + stepped_ms + clock.seen(exec::now()).as_millis() as i64
     }
 
     fn draw(&self, name: &'static str) -> u64 {

@@ -204,6 +204,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
         "admin" => plan.churn = true,
+        "latency" => plan.measures_latency = true,
         "reassign" => plan.reassigns = true,
         "alter-min-isr" => plan.alters_min_isr = true,
         "recreate" => plan.recreate = true,
@@ -219,6 +220,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "admin",
                 "recreate",
                 "delete-records",
+                "latency",
                 "reassign",
                 "alter-min-isr",
             ];

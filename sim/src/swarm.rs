@@ -87,6 +87,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
             unhit.join(", ")
         ));
     }
+    output.text(&totals.strictness());
     if totals.failed == 0 {
         output.text("all properties held");
     }
@@ -94,7 +95,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
     match () {
         () if totals.failed > 0 => 1,
         () if !differences.is_empty() => 3,
-        () if !unhit.is_empty() => 5,
+        () if !unhit.is_empty() || totals.judges_too_few() => 5,
         () => 0,
     }
 }

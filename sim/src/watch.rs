@@ -1,4 +1,4 @@
-//! Invariant checkers that periodically inspect the brokers of a cluster during the run.
+//! Invariant checkers that periodically inspect the brokers during the run.
 //!
 //! Each invariant has its own file, draws no random numbers and does not modify the brokers. A
 //! violation ends the run shortly afterwards.
@@ -9,11 +9,14 @@ mod counted;
 mod epochs;
 mod isr;
 mod keys;
+mod lag;
 mod leaders;
 mod log;
+mod losses;
 pub mod mqtt_log;
 mod offsets;
 mod resources;
+mod retention;
 mod unclean;
 
 use std::collections::BTreeMap;
@@ -30,9 +33,13 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::SimRuntime;
 use crate::workload::{Phase, Workload};
+use crate::world::SimCluster;
 
 pub use keys::{KeyIndex, RecordSummary};
+pub use lag::lag_limit;
 pub use log::{Batch, Cursor, read_batches};
+pub use losses::LossTracker;
+pub use retention::Retention;
 
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_millis(40);
@@ -40,6 +47,9 @@ const INTERVAL: Duration = Duration::from_millis(40);
 /// Resource usage is checked only once in this many rounds: it is the slowest check, and leaks grow
 /// slowly.
 const RESOURCE_CHECK_EVERY: u64 = 10;
+
+/// The lag of followers is checked only once in this many rounds: its limit is above a second.
+const LAG_CHECK_EVERY: u64 = 4;
 
 /// A snapshot of one replica.
 pub struct Replica<'a> {
@@ -80,6 +90,18 @@ impl std::fmt::Display for Replica<'_> {
 }
 
 impl<'a> Replica<'a> {
+    /// Calls `visit` with the replica of `place` on each broker that is up and has one.
+    fn for_each(world: &SimCluster, place: TopicPartition, mut visit: impl FnMut(&Replica<'_>)) {
+        let name = place.topic_name();
+        for (node, broker) in world.brokers() {
+            let catalog = broker.catalog();
+            let key = (catalog.named(&name)).map(|topic| (topic.id, place.partition as u32));
+            if let Some(partition) = key.and_then(|key| catalog.with_key(key)) {
+                visit(&Replica::of(node, partition));
+            }
+        }
+    }
+
     fn of(node: &'a Node, partition: &'a Partition<SimRuntime>) -> Self {
         let (name, offsets) = (partition.name(), partition.offsets());
         let epoch = partition.epoch();
@@ -122,8 +144,11 @@ struct Checkers {
     commits: commits::Commits,
     leaders: leaders::Leaders,
     in_sync: isr::InSync,
+    lags: lag::Lags,
     epochs: epochs::Epochs,
     metadata_history: canon::MetadataHistory,
+    /// The number of loss windows of each partition in the last round.
+    loss_counts: BTreeMap<TopicPartition, usize>,
     /// The last state of each partition that was written to the trace.
     traced: BTreeMap<TopicPartition, PartitionState>,
 }
@@ -136,12 +161,18 @@ pub async fn run(workload: Rc<Workload>) {
         commits: commits::Commits::default(),
         leaders: leaders::Leaders::default(),
         in_sync: isr::InSync::default(),
+        lags: lag::Lags::default(),
         epochs: epochs::Epochs::default(),
         metadata_history: canon::MetadataHistory::default(),
+        loss_counts: BTreeMap::new(),
         traced: BTreeMap::new(),
     };
     while workload.phase.get() != Phase::Done {
-        if let Err(failure) = memory.check(&workload) {
+        workload.faults.observe(&workload.cluster);
+        workload.observe_logs();
+        if !workload.cluster.is_single_node()
+            && let Err(failure) = memory.check(&workload)
+        {
             workload.fail(failure);
             return;
         }
@@ -157,6 +188,7 @@ impl Checkers {
         };
         self.epochs.check_metadata(&truth)?;
         unclean::check(workload, &truth)?;
+        self.forget_lost(workload, &truth);
         for (node, broker) in workload.cluster.brokers() {
             let now = canon::Applied {
                 node: node.number(),
@@ -174,16 +206,13 @@ impl Checkers {
                 offsets::check(&replica)?;
                 counted::check(&truth, &replica)?;
                 self.epochs.check_replica(&replica)?;
+                self.leaders.check(workload, &replica)?;
                 if replica
                     .topic_partition
                     .is_some_and(|place| !must_be_durable(workload, place))
                 {
-                    // A fault may legitimately have lost records of this partition.
-                    self.commits.forget(replica.key);
-                    self.epochs.forget(replica.key);
                     continue;
                 }
-                self.leaders.check(workload, &replica)?;
                 let batches = self.commits.check(
                     &replica,
                     is_compacted(&workload.plan, &replica.partition.name().topic),
@@ -193,7 +222,26 @@ impl Checkers {
             }
         }
         self.trace_changes(workload, &truth);
+        if self.rounds % LAG_CHECK_EVERY == 0 {
+            self.lags.check(workload, &truth)?;
+        }
         self.in_sync.check(workload, &truth, &self.commits)
+    }
+
+    /// Discards what is known about the partitions that may have lost records since the last round.
+    /// Their checks start over when they have recovered.
+    fn forget_lost(&mut self, workload: &Workload, truth: &MetadataState) {
+        for place in workload.plan.partitions() {
+            let count = workload.history.borrow().losses.count(place);
+            if self.loss_counts.insert(place, count).unwrap_or(0) != count
+                && let Some(topic) = truth.topic(&place.topic_name())
+            {
+                let key = (topic.id, place.partition as u32);
+                self.commits.forget(key);
+                self.epochs.forget(key);
+                self.leaders.forget_high_watermarks(key);
+            }
+        }
     }
 
     /// Adds a partition's leader, ISR and ELR to the trace whenever its metadata changes.
@@ -226,11 +274,11 @@ pub fn is_compacted(plan: &Plan, topic: &str) -> bool {
     topic.starts_with("__") || place.is_some_and(|place| plan.topic(place).compaction.is_some())
 }
 
-/// Whether `place` must retain all its committed records.
+/// Whether `place` must retain the records that it commits now.
 fn must_be_durable(workload: &Workload, place: TopicPartition) -> bool {
     workload
         .plan
         .all_topics()
         .any(|(topic, _)| topic == place.topic)
-        && workload.is_durable(place)
+        && (workload.history.borrow().losses.open_window(place)).is_none()
 }

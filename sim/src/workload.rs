@@ -9,6 +9,7 @@ mod fence;
 mod finals;
 mod group;
 pub(crate) mod keyed;
+mod latency;
 mod lookup;
 pub(crate) mod mqtt;
 mod probe;
@@ -26,16 +27,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_disk::SimNet;
-use highwater_types::LeaderEpoch;
 
 use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemptions;
 use crate::history::{Failure, History, TopicPartition};
+use crate::nemesis::FaultActivity;
 use crate::plan::{Durability, Plan};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace, VIOLATION};
-use crate::watch::mqtt_log;
+use crate::watch::{LossTracker, Retention, mqtt_log};
 use crate::world::{CLIENTS, SimCluster};
 
 pub(crate) use codec::CODECS;
@@ -49,9 +50,6 @@ const CLIENT_TIMEOUTS: [(Duration, Duration); 2] = [
     (Duration::from_secs(2), Duration::from_secs(8)),
     (Duration::from_millis(700), Duration::from_secs(4)),
 ];
-
-/// How long after the next flush a failed fsync may still lose unsynced records.
-const SYNC_FAILURE_WINDOW: Duration = Duration::from_secs(2);
 
 /// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,10 +88,12 @@ pub struct Workload {
     pub marks: Marks,
     /// Clients that have not finished, by name.
     pub busy: RefCell<std::collections::BTreeSet<String>>,
-    /// Brokers that have lost unsynced data.
-    lost_unsynced: RefCell<std::collections::BTreeSet<u8>>,
-    /// Brokers with injected fsync failures, and until when those may lose records.
-    failing_syncs: RefCell<std::collections::BTreeMap<u8, Duration>>,
+    /// When faults were active, and their counts.
+    pub(crate) faults: FaultActivity,
+    /// Decides when partitions may lose acknowledged records.
+    pub(crate) losses: RefCell<LossTracker>,
+    /// Decides which records may be deleted.
+    pub(crate) retention: RefCell<Retention>,
 }
 
 impl Workload {
@@ -112,8 +112,9 @@ impl Workload {
             mqtt_cursors: RefCell::default(),
             marks,
             busy: RefCell::default(),
-            lost_unsynced: RefCell::default(),
-            failing_syncs: RefCell::default(),
+            faults: FaultActivity::default(),
+            losses: RefCell::default(),
+            retention: RefCell::default(),
         })
     }
 
@@ -156,6 +157,9 @@ impl Workload {
         }
         if self.plan.churn {
             self.spawn("admin".to_owned(), admin::churn(self.clone()));
+        }
+        if self.plan.measures_latency {
+            self.spawn("latency".to_owned(), latency::run(self.clone()));
         }
         if self.plan.reassigns {
             self.spawn("moves".to_owned(), reassignment::run(self.clone()));
@@ -241,79 +245,35 @@ impl Workload {
     /// Whether all acknowledged or consumed records of `place` must survive, given the faults so
     /// far.
     pub fn is_durable(&self, place: TopicPartition) -> bool {
-        // A single-node broker may lose power, and with it unsynced data, at any time.
-        let is_kept = self.durability(place) == Durability::Fsync || !self.cluster.is_single_node();
-        is_kept && !self.may_lose(place)
+        !self.may_lose(place)
     }
 
-    /// Whether a fault so far may legitimately have lost acknowledged records of `place`.
+    /// Whether a fault so far may legitimately have lost acknowledged records of `place`. A client
+    /// may keep state from before a loss, so this stays true after the partition has recovered.
     pub fn may_lose(&self, place: TopicPartition) -> bool {
-        if self.plan.topic(place).unclean {
-            // A client may see the unclean election before the next invariant check does.
-            let state = self.cluster.partition(&place.topic_name(), place.partition);
-            if state.is_some_and(|state| state.unclean > LeaderEpoch(0)) {
-                return true;
-            }
-        }
-        may_lose(&self.plan, &self.history.borrow(), place)
+        self.losses.borrow_mut().observe(self, place);
+        self.history.borrow().losses.any(place)
     }
 
-    /// Records that fsyncs on `node` are about to fail. The next fsync, or even a clean shutdown,
-    /// may lose unsynced data, so until then its replicas do not count towards durability.
-    pub fn note_failing_syncs(&self, node: u8) {
-        let until = exec::now() + self.plan.flush + SYNC_FAILURE_WINDOW;
-        self.failing_syncs.borrow_mut().insert(node, until);
-        self.note_unsynced_lost(node);
+    /// The highest log start offset of `place` that DeleteRecords and retention justify now.
+    pub fn start_max(&self, place: TopicPartition) -> i64 {
+        self.observe_log(place);
+        self.retention.borrow().start_max(place)
     }
 
-    /// Extends the fsync failure windows while links are blocked. A broker may be unable to report
-    /// its data loss until the network heals.
-    pub fn extend_sync_failure_windows(&self) {
-        if self.cluster.net().has_blocked_links() {
-            let now = exec::now();
-            let mut ailing = self.failing_syncs.borrow_mut();
-            let waited_for = ailing.values_mut().filter(|until| **until > now);
-            waited_for.for_each(|until| *until = (*until).max(now + SYNC_FAILURE_WINDOW));
-        }
+    /// Tracks what each partition may lose, and checks what it has deleted. Besides the periodic
+    /// calls, it is called before a fault stops a broker and thus hides its state.
+    pub fn observe_logs(&self) {
+        self.plan
+            .partitions()
+            .for_each(|place| self.observe_log(place));
     }
 
-    /// Whether fsyncs on `node` have failed and the broker may not yet have reported the resulting
-    /// loss.
-    pub fn has_failing_syncs(&self, node: u8) -> bool {
-        let ailing = self.failing_syncs.borrow();
-        ailing.get(&node).is_some_and(|until| exec::now() < *until)
-    }
-
-    /// Records that broker `node` loses its unsynced data. Records acknowledged before fsync may be
-    /// lost unless another replica certainly has them.
-    pub fn note_unsynced_lost(&self, node: u8) {
-        if self.cluster.is_single_node() {
-            return;
-        }
-        let mut forgetful = self.lost_unsynced.borrow_mut();
-        forgetful.insert(node);
-        for place in self.partitions() {
-            // Records are safe while fewer than `min.insync.replicas` replicas have lost unsynced
-            // data. Otherwise the controller cannot know which replica still has them, and may
-            // elect one that does not (KIP-966).
-            let topic = self.plan.topic(place);
-            let may_have_lost = |other: &&u8| {
-                **other == node
-                    || self.has_failing_syncs(**other)
-                    || !self.cluster.is_in_sync(**other, place)
-            };
-            let replicas = forgetful
-                .iter()
-                .filter(|one| self.cluster.has_replica(**one, place));
-            let kept_in = usize::from(topic.min_in_sync);
-            let is_kept = replicas.filter(may_have_lost).count() < kept_in
-                && self.cluster.has_other_healthy_replica(node, place);
-            if topic.durability == Durability::Replicated && !is_kept {
-                self.history
-                    .borrow_mut()
-                    .may_have_lost_unsynced
-                    .insert(place);
-            }
+    fn observe_log(&self, place: TopicPartition) {
+        self.losses.borrow_mut().observe(self, place);
+        if self.may_advance_log_start(place) && self.first_violation().is_none() {
+            let checked = self.retention.borrow_mut().check(self, place);
+            checked.unwrap_or_else(|failure| self.fail(failure));
         }
     }
 
@@ -328,6 +288,7 @@ impl Workload {
     /// Records that the checkpoint of `node` is corrupt.
     pub fn note_checkpoint_corrupt(&self, node: u8) {
         self.note_checkpoint_unreliable(node);
+        self.cluster.node(node).note_unverifiable_start();
         self.history.borrow_mut().corrupt_checkpoints.insert(node);
     }
 
@@ -366,17 +327,6 @@ impl Workload {
             self.fail(failure);
         }
     }
-}
-
-/// Whether a fault may legitimately have lost acknowledged records of `place`.
-pub(crate) fn may_lose(plan: &Plan, history: &History, place: TopicPartition) -> bool {
-    let topic = plan.topic(place);
-    let has_forgotten = match plan.brokers {
-        1 => !(history.power_losses.is_empty() && history.failed_syncs.is_empty()),
-        _ => history.may_have_lost_unsynced.contains(&place),
-    };
-    let is_forgotten = topic.durability == Durability::Replicated && has_forgotten;
-    is_forgotten || topic.unclean && history.declared_unclean.contains(&place)
 }
 
 /// Whether `code` is a retriable error that a broker may return during faults or startup.

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_log::read_checkpoints;
 use highwater_metadata::state::{MetadataState, PartitionState};
@@ -13,6 +14,7 @@ use highwater_types::{BrokerId, LeaderEpoch, SegmentNo, TopicId};
 use crate::corruption::{self, Corruption, CorruptionTracker};
 use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
+use crate::nemesis::{FaultCounts, Scope};
 use crate::node::{Node, SimBroker, Status};
 use crate::plan::{Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
 use crate::runtime::Marks;
@@ -155,10 +157,19 @@ impl SimCluster {
 
     /// The log start offset of `place` on broker `node`, if it is up.
     pub fn log_start(&self, node: u8, place: TopicPartition) -> Option<i64> {
+        Some(self.offsets(node, place)?.start.wire())
+    }
+
+    /// The high watermark of `place` on broker `node`, if it is up.
+    pub fn high_watermark(&self, node: u8, place: TopicPartition) -> Option<i64> {
+        Some(self.offsets(node, place)?.high_watermark.wire())
+    }
+
+    fn offsets(&self, node: u8, place: TopicPartition) -> Option<highwater_partition::Offsets> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
         let partition = catalog.with_key((topic.id, place.partition as u32))?;
-        Some(partition.offsets().start.wire())
+        Some(partition.offsets())
     }
 
     /// The newest leader epoch of `place` that broker `node` knows, if it is up.
@@ -457,27 +468,30 @@ impl SimCluster {
     }
 
     /// Deletes the oldest segment of every multi-segment log on the disk of `node`, whose process
-    /// has exited. Does nothing unless [`SimCluster::may_lose_disk`] holds.
-    pub fn lose_log_heads(&self, node: u8) {
+    /// has exited. Does nothing unless [`SimCluster::may_lose_disk`] holds. Returns whether a
+    /// segment was deleted.
+    pub fn lose_log_heads(&self, node: u8) -> bool {
         if !self.may_lose_disk(node) {
-            return;
+            return false;
         }
+        let mut is_lost = false;
         let machine = self.node(node);
         let disk = machine.disk().reboot();
         for dir in self.synced.iter().map(TopicPartition::to_string) {
             if let [oldest, _, ..] = corruption::segments(&disk, &dir)[..] {
                 let path = format!("{dir}/{oldest}.msg");
-                disk.lose_file(&path);
+                is_lost |= disk.lose_file(&path);
                 machine.log(format!("deleted {path}"));
             }
         }
+        is_lost
     }
 
     /// Swaps the directories of the first two partitions on the disk of `node`, under the same
-    /// conditions as [`SimCluster::lose_log_heads`].
-    pub fn swap_dirs(&self, node: u8) {
+    /// conditions as [`SimCluster::lose_log_heads`]. Returns whether they were swapped.
+    pub fn swap_dirs(&self, node: u8) -> bool {
         if !self.may_lose_disk(node) {
-            return;
+            return false;
         }
         let machine = self.node(node);
         let disk = machine.disk().reboot();
@@ -487,8 +501,10 @@ impl SimCluster {
             let moves = [(&*one, "aside"), (&other, &one), ("aside", &other)];
             if moves.iter().all(|(from, to)| disk.rename(from, to).is_ok()) {
                 machine.log(format!("swapped the directories {one} and {other}"));
+                return true;
             }
         }
+        false
     }
 
     /// The first corrupt, unrepaired segment in `dir` on `node`.
@@ -506,6 +522,16 @@ impl SimCluster {
     /// Activates a message fault. See [`MessageFaults::add`].
     pub fn add_message_fault(&self, message: MessageRule, from: Option<u8>) {
         self.message_faults.add(message, from);
+    }
+
+    /// See [`MessageFaults::active_until`].
+    pub fn message_faults_until(&self) -> BTreeMap<Scope, Duration> {
+        self.message_faults.active_until()
+    }
+
+    /// See [`MessageFaults::effective_counts`].
+    pub fn message_fault_counts(&self) -> FaultCounts {
+        self.message_faults.effective_counts()
     }
 
     /// Ends all link and message faults.

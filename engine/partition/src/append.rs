@@ -217,7 +217,7 @@ impl<R: Runtime> Partition<R> {
         state.offsets.appended(end);
         state.appended_bytes += bytes;
         state.append_sizes.push(end, state.appended_bytes);
-        if state.config.fsync {
+        if state.config.fsync && !self.runtime.planted_bug("bug.ack-waits-for-periodic-flush") {
             self.start_sync(state);
         } else {
             self.advance_high_watermark(state);
@@ -246,7 +246,9 @@ impl<R: Runtime> Partition<R> {
             state.committed_bytes = bytes;
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
             let fetches = &state.delayed_fetches;
-            fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
+            if !self.runtime.planted_bug("bug.commit-wakes-no-fetch") {
+                fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
+            }
             if is_plain {
                 fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
             }

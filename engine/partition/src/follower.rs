@@ -118,7 +118,10 @@ impl<R: Runtime> Partition<R> {
             }
             FetchResult::Diverged(leader) => {
                 let own = state.log.end_offset_for(leader.epoch);
-                let to = truncation_offset(leader, own, state.log.end());
+                let mut to = truncation_offset(leader, own, state.log.end());
+                if self.runtime.planted_bug("bug.committed-never-truncated") {
+                    to = to.max(state.offsets.high_watermark);
+                }
                 self.truncate(&mut state, to);
             }
             FetchResult::OutOfRange { start, end } => {

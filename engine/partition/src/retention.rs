@@ -93,6 +93,14 @@ impl<R: Runtime> Partition<R> {
             let _ = state.log.roll_if_idle(now_ms);
         }
         let retained = state.log.apply_retention(limit, now_ms);
+        let is_bug = |name, count| count > 0 && self.runtime.planted_bug(name);
+        if is_bug("bug.retention-bytes-off-by-one", retained.by_size)
+            || is_bug("bug.retention-ms-off-by-one", retained.by_time)
+        {
+            // Planted bugs: the first segment that is within the limit is deleted too.
+            let next = state.log.segments().nth(1).map(|segment| segment.start);
+            let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
+        }
         state.log.release_idle();
         let start = state.log.start();
         if let Some(what) = retention_message(&retained, start) {

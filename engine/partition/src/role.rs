@@ -309,7 +309,10 @@ impl<R: Runtime> Partition<R> {
         let leader_epoch = state.epoch;
         let (partition_epoch, in_sync) = match &mut state.role {
             Role::Leading(leader_state) => {
-                let lag = (lag_max, now);
+                let lag = match self.runtime.planted_bug("bug.lag-time-in-seconds") {
+                    true => (1_000 * lag_max, now),
+                    false => (lag_max, now),
+                };
                 let wanted =
                     leader_state.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
                 if self.runtime.planted_bug("bug.pending-isr-ignored") {

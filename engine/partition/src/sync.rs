@@ -147,7 +147,9 @@ impl<R: Runtime> Partition<R> {
                 Ok(()) if state.status == Status::Online => {
                     self.advance_high_watermark(&mut state);
                     // A follower reports its new synced offset to its leader.
-                    state.subscribers.notify(self.key());
+                    if !self.runtime.planted_bug("bug.synced-offset-reported-late") {
+                        state.subscribers.notify(self.key());
+                    }
                 }
                 Ok(()) => {}
                 Err(failure) => {

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use crate::disk::SimDisk;
-use crate::faults::{CrashPoint, DiskCounts, DiskUsage, Faults, Latency, Observer, Tear};
+use crate::faults::{
+    CrashPoint, DiskCounts, DiskUsage, Faults, Latency, Observer, PendingFailures, Tear,
+};
 use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
 use crate::state::State;
@@ -153,6 +155,18 @@ impl SimDisk {
         (state.sync_fails_next, state.sync_fulls_next) = (0, 0);
         (state.sync_dir_fails_next, state.append_fails_next) = (0, 0);
         state.read_fails_next = 0;
+    }
+
+    /// The failures that were requested by count and have not happened yet.
+    pub fn pending_failures(&self) -> PendingFailures {
+        let state = self.lock();
+        PendingFailures {
+            syncs: state.sync_fails_next,
+            full_syncs: state.sync_fulls_next,
+            dir_syncs: state.sync_dir_fails_next,
+            appends: state.append_fails_next,
+            reads: state.read_fails_next,
+        }
     }
 
     /// Fails the next `count` reads and views.

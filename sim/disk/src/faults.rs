@@ -153,3 +153,18 @@ pub struct DiskCounts {
     /// File syncs requested.
     pub syncs: u64,
 }
+
+/// The number of operations of each kind that will fail next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PendingFailures {
+    /// File syncs, with an I/O error.
+    pub syncs: u32,
+    /// File syncs, with a disk-full error.
+    pub full_syncs: u32,
+    /// Directory syncs.
+    pub dir_syncs: u32,
+    /// Appends.
+    pub appends: u32,
+    /// Reads and views.
+    pub reads: u32,
+}

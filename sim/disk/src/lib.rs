@@ -25,7 +25,8 @@ mod tests;
 pub use control::Image;
 pub use disk::{SimDisk, SimFile};
 pub use faults::{
-    CrashPoint, DiskCounts, DiskEvent, DiskOp, DiskUsage, Faults, Latency, Observer, Tear,
+    CrashPoint, DiskCounts, DiskEvent, DiskOp, DiskUsage, Faults, Latency, Observer,
+    PendingFailures, Tear,
 };
 pub use kv::SimKv;
 pub use net::{

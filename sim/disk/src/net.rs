@@ -69,6 +69,8 @@ struct FabricState {
     chunk_rng: ChaCha8Rng,
     next_port: u16,
     next_bind: u64,
+    /// See [`SimNet::unanswered_connects`].
+    unanswered_connects: BTreeMap<(u8, u8), u64>,
 }
 
 /// An open connection: the connecting machine, the accepting machine, and a pipe for each
@@ -215,6 +217,7 @@ impl SimNet {
             chunk_rng: stream(seed, "net.chunk"),
             next_port: 40_000,
             next_bind: 0,
+            unanswered_connects: BTreeMap::new(),
         };
         Self {
             fabric: Fabric {
@@ -403,6 +406,8 @@ impl Net for SimNet {
             state.reaches(self.machine, key.0) && state.links.accepts(self.machine, key.0)
         };
         if !answers {
+            let link = (self.machine, key.0);
+            *(self.fabric.lock().unanswered_connects.entry(link)).or_default() += 1;
             self.fabric.sleep(limit - delay).await;
             return Err(NetError::TimedOut);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::CheckInput;
+use crate::exemption::Exemption;
 use crate::history::{Failure, Outcome, ReadRecord, SentRecord};
 
 /// Checks every acknowledged record against the final logs.
@@ -35,10 +36,14 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     .map_or(log.log_start > 0, |offset| offset < log.log_start);
                 // A failover may lose records that were produced with acks=1.
                 let is_promised = record.acks_all || evidence.plan.brokers == 1;
-                if shortened || !is_promised || evidence.is_loss_reported(*place) {
+                let exemption = evidence.loss_exemption(*place, record);
+                if shortened
+                    || (evidence.exemptions).excuses(Exemption::AcksOneLost, !is_promised)
+                    || evidence.is_loss_reported(*place) && evidence.excuses(exemption)
+                {
                     continue;
                 }
-                let property = match evidence.may_lose(*place) {
+                let property = match exemption.is_some() {
                     true => "loss reporting: the metadata records any loss of acknowledged data",
                     false => "durability: an acknowledged record is never lost",
                 };
@@ -47,7 +52,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 );
             };
             if record.offset.is_some_and(|offset| offset != found.offset)
-                && !evidence.may_lose(*place)
+                && !evidence.excuses(evidence.loss_exemption(*place, record))
             {
                 return Err(Failure::safety(
                     "offset stability: a record stays at its acknowledged offset",

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::messages::ApiKey;
+
 use super::CheckInput;
 use super::durable::same;
+use crate::exemption::Exemption;
 use crate::history::{Failure, SentRecord};
-use crate::plan::{Action, MessageFault};
 
 /// Checks every record of the final logs against the produced records.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     // A request that the network duplicates is an attempt whose response the producer never sees.
-    let has_duplicates = evidence.plan.steps.iter().any(|step| {
-        matches!(&step.action, Action::Messages(rule) if rule.fault == MessageFault::Duplicate)
-    });
+    let has_duplicates = evidence.plan.duplicates(ApiKey::Produce);
     for (place, log) in &evidence.final_state.logs {
         let sent = evidence
             .history
@@ -39,7 +39,9 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     format!("{place}: {read:?}"),
                 ));
             }
-            if !has_duplicates && sent.is_some_and(|sent| sent.possible_writes == 0) {
+            if sent.is_some_and(|sent| sent.possible_writes == 0)
+                && !(evidence.exemptions).excuses(Exemption::DuplicatedProduce, has_duplicates)
+            {
                 return Err(Failure::safety(
                     "no rejected records: a record that was reported as not written is not stored",
                     format!("{place}: {read:?}"),

@@ -13,6 +13,7 @@ pub mod subscribers;
 use std::collections::BTreeMap;
 
 use super::CheckInput;
+use crate::exemption::Exemption;
 use crate::history::keyed::{KeyedHistory, TransactionState};
 use crate::history::{Failure, TopicPartition};
 
@@ -21,14 +22,17 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let Some(plan) = &evidence.plan.keyed else {
         return Ok(());
     };
-    // The first topic shows the outcomes of the transactions.
-    let mut first = plan.topics[0].1.partitions_of(plan.topics[0].0);
-    if first.any(|place| evidence.may_lose(place)) {
+    let is_skipped = |place| {
+        let is_skipped = !is_judged(evidence, place);
+        (evidence.exemptions).excuses(Exemption::LossyPartitionSkipped, is_skipped)
+    };
+    let places: Vec<TopicPartition> = plan.partitions().filter(|one| !is_skipped(*one)).collect();
+    if places.is_empty() {
         return Ok(());
     }
     let history = &evidence.history.keyed;
     let committed = Committed::of(history);
-    for place in plan.partitions().filter(|place| !evidence.may_lose(*place)) {
+    for place in places {
         order::check(evidence.plan, history, place)?;
         fetches::check(evidence.plan, &committed, place)?;
         newest::check(evidence, &committed, place)?;
@@ -36,6 +40,14 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     }
     fencing::check(&committed)?;
     offsets::check(&committed, &evidence.final_state.keyed)
+}
+
+/// Whether the checkers apply to `place`: neither it may have lost records, nor the first topic,
+/// which shows the outcomes of the transactions.
+pub(super) fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
+    let first = evidence.plan.keyed.iter().map(|plan| &plan.topics[0]);
+    let first = first.flat_map(|(index, topic)| topic.partitions_of(*index));
+    !first.chain([place]).any(|one| evidence.may_lose(one))
 }
 
 /// The committed transactions and records of a history.

@@ -4,32 +4,30 @@
 mod cross_protocol;
 pub mod delivery;
 mod retained;
-mod stored;
+pub(super) mod stored;
 pub mod takeover;
 pub mod wills;
 
 use super::CheckInput;
 use crate::history::{Failure, History, TopicPartition};
-use crate::plan::Plan;
-use crate::workload::may_lose;
 
 /// Runs all MQTT checkers and returns the first violation.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
-    let CheckInput { plan, history, .. } = *evidence;
+    let history = evidence.history;
     stored::check(evidence)?;
     cross_protocol::check(evidence)?;
     for connection in 0..history.mqtt.connections.len() {
-        let first_live = delivery::check(plan, history, connection)?;
-        retained::check(plan, history, connection, &first_live)?;
+        let first_live = delivery::check(history, connection)?;
+        retained::check(history, connection, &first_live)?;
         takeover::check(history, connection)?;
-        wills::check(plan, history, connection)?;
+        wills::check(history, connection)?;
     }
     Ok(())
 }
 
 /// Whether the recorded log of `place` is all that was ever committed in it, and no fault may
 /// legitimately have lost any of that.
-fn is_exact(plan: &Plan, history: &History, place: TopicPartition) -> bool {
+fn is_exact(history: &History, place: TopicPartition) -> bool {
     let log = history.mqtt.logs.get(&place);
-    !may_lose(plan, history, place) && log.is_none_or(|log| !log.has_gap)
+    !history.losses.any(place) && log.is_none_or(|log| !log.has_gap)
 }

@@ -56,7 +56,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             while due < number && given_up.contains(&(producer, due)) {
                 due += 1;
             }
-            if number != due && !evidence.may_lose(*place) {
+            if number != due && !evidence.excuses(evidence.offset_exemption(*place, read.offset)) {
                 return Err(Failure::safety(
                     "producer ordering: idempotent writes are stored in send order, without gaps",
                     format!(

@@ -1,18 +1,17 @@
 //! The nemesis for clusters: injects each fault at its scheduled time, so faults may overlap.
 
+mod links;
 mod outage;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{FaultCounts, await_metadata_commit, inject, restart, trace_fault};
+use super::{Scope, await_metadata_commit, inject, inject_and_count, restart, trace_fault};
 use crate::exec;
 use crate::node::{Node, Status};
-use crate::plan::{Action, Direction, Fault, Peers, Step, Target};
+use crate::plan::{Action, Fault, Step, Target};
 use crate::workload::Workload;
-use crate::world::CLIENTS;
 
 /// Polling interval for processes that have exited on their own.
 const TICK: Duration = Duration::from_millis(50);
@@ -24,18 +23,16 @@ const END_LIMIT: Duration = Duration::from_secs(40);
 struct ClusterNemesis {
     workload: Rc<Workload>,
     until: Duration,
-    fault_counts: RefCell<FaultCounts>,
     /// Number of active faults.
     active: Cell<usize>,
 }
 
 /// Injects the plan's faults until the safety phase is over and every fault has ended.
-pub(super) async fn run(workload: &Rc<Workload>) -> FaultCounts {
+pub(super) async fn run(workload: &Rc<Workload>) {
     let began = exec::now();
     let storm = Rc::new(ClusterNemesis {
         workload: Rc::clone(workload),
         until: began + workload.plan.safety,
-        fault_counts: RefCell::default(),
         active: Cell::new(0),
     });
     for step in &workload.plan.steps {
@@ -60,7 +57,6 @@ pub(super) async fn run(workload: &Rc<Workload>) -> FaultCounts {
     storm.supervise_until(storm.until, || false).await;
     let end = storm.until + END_LIMIT;
     storm.supervise_until(end, || storm.active.get() == 0).await;
-    storm.fault_counts.take()
 }
 
 impl ClusterNemesis {
@@ -85,121 +81,69 @@ impl ClusterNemesis {
         exec::sleep(time.min(left)).await;
     }
 
-    /// Counts and traces the fault of `step`, whose target is the broker `node`.
-    fn count_at(&self, step: &Step, node: u8) {
+    /// Traces the fault of `step`, whose target is the broker `node`.
+    fn trace_at(&self, step: &Step, node: u8) {
         let target = step.action.target().unwrap_or(Target::Node(node));
-        self.count(step, &target.describe(node));
+        self.trace(step, &target.describe(node));
     }
 
-    fn count(&self, step: &Step, whom: &str) {
+    fn trace(&self, step: &Step, whom: &str) {
         let trace = &self.workload.trace;
         trace.record(|recording| recording.add_cluster_fault(&step.action, whom));
-        let mut strikes = self.fault_counts.borrow_mut();
-        *strikes.entry(step.action.kind()).or_default() += 1;
         trace_fault(&self.workload, format!("{whom}: {}", step.action));
+    }
+
+    /// Runs and counts the `fault` of `step`, which disturbs `scope` and returns whether it changed
+    /// anything.
+    async fn count(&self, step: &Step, scope: Scope, fault: impl Future<Output = bool>) {
+        let faults = &self.workload.faults;
+        faults.count_injected();
+        if faults.during(scope, fault).await {
+            faults.count_effective(step.action.kind());
+        }
     }
 
     async fn run_step(&self, step: &Step) {
         let world = &self.workload.cluster;
-        let find = |who: Target| world.resolve(who);
+        // A target may not resolve now, such as the leader of a leaderless partition.
+        let node = match step.action.target().map(|who| world.resolve(who)) {
+            Some(None) => return,
+            node => node.flatten(),
+        };
+        let machine = || world.node(node.expect("the action has a target"));
         match &step.action {
-            Action::Machine { target: who, fault } => {
-                if let Some(node) = find(*who) {
-                    self.inject_machine_fault(step, world.node(node), fault)
-                        .await;
-                }
+            Action::Machine { fault, .. } => {
+                self.inject_machine_fault(step, machine(), fault).await
             }
-            Action::Isolate {
-                target: who,
-                from,
-                direction: way,
-                lasts,
-            } => {
-                let Some(node) = find(*who) else { return };
-                let others = self.side(node, *from);
-                let links = links(node, &others, *way);
-                self.count_at(step, node);
-                self.block_links(links, *lasts).await;
-            }
-            Action::Split { group, lasts } => {
-                let group: BTreeSet<u8> = group.iter().copied().filter_map(find).collect();
-                let others = world.nodes().iter().map(Node::number);
-                let others: BTreeSet<u8> = others.filter(|node| !group.contains(node)).collect();
-                self.count(step, &format!("brokers {group:?} and {others:?}"));
-                self.block_links(between(&group, &others), *lasts).await;
-            }
-            Action::Bridge { target: who, lasts } => {
-                let Some(node) = find(*who) else { return };
-                let others = self.side(node, Peers::Others);
-                let (one, other) = others.split_at(others.len() / 2);
-                let (one, other) = (one.iter().copied(), other.iter().copied());
-                self.count_at(step, node);
-                let links = between(&one.collect(), &other.collect());
-                self.block_links(links, *lasts).await;
-            }
-            Action::SlowLinks {
-                target: who,
-                from,
-                direction: way,
-                times,
-                lasts,
-            } => {
-                let Some(node) = find(*who) else { return };
-                let links = links(node, &self.side(node, *from), *way);
-                self.count_at(step, node);
-                let set = |times| {
-                    let all = links.iter();
-                    all.for_each(|(from, to)| world.net().slow(*from, *to, times));
-                };
-                set(*times);
-                self.sleep(*lasts).await;
-                set(1);
-            }
-            Action::Hang { target: who, lasts } => {
-                let Some(node) = find(*who) else { return };
-                self.count_at(step, node);
-                let set = |hangs| {
-                    let others = self.side(node, Peers::All);
-                    others
-                        .iter()
-                        .for_each(|other| world.net().hang(*other, node, hangs));
-                };
-                set(true);
-                self.sleep(*lasts).await;
-                set(false);
-            }
+            Action::Isolate { .. }
+            | Action::Split { .. }
+            | Action::Bridge { .. }
+            | Action::SlowLinks { .. }
+            | Action::Hang { .. } => self.inject_link_fault(step, node).await,
             Action::Messages(message) => {
-                let from = message.from.map(find);
-                // The target does not resolve now, such as the leader of a leaderless partition.
-                let (None | Some(Some(_))) = from else { return };
-                let from = from.flatten();
-                match from {
-                    Some(node) => self.count_at(step, node),
-                    None => self.count(step, "any broker"),
+                match node {
+                    Some(node) => self.trace_at(step, node),
+                    None => self.trace(step, "any broker"),
                 }
-                world.add_message_fault(*message, from);
+                self.workload.faults.count_injected();
+                world.add_message_fault(*message, node);
             }
             Action::Roll { down } => {
-                self.count(step, "all brokers");
-                self.rolling_restart(*down).await;
+                self.trace(step, "all brokers");
+                let roll = self.rolling_restart(*down);
+                self.count(step, Scope::Cluster, roll).await;
             }
-            Action::ColdStart {
-                target: who,
-                age,
-                ahead,
-            } => {
-                let Some(node) = find(*who) else { return };
-                self.cold_start(step, world.node(node), *age, *ahead).await;
+            Action::Outage {
+                down,
+                stagger,
+                tear,
+            } => self.outage(step, *down, *stagger, *tear).await,
+            Action::ColdStart { age, ahead, .. } => {
+                self.cold_start(step, machine(), *age, *ahead).await;
             }
             Action::Blackout {
-                target: who,
-                snapshot,
-                ahead,
-            } => {
-                let Some(node) = find(*who) else { return };
-                self.blackout(step, world.node(node), *snapshot, *ahead)
-                    .await;
-            }
+                snapshot, ahead, ..
+            } => self.blackout(step, machine(), *snapshot, *ahead).await,
         }
     }
 
@@ -227,66 +171,26 @@ impl ClusterNemesis {
         let is_too_much = fault.loses_disk() && !world.may_lose_disk(number)
             || leaves && world.has_replaced_disk();
         if !is_too_much {
-            self.count_at(step, number);
-            inject(&self.workload, node, fault).await;
+            self.trace_at(step, number);
+            inject_and_count(&self.workload, node, fault).await;
         }
         if ends_life {
             world.release(number);
         }
     }
 
-    /// Blocks the directed `links` for the duration `lasts`.
-    async fn block_links(&self, links: Vec<(u8, u8)>, lasts: Duration) {
-        let net = self.workload.cluster.net();
-        links.iter().for_each(|(from, to)| net.block(*from, *to));
-        self.sleep(lasts).await;
-        links.iter().for_each(|(from, to)| net.unblock(*from, *to));
-    }
-
     /// Performs a rolling restart, waiting for each broker to be up before stopping the next.
-    async fn rolling_restart(&self, down: Duration) {
-        let world = &self.workload.cluster;
+    /// Returns whether any broker was restarted.
+    async fn rolling_restart(&self, down: Duration) -> bool {
+        let (world, mut is_any) = (&self.workload.cluster, false);
         for node in world.nodes() {
             if exec::now() >= self.until || !world.claim(node.number()) {
                 continue;
             }
-            inject(&self.workload, node, &Fault::Stop { down }).await;
+            is_any |= (inject(&self.workload, node, &Fault::Stop { down }).await).is_some();
             node.wait_until_up(Duration::from_secs(5)).await;
             world.release(node.number());
         }
+        is_any
     }
-
-    /// The machines on `side`, as seen from the broker `node`.
-    fn side(&self, node: u8, side: Peers) -> Vec<u8> {
-        let nodes = self.workload.cluster.nodes().iter().map(Node::number);
-        let others = nodes.filter(|other| *other != node);
-        match side {
-            Peers::Others => others.collect(),
-            Peers::Clients => vec![CLIENTS],
-            Peers::All => others.chain([CLIENTS]).collect(),
-            Peers::One(who) => {
-                let found = self.workload.cluster.resolve(who);
-                found.filter(|found| *found != node).into_iter().collect()
-            }
-        }
-    }
-}
-
-/// The directed links between `node` and `others`, in the direction `way`.
-fn links(node: u8, others: &[u8], way: Direction) -> Vec<(u8, u8)> {
-    let with = |other: &u8| {
-        let (out, back) = ((node, *other), (*other, node));
-        match way {
-            Direction::Both => vec![out, back],
-            Direction::Out => vec![out],
-            Direction::In => vec![back],
-        }
-    };
-    others.iter().flat_map(with).collect()
-}
-
-/// All links between two groups, in both directions.
-fn between(one: &BTreeSet<u8>, other: &BTreeSet<u8>) -> Vec<(u8, u8)> {
-    let pairs = one.iter().flat_map(|a| other.iter().map(|b| (*a, *b)));
-    pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect()
 }

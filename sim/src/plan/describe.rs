@@ -77,6 +77,7 @@ impl Plan {
                 keyed.map_or(0, |keyed| keyed.readers.len()),
                 "read_committed consumer",
             ),
+            (self.measures_latency.into(), "latency probe"),
             (self.members.into(), "group member"),
             (mqtt + subscribers, "MQTT client"),
             (admins.into_iter().map(usize::from).sum(), "admin client"),
@@ -193,7 +194,7 @@ impl Action {
             | Self::ColdStart { target, .. }
             | Self::Blackout { target, .. } => Some(*target),
             Self::Messages(rule) => rule.from,
-            Self::Split { .. } | Self::Roll { .. } => None,
+            Self::Split { .. } | Self::Roll { .. } | Self::Outage { .. } => None,
         }
     }
 }
@@ -243,6 +244,10 @@ impl fmt::Display for Action {
                 }
             }
             Self::Roll { down } => format!("rolling restart, each down for {}", time(down)),
+            Self::Outage { down, stagger, .. } => {
+                let (down, stagger) = (time(down), time(stagger));
+                format!("power loss, down for {down}, restarted {stagger} apart")
+            }
             Self::ColdStart { age, .. } => {
                 let age = time(age);
                 format!("starts first after a full shutdown, from a disk copy that is {age} old")

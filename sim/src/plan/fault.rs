@@ -244,6 +244,13 @@ pub struct SequentialFault {
 /// The possible sizes of a device's atomic write unit, in bytes.
 pub(super) const UNITS: [u64; 5] = [1, 7, 64, 512, 4_096];
 
+/// Draws which unsynced data survives a power loss.
+pub(super) fn draw_tear(rng: &mut ChaCha8Rng) -> Tear {
+    let unit = UNITS[pick(rng, 0, 4) as usize];
+    let keep_percent = [0, 50, 90][pick(rng, 0, 2) as usize];
+    Tear { unit, keep_percent }
+}
+
 /// Draws a machine fault from `family`.
 pub(super) fn draw_fault(family: &str, rng: &mut ChaCha8Rng) -> Fault {
     let down = pick_ms(rng, 10, 2_000);
@@ -251,14 +258,10 @@ pub(super) fn draw_fault(family: &str, rng: &mut ChaCha8Rng) -> Fault {
     match family {
         "kill" if chance(rng, 150) => Fault::CorruptKv,
         "kill" => Fault::Kill { down },
-        "power" => {
-            let unit = UNITS[pick(rng, 0, 4) as usize];
-            let keep_percent = [0, 50, 90][pick(rng, 0, 2) as usize];
-            Fault::Power {
-                down,
-                tear: Tear { unit, keep_percent },
-            }
-        }
+        "power" => Fault::Power {
+            down,
+            tear: draw_tear(rng),
+        },
         "sync" => Fault::FailSyncs {
             count: pick(rng, 1, 3) as u32,
         },

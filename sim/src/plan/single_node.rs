@@ -51,6 +51,7 @@ impl Plan {
             members: [0, 0, 2, 3][pick(rng, 0, 3) as usize],
             recreate: chance(rng, 300),
             churn: chance(rng, 500),
+            measures_latency: chance(&mut stream(seed, "plan.latency"), 500),
             reassigns: false,
             alters_min_isr: false,
             forwards: false,

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use highwater_sim_disk::Tear;
+
 use super::Fault;
 use crate::history::TopicPartition;
 
@@ -121,6 +123,15 @@ pub enum Action {
         /// The downtime of each broker.
         down: Duration,
     },
+    /// All machines lose power at the same time.
+    Outage {
+        /// The time until the first broker starts.
+        down: Duration,
+        /// The interval between broker startups.
+        stagger: Duration,
+        /// Which unsynced data survives.
+        tear: Tear,
+    },
     /// All brokers shut down cleanly. One has its disk restored from a copy taken at an earlier
     /// clean shutdown, and starts before the others.
     ColdStart {
@@ -207,6 +218,7 @@ impl Action {
             }) => "message-faults",
             Self::Messages(_) => "client-message-faults",
             Self::Roll { .. } => "rolling-restart",
+            Self::Outage { .. } => "outage",
             Self::ColdStart { .. } => "cold-start",
             Self::Blackout { .. } => "blackout",
         }

@@ -52,6 +52,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         members: 0,
         recreate: false,
         churn: false,
+        measures_latency: false,
         reassigns: false,
         alters_min_isr: false,
         forwards: cluster.flag("forward_writes")?.unwrap_or(false),

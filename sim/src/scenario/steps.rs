@@ -13,7 +13,7 @@ use crate::plan::{
 };
 
 /// The valid values of `do`.
-const ACTIONS: [&str; 38] = [
+const ACTIONS: [&str; 39] = [
     "kill",
     "power-loss",
     "power-loss-at",
@@ -50,6 +50,7 @@ const ACTIONS: [&str; 38] = [
     "message",
     "rolling-restart",
     "disk-full-power-loss",
+    "outage",
     "cold-start",
     "blackout",
 ];
@@ -141,6 +142,11 @@ fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
         "rolling-restart" => Action::Roll {
             down: fields.time("down")?.unwrap_or(Duration::from_millis(100)),
         },
+        "outage" => Action::Outage {
+            down: fields.time("down")?.unwrap_or(Duration::from_millis(300)),
+            stagger: fields.time("stagger")?.unwrap_or_default(),
+            tear: tear(fields)?,
+        },
         "cold-start" => Action::ColdStart {
             target: target_field(fields, "node")?,
             age: fields.time("age")?.unwrap_or(Duration::from_secs(2)),
@@ -158,26 +164,27 @@ fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
     })
 }
 
+fn tear(fields: &Fields<'_>) -> Result<Tear, String> {
+    let keep = fields.number("keep")?;
+    Ok(Tear {
+        unit: fields.number("tear")?.unwrap_or(TEAR.unit).max(1),
+        keep_percent: keep.map_or(TEAR.keep_percent, |keep| keep.min(100) as u32),
+    })
+}
+
 fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
     let time = |key, default: u64| {
         let time = fields.time(key)?;
         Ok::<Duration, String>(time.unwrap_or(Duration::from_millis(default)))
     };
     let count = |default| Ok::<u32, String>(fields.number("count")?.unwrap_or(default) as u32);
-    let tear = || {
-        let keep = fields.number("keep")?;
-        Ok::<Tear, String>(Tear {
-            unit: fields.number("tear")?.unwrap_or(TEAR.unit).max(1),
-            keep_percent: keep.map_or(TEAR.keep_percent, |keep| keep.min(100) as u32),
-        })
-    };
     Ok(match deed {
         "kill" => Fault::Kill {
             down: time("down", 300)?,
         },
         "power-loss" => Fault::Power {
             down: time("down", 300)?,
-            tear: tear()?,
+            tear: tear(fields)?,
         },
         "power-loss-at" => Fault::PowerAt {
             trap: CrashPoint {
@@ -186,7 +193,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             },
             limit: time("for", 2_000)?,
             down: time("down", 300)?,
-            tear: tear()?,
+            tear: tear(fields)?,
         },
         "stop" => Fault::Stop {
             down: time("down", 300)?,
@@ -236,7 +243,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         "disk-full-power-loss" => Fault::FullPower {
             free: fields.number("free")?.unwrap_or(100),
             lasts: time("for", 2_000)?,
-            tear: tear()?,
+            tear: tear(fields)?,
         },
         "corrupt-index" => Fault::CorruptKv,
         "bit-rot" | "misdirect-write" | "unreadable-segment" | "stale-read" => {

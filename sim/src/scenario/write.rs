@@ -157,6 +157,7 @@ fn other_clients(plan: &Plan) -> impl Iterator<Item = Table> {
         ("commits", plan.commits),
         ("admin", plan.churn),
         ("recreate", plan.recreate),
+        ("latency", plan.measures_latency),
         ("reassign", plan.reassigns),
         ("alter-min-isr", plan.alters_min_isr),
     ];

@@ -8,6 +8,7 @@ use highwater_types::{BrokerId, TopicId};
 
 use super::Replica;
 use super::commits::Commits;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::Durability;
 use crate::workload::Workload;
@@ -22,8 +23,6 @@ struct ReplicaProgress {
     /// offset may be too low, because recovery cannot prove that all recovered records are durable.
     is_proven: bool,
     is_online: bool,
-    /// Whether the replica considers itself the leader.
-    leads: bool,
     /// The round in which the replica was last observed. A broker that is down is not observed.
     round: u64,
 }
@@ -50,7 +49,6 @@ impl InSync {
             synced: replica.synced,
             is_proven: replica.is_online && (was_proven || replica.synced == replica.offsets.end),
             is_online: replica.is_online,
-            leads: replica.leader.is_some(),
             round: self.round,
         };
         self.progress.insert(place, now);
@@ -68,7 +66,6 @@ impl InSync {
     ) -> Result<(), Failure> {
         let look = self.round;
         self.round += 1;
-        workload.extend_sync_failure_windows();
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let place = TopicPartition::named(&topic.name, partition);
@@ -88,15 +85,18 @@ impl InSync {
                     let Some(reached) = reached.filter(is_current) else {
                         continue;
                     };
-                    let has_resigned = state.leader == Some(*member) && !reached.leads;
-                    if from_memory && (has_resigned || workload.has_failing_syncs(member.0 as u8)) {
-                        // The replica reports its data loss as soon as there is a controller. Until
-                        // then it counts as one of the tolerated failures.
-                        continue;
-                    }
                     let lacks_sync =
                         !from_memory && reached.is_proven && reached.synced < committed;
                     if reached.is_online && (reached.end < committed || lacks_sync) {
+                        // The replica reports its loss as soon as it reaches a controller.
+                        let has_failed_sync = place.filter(|_| from_memory).is_some_and(|place| {
+                            let losses = workload.losses.borrow();
+                            losses.has_failed_sync(place, member.0 as u8, reached.incarnation)
+                        });
+                        let exemptions = &workload.exemptions;
+                        if exemptions.excuses(Exemption::FailedFsyncInIsr, has_failed_sync) {
+                            continue;
+                        }
                         let ReplicaProgress { end, synced, .. } = *reached;
                         let BrokerId(member) = *member;
                         return Err(Failure::safety(

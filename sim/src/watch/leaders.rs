@@ -22,6 +22,13 @@ struct EpochLeader {
 pub struct Leaders(BTreeMap<(TopicId, u32, u32), EpochLeader>);
 
 impl Leaders {
+    /// Discards the high watermarks of a partition that may have lost records. A sole replica keeps
+    /// its epoch when a failed fsync loses some.
+    pub fn forget_high_watermarks(&mut self, (topic, partition): (TopicId, u32)) {
+        let epochs = (topic, partition, 0)..=(topic, partition, u32::MAX);
+        (self.0.range_mut(epochs)).for_each(|(_, known)| known.high_watermark = 0);
+    }
+
     /// Checks `replica` if it is the leader.
     ///
     /// # Errors
@@ -58,7 +65,9 @@ impl Leaders {
                 ),
             ));
         }
-        if high_watermark < known.high_watermark {
+        let is_losing = |place| !super::must_be_durable(workload, place);
+        if high_watermark < known.high_watermark && !replica.topic_partition.is_some_and(is_losing)
+        {
             let (before, now) = (known.high_watermark, high_watermark);
             return Err(Failure::safety(
                 "high watermark monotonicity: it never decreases on a leader within an epoch",

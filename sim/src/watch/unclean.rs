@@ -4,6 +4,7 @@
 use highwater_metadata::state::MetadataState;
 use highwater_types::LeaderEpoch;
 
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::workload::Workload;
 
@@ -19,9 +20,14 @@ pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> 
         let Some(state) = state.filter(|state| state.unclean > LeaderEpoch(0)) else {
             continue;
         };
-        let is_allowed = workload.plan.topic(place).unclean
-            || workload.history.borrow().unverifiable.contains(&place);
-        if !is_allowed && !workload.may_lose(place) {
+        if workload.history.borrow().declared_unclean.get(&place) == Some(&state.unclean.0) {
+            continue;
+        }
+        let is_unverifiable = workload.history.borrow().unverifiable.contains(&place);
+        let exemptions = &workload.exemptions;
+        if !workload.may_lose(place)
+            && !exemptions.excuses(Exemption::UnverifiableLog, is_unverifiable)
+        {
             return Err(Failure::safety(
                 "no unclean election: a leader has all committed records unless the topic opts out",
                 format!(
@@ -30,7 +36,9 @@ pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> 
                 ),
             ));
         }
-        workload.history.borrow_mut().declared_unclean.insert(place);
+        workload.marks.add("workload.unclean-election");
+        let mut history = workload.history.borrow_mut();
+        history.declared_unclean.insert(place, state.unclean.0);
     }
     Ok(())
 }

@@ -361,11 +361,7 @@ impl Consumer {
             cursor.next = start;
             return;
         }
-        let topic = self.workload.plan.topic(place);
-        let expires = topic.retention_ms.is_some() || topic.retention_bytes.is_some();
-        // Records that no DeleteRecords request covers must still exist.
-        let may_start = expires || start <= self.workload.history.borrow().start_max(place);
-        if !self.workload.may_advance_log_start(place) || start <= cursor.next || !may_start {
+        if start <= cursor.next || start > self.workload.start_max(place) {
             let property = "readability: a committed offset stays readable until it is deleted";
             self.workload.fail(Failure::safety(property, what));
         }

@@ -7,7 +7,7 @@ use highwater_sim_disk::{chance, stream};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
+use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
@@ -60,10 +60,9 @@ async fn delete_records(
     place: TopicPartition,
     to: i64,
 ) -> Result<(), ClientError> {
-    workload
-        .history
-        .borrow_mut()
-        .record_delete_request(place, to);
+    // Without a leader nothing is sent, and nothing may be deleted.
+    route.leader(place).await?;
+    workload.retention.borrow_mut().on_request(place, to);
     let part = DeleteRecordsPartition::default()
         .with_partition_index(place.partition)
         .with_offset(to);
@@ -73,7 +72,14 @@ async fn delete_records(
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(5_000);
-    let (broker, response) = route.call_leader(place, 2, &request).await?;
+    let called = route.call_leader(place, 2, &request).await;
+    if to < 0 {
+        workload.observe_logs();
+        let may_repeat = workload.plan.duplicates(ApiKey::DeleteRecords);
+        let late_count = u32::from(called.is_err()) + u32::from(may_repeat);
+        (workload.retention.borrow_mut()).on_request_end(place, late_count);
+    }
+    let (broker, response) = called?;
     let part = response
         .topics
         .first()
@@ -102,11 +108,7 @@ async fn delete_records(
                 format!("{place}: {low} after deleting to {to}"),
             ));
         }
-        let mut history = workload.history.borrow_mut();
-        history.record_log_start(place, low);
-        if to < 0 {
-            history.deleted_all_up_to(place, low);
-        }
+        workload.history.borrow_mut().record_log_start(place, low);
     } else if !(is_retriable(code) || code == 1 && may_be_behind) {
         workload.fail(Failure::safety(
             "error codes: DeleteRecords returns only expected errors",

@@ -41,8 +41,8 @@ pub struct FinalState {
     pub topics: BTreeSet<String>,
     /// The keyed workload's replicas and group offsets.
     pub keyed: KeyedFinals,
-    /// When the read finished, in milliseconds of virtual time.
-    pub read_at_ms: i64,
+    /// The highest log start offset of each partition that DeleteRecords and retention justify.
+    pub starts_max: BTreeMap<TopicPartition, i64>,
 }
 
 /// Reads the final state, retrying until the timeout.
@@ -56,7 +56,8 @@ pub(super) async fn read(workload: &Rc<Workload>) -> Result<FinalState, Failure>
     loop {
         let done = attempt(workload, &mut route, &mut finals).await;
         let Err(error) = done else {
-            finals.read_at_ms = exec::now().as_millis() as i64;
+            let start_max = |place| (place, workload.start_max(place));
+            finals.starts_max = workload.plan.partitions().map(start_max).collect();
             return Ok(finals);
         };
         workload.log_error("reader", &error);

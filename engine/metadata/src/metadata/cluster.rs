@@ -92,15 +92,30 @@ impl<R: Runtime> Metadata<R> {
             let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known))
                 && !self.shared.runtime.planted_bug("bug.stale-copy-trusted");
             let may_have_lost = (!registration.clean || is_old_copy) && known.is_some();
-            let lost = {
+            let is_bug = |name| self.shared.runtime.planted_bug(name);
+            let mut lost = {
                 let state = draft.state();
-                let replicated = |topic: &Topic, _| self.acks_before_fsync(state, topic);
+                // Planted bug: as in Kafka before KIP-966, for topics that have no ELR.
+                let is_ignored = |topic: &Topic| {
+                    let layers = || state.layers(self.broker(), self.statics());
+                    is_bug("bug.lossy-replica-stays-in-isr")
+                        && layers().topic_settings(&topic.configs).min_insync_replicas == 1
+                };
+                let replicated =
+                    |topic: &Topic, _| self.acks_before_fsync(state, topic) && !is_ignored(topic);
                 match (is_old_copy, may_have_lost) {
                     (true, _) => state.remove_lost_replicas(id, Loss::Total, &|_, _| true),
                     (false, true) => state.remove_lost_replicas(id, Loss::Partial, &replicated),
                     (false, false) => Vec::new(),
                 }
             };
+            if is_bug("bug.outage-loss-not-recorded") {
+                for record in &mut lost {
+                    if let MetadataRecord::PartitionChanged { state, .. } = record {
+                        state.unclean = Default::default();
+                    }
+                }
+            }
             if is_old_copy {
                 self.shared.runtime.mark("broker.stale-copy");
                 warn!(

@@ -91,6 +91,20 @@ impl SimNet {
         state.links.0.values().any(|link| link.blocks > 0)
     }
 
+    /// Whether there is an open connection between two machines.
+    pub fn is_connected(&self, one: u8, other: u8) -> bool {
+        let state = self.fabric.lock();
+        let mut open = state.connections.iter().filter(|any| !any.is_closed());
+        open.any(|any| any.involves(one) && any.involves(other))
+    }
+
+    /// The number of connection attempts from one machine to another that got no response.
+    pub fn unanswered_connects(&self, from: u8, to: u8) -> u64 {
+        let state = self.fabric.lock();
+        let count = state.unanswered_connects.get(&(from, to));
+        count.copied().unwrap_or(0)
+    }
+
     /// Multiplies the delay from one machine to another by `times`; 1 restores the normal delay.
     pub fn slow(&self, from: u8, to: u8, times: u64) {
         let slowness = if times <= 1 { 0 } else { times };

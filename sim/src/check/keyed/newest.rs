@@ -13,13 +13,12 @@ pub fn check(
     committed: &Committed<'_>,
     place: TopicPartition,
 ) -> Result<(), Failure> {
-    let (history, topic) = (committed.history, evidence.plan.topic(place));
+    let history = committed.history;
     let replicas = evidence.final_state.keyed.replicas.iter();
     for ((_, node), content) in replicas.filter(|((other, _), _)| *other == place) {
-        let expires = topic.retention_ms.is_some() || topic.retention_bytes.is_some();
-        if !expires && content.log_start > evidence.history.start_max(place) {
+        if content.log_start > evidence.final_state.starts_max[&place] {
             return Err(Failure::safety(
-                "no early deletion: only retention and DeleteRecords advance the log start offset",
+                "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
                 format!("{place} on broker {node} starts at {}", content.log_start),
             ));
         }

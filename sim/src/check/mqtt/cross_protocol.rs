@@ -35,7 +35,7 @@ fn check_record(
             .binary_search_by_key(&read.offset, |(offset, _)| *offset);
         at.ok().map(|at| log.messages[at].1)
     });
-    if index != recorded && is_exact(evidence.plan, evidence.history, place) {
+    if index != recorded && is_exact(evidence.history, place) {
         let recorded = recorded.map(|index| history.messages[index].to_string());
         return Err(Failure::safety(
             "cross-protocol order: Kafka consumers and MQTT subscribers read the same log",

@@ -13,16 +13,15 @@ use super::is_exact;
 use crate::exec;
 use crate::history::mqtt::{CommittedLog, Connection, Delivery, Message, Subscription};
 use crate::history::{Failure, History, TopicPartition};
-use crate::plan::Plan;
 use crate::workload::Workload;
 
 /// Checks the live deliveries of connection `index`. Returns, for each subscription, the position
 /// of the first delivery that was certainly made for it.
-pub fn check(plan: &Plan, history: &History, index: usize) -> Result<Vec<usize>, Failure> {
+pub fn check(history: &History, index: usize) -> Result<Vec<usize>, Failure> {
     let connection = &history.mqtt.connections[index];
     let mut first_live = vec![usize::MAX; connection.subscriptions.len()];
     for place in history.mqtt.logs.keys() {
-        if is_exact(plan, history, *place) {
+        if is_exact(history, *place) {
             Reader::new(history, index, *place).replay(&mut first_live)?;
         }
     }
@@ -40,7 +39,7 @@ pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failu
     for (index, connection) in connections.filter(|(_, one)| one.end.is_none()) {
         for place in history.mqtt.logs.keys() {
             let mut reader = Reader::new(&history, index, *place);
-            let missing = if is_exact(&workload.plan, &history, *place) {
+            let missing = if is_exact(&history, *place) {
                 reader.replay(&mut vec![usize::MAX; connection.subscriptions.len()])?;
                 reader.skip_to(i64::MAX, exec::now()).err()
             } else if workload.may_advance_log_start(*place) {

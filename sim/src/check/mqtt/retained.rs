@@ -11,17 +11,11 @@ use super::delivery::{is_local, is_retained};
 use super::is_exact;
 use crate::history::mqtt::{Connection, Delivery, Message, Subscription};
 use crate::history::{Failure, History};
-use crate::plan::Plan;
 use crate::workload::mqtt::TOPICS;
 
 /// Checks the retained messages that connection `index` received. `first_live` has the position of
 /// each subscription's first live delivery.
-pub fn check(
-    plan: &Plan,
-    history: &History,
-    index: usize,
-    first_live: &[usize],
-) -> Result<(), Failure> {
+pub fn check(history: &History, index: usize, first_live: &[usize]) -> Result<(), Failure> {
     let connection = &history.mqtt.connections[index];
     for name in TOPICS {
         let asks = |(one, _): &(&Subscription, &usize)| {
@@ -59,7 +53,7 @@ pub fn check(
         if !topic
             .messages
             .iter()
-            .all(|one| is_exact(plan, history, one.place))
+            .all(|one| is_exact(history, one.place))
         {
             continue;
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::is_exact;
 use crate::check::CheckInput;
+use crate::exemption::Exemption;
 use crate::history::mqtt::{MqttHistory, Origin};
 use crate::history::{Failure, MQTT_TOPIC, TopicPartition};
 
@@ -12,7 +13,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let history = &evidence.history.mqtt;
     let logs = evidence.final_state.logs.iter();
     for (place, log) in logs.filter(|(place, _)| place.topic == MQTT_TOPIC) {
-        let is_exact = is_exact(evidence.plan, evidence.history, *place);
+        let is_exact = is_exact(evidence.history, *place);
         let recorded = history.logs.get(place).map(|log| &log.messages[..]);
         let deleted = recorded.unwrap_or_default().iter().copied();
         let deleted = deleted.filter(|(offset, _)| is_exact && *offset < log.log_start);
@@ -21,7 +22,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             records.filter_map(|read| Some((read.offset, history.published_as(*place, read)?)));
         let stored: Vec<(i64, usize)> = deleted.chain(kept).collect();
         check_order(history, *place, &stored)?;
-        if !is_exact && log.log_start > 0 || evidence.is_loss_reported(*place) {
+        let is_skipped = !is_judged(evidence, *place);
+        if (evidence.exemptions).excuses(Exemption::LossyPartitionSkipped, is_skipped) {
             continue;
         }
         let stored: BTreeSet<usize> = stored.iter().map(|(_, message)| *message).collect();
@@ -47,6 +49,12 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Whether a missing message of `place` is a violation.
+pub fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
+    let is_whole = evidence.final_state.logs[&place].log_start == 0;
+    (is_whole || is_exact(evidence.history, place)) && !evidence.is_loss_reported(place)
 }
 
 /// Checks the offsets and messages in `stored`, which are in offset order.

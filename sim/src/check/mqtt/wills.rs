@@ -8,7 +8,6 @@ use highwater_protocol_mqtt::ReasonCode;
 use super::{is_exact, takeover};
 use crate::history::mqtt::End;
 use crate::history::{Failure, History, RECOVERY_TIME};
-use crate::plan::Plan;
 use crate::workload::Workload;
 
 /// The marks of the two cases in which a running broker gives up wills: its lease has been expired
@@ -19,7 +18,7 @@ const GIVES_UP: [&str; 2] = ["mqtt.isolated", "writer.failed"];
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Checks when the will of connection `index` was published, if at all.
-pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure> {
+pub fn check(history: &History, index: usize) -> Result<(), Failure> {
     let connection = &history.mqtt.connections[index];
     let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
         return Ok(());
@@ -35,7 +34,7 @@ pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure
         return fail("no early will: a will is not published while its connection is served");
     }
     if published.is_some_and(|published| is_late(history, index, published))
-        && is_exact(plan, history, will.place)
+        && is_exact(history, will.place)
     {
         return fail("will before takeover: the old will is committed before the new CONNACK");
     }
@@ -51,7 +50,7 @@ pub fn check(plan: &Plan, history: &History, index: usize) -> Result<(), Failure
     if end == End::Broker(Some(ReasonCode::SERVER_SHUTTING_DOWN))
         && history.fault_count(ended..ended + COMMIT_TIME_MAX) == 1
         && !connection.sent_disconnect
-        && is_exact(plan, history, will.place)
+        && is_exact(history, will.place)
         && published.is_none()
     {
         return fail("will at shutdown: a broker that shuts down publishes its clients' wills");
@@ -93,7 +92,7 @@ pub fn check_published(workload: &Workload) -> Result<(), Failure> {
             && connection.end.is_some()
             && !connection.sent_disconnect
             && node.is_serving(connection.incarnation)
-            && is_exact(&workload.plan, &history, will.place);
+            && is_exact(&history, will.place);
         if is_due && will.committed.is_none() {
             return Err(Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",

@@ -7,11 +7,38 @@ use highwater_sim_disk::Tear;
 
 use super::ClusterNemesis;
 use crate::exec;
-use crate::nemesis::{await_metadata_commit, lose_power, restart, stop};
+use crate::nemesis::{Scope, await_metadata_commit, lose_power, restart, stop};
 use crate::node::Node;
 use crate::plan::Step;
 
+/// How long an outage waits for the faults of single machines to end.
+const CLAIM_LIMIT: Duration = Duration::from_secs(3);
+
 impl ClusterNemesis {
+    /// Powers off all machines. After `down`, starts them at intervals of `stagger`.
+    pub(super) async fn outage(&self, step: &Step, down: Duration, stagger: Duration, tear: Tear) {
+        let world = &self.workload.cluster;
+        let claimed = || (world.nodes().iter()).find(|node| !world.is_free(node.number()));
+        exec::wait(CLAIM_LIMIT, claimed).await;
+        self.with_all(async {
+            self.inject(step, "all brokers");
+            for node in world.nodes() {
+                lose_power(&self.workload, node, tear);
+            }
+            exec::sleep(down).await;
+            let first = exec::now().as_micros() as usize % world.nodes().len();
+            self.start_from(&world.nodes()[first], stagger).await;
+        })
+        .await;
+    }
+
+    /// Traces and counts the fault of `step`, which always has an effect.
+    fn inject(&self, step: &Step, whom: &str) {
+        self.trace(step, whom);
+        self.workload.faults.count_injected();
+        self.workload.faults.count_effective(step.action.kind());
+    }
+
     /// Copies the disk of `old` during a clean shutdown. After `age`, shuts down all brokers
     /// cleanly, restores the copy, and starts `old` first and the others at intervals of `ahead`.
     pub(super) async fn cold_start(&self, step: &Step, old: &Node, age: Duration, ahead: Duration) {
@@ -37,7 +64,7 @@ impl ClusterNemesis {
     }
 
     /// Powers off all machines and removes fsynced records from the disk of `hit`. See
-    /// [`Action::Blackout`](crate::plan::Act::Blackout).
+    /// [`Action::Blackout`](crate::plan::Action::Blackout).
     pub(super) async fn blackout(
         &self,
         step: &Step,
@@ -59,6 +86,7 @@ impl ClusterNemesis {
                     Some(_) => hit.restore_disk_copy(),
                     None => world.corrupt_tails(hit.number()),
                 }
+                hit.note_disk_loss();
                 self.start_from(hit, ahead).await;
             }
         })
@@ -71,7 +99,7 @@ impl ClusterNemesis {
         let nodes = world.nodes().iter().map(Node::number);
         let claimed: Vec<u8> = nodes.filter(|node| world.claim(*node)).collect();
         if claimed.len() == world.nodes().len() {
-            fault.await;
+            self.workload.faults.during(Scope::Cluster, fault).await;
         }
         claimed.into_iter().for_each(|node| world.release(node));
     }
@@ -82,7 +110,8 @@ impl ClusterNemesis {
         await_metadata_commit(&self.workload).await;
         let may = self.workload.cluster.may_lose_disk(hit.number());
         if may {
-            self.count_at(step, hit.number());
+            let target = step.action.target().expect("the fault has a target");
+            self.inject(step, &target.describe(hit.number()));
         }
         may
     }

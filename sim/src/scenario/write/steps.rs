@@ -50,6 +50,14 @@ pub(super) fn step(step: &Step) -> Table {
         Action::Hang { target, lasts } => on("hang", target).time("for", *lasts),
         Action::Messages(rule) => message(table.text("do", "message"), rule),
         Action::Roll { down } => table.text("do", "rolling-restart").time("down", *down),
+        Action::Outage {
+            down,
+            stagger,
+            tear,
+        } => {
+            let table = table.text("do", "outage").time("down", *down);
+            torn(table.time("stagger", *stagger), tear)
+        }
         Action::ColdStart { target, age, ahead } => on("cold-start", target)
             .time("age", *age)
             .time("ahead", *ahead),
@@ -63,13 +71,14 @@ pub(super) fn step(step: &Step) -> Table {
     }
 }
 
+fn torn(table: Table, tear: &Tear) -> Table {
+    table
+        .plain("keep", tear.keep_percent)
+        .plain("tear", tear.unit)
+}
+
 fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
     let named = |name: &str| table.text("do", name).optional("node", target, Table::text);
-    let torn = |table: Table, tear: &Tear| {
-        table
-            .plain("keep", tear.keep_percent)
-            .plain("tear", tear.unit)
-    };
     match fault {
         Fault::Kill { down } => named("kill").time("down", *down),
         Fault::Stop { down } => named("stop").time("down", *down),

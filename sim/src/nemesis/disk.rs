@@ -1,0 +1,187 @@
+//! Storage faults: changes to the content of a stopped broker's disk, and disks that fail, stall or
+//! fill up under a running broker.
+
+use std::time::Duration;
+
+use super::activity::PendingCount;
+use super::{await_metadata_commit, lose_power, restart, stop, wait, while_down};
+use crate::corruption::{self, Corruption, Files};
+use crate::exec;
+use crate::history::{Failure, TopicPartition};
+use crate::node::{Node, Status};
+use crate::plan::Fault;
+use crate::workload::Workload;
+
+/// Timeout for a broker that cannot start to exit with an error.
+const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Injects a `fault` that modifies the disk's content while the process is down. Returns the kind
+/// of fault that took effect.
+pub(super) async fn change(
+    workload: &Workload,
+    node: &Node,
+    fault: &Fault,
+) -> Option<&'static str> {
+    let (world, number) = (&workload.cluster, node.number());
+    let down = Duration::ZERO;
+    let mut lesser = Fault::Kill { down };
+    let is_changed = match fault {
+        Fault::Wipe { down } => {
+            // The broker may just have sent an AlterIsr request that shrinks the ISR. It can still
+            // take effect after the disk is gone.
+            workload.note_checkpoint_unreliable(number);
+            while_down(workload, node, *down, || node.replace_disk()).await;
+            true
+        }
+        Fault::OldDisk { down, .. } => {
+            while_down(workload, node, *down, || node.restore_disk_copy()).await;
+            true
+        }
+        Fault::LoseLogHead { down } | Fault::SwapDirs { down } => {
+            stop(node).await;
+            let mut is_changed = false;
+            if matches!(node.status(), Status::Ended(_)) {
+                lesser = Fault::Stop { down: *down };
+                await_metadata_commit(workload).await;
+                is_changed = match fault {
+                    Fault::LoseLogHead { .. } => world.lose_log_heads(number),
+                    _ => world.swap_dirs(number),
+                };
+            } else {
+                node.kill();
+            }
+            if is_changed {
+                node.note_disk_loss();
+            }
+            exec::sleep(*down).await;
+            restart(workload, node);
+            is_changed
+        }
+        // Recovery needs the checkpoint to distinguish a torn tail from corruption in the middle of
+        // a log, so a broker never has both a corrupt checkpoint and an unreadable segment.
+        Fault::CorruptSegment {
+            how: Corruption::Unreadable,
+            ..
+        } if (workload.history.borrow().corrupt_checkpoints).contains(&number) => return None,
+        Fault::UnreadableFiles { .. } if world.has_corruption(number) => return None,
+        Fault::CorruptSegment { how, down } => {
+            let damage = || {
+                let turn = match workload.plan.any_segment {
+                    true => exec::now().as_micros() as usize,
+                    false => 0,
+                };
+                world.corrupt_segment(number, *how, turn)
+            };
+            while_down(workload, node, *down, damage).await
+        }
+        Fault::UnreadableFiles { what, down } => {
+            make_unreadable(workload, node, *what, *down).await
+        }
+        Fault::CorruptKv => {
+            // Until the broker writes a new checkpoint, it cannot determine whether records lost in
+            // a power loss had been fsynced.
+            workload.note_checkpoint_corrupt(number);
+            let corrupt = || {
+                node.disk().corrupt_kv(crate::process::KV_DIR);
+                if !world.has_corruption(number) {
+                    node.disk().corrupt("checkpoint", 20, 3);
+                }
+            };
+            while_down(workload, node, Duration::from_millis(50), corrupt).await;
+            true
+        }
+        other => unreachable!("{other:?} does not modify the disk's content"),
+    };
+    Some(if is_changed { fault } else { &lesser }.kind())
+}
+
+/// Makes `files` unreadable while the process is down. Returns whether there were any.
+async fn make_unreadable(workload: &Workload, node: &Node, files: Files, down: Duration) -> bool {
+    workload.note_checkpoint_corrupt(node.number());
+    let trims = |dir: &str| {
+        let place = TopicPartition::parse(dir);
+        place.is_some_and(|place| workload.plan.topic(place).deletes_records)
+    };
+    let spoil = || {
+        let spoilt = corruption::make_unreadable(&node.disk().reboot(), files, &trims);
+        node.log(format!("made unreadable: {spoilt:?}"));
+        spoilt
+    };
+    let spoilt = while_down(workload, node, down, spoil).await;
+    if files == Files::Quorum && !spoilt.is_empty() {
+        replace_unreadable_disk(workload, node, &spoilt).await;
+    }
+    !spoilt.is_empty()
+}
+
+/// Checks that a broker with an unreadable quorum log fails to start, then replaces its disk with
+/// an empty one.
+async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[String]) {
+    let has_not_ended = || (!matches!(node.status(), Status::Ended(_))).then(|| node.status());
+    if let Some(status) = exec::wait(FAILED_START_TIMEOUT, has_not_ended).await {
+        let what = format!("broker {}: {status:?} with {spoilt:?}", node.number());
+        let property = "fail-stop: a broker with an unreadable quorum log does not start";
+        workload.fail(Failure::safety(property, what));
+    }
+    node.kill();
+    node.replace_disk();
+    restart(workload, node);
+}
+
+/// Injects a `fault` that makes the disk fail, slow down or fill up while the process runs. Returns
+/// whether it had an effect; false for a fault that waits for a later disk operation.
+pub(super) async fn degrade(workload: &Workload, node: &Node, fault: &Fault) -> bool {
+    let (disk, before) = (node.disk(), node.disk().counts());
+    let arm = |pending: PendingCount, count: &u32| {
+        workload.faults.arm(node, fault.kind(), pending, *count);
+        *count
+    };
+    match fault {
+        Fault::FailSyncs { count } => disk.fail_syncs(arm(|next| next.syncs, count)),
+        Fault::NoSpaceOnSync { count } => {
+            disk.fail_syncs_disk_full(arm(|next| next.full_syncs, count));
+        }
+        Fault::FailDirSyncs { count } => disk.fail_dir_syncs(arm(|next| next.dir_syncs, count)),
+        // A failed append or read may take a log offline. If the broker stops before the log has
+        // recovered, the next startup may consider the log incomplete.
+        Fault::FailAppends { count } => {
+            workload.note_checkpoint_unreliable(node.number());
+            disk.fail_appends(arm(|next| next.appends, count));
+        }
+        Fault::FailReads { count } => {
+            workload.note_checkpoint_unreliable(node.number());
+            disk.fail_reads(arm(|next| next.reads, count));
+        }
+        Fault::Stall { lasts } => {
+            node.device().stall(*lasts);
+            wait(workload, node, *lasts, Duration::MAX).await;
+            return disk.counts().syncs > before.syncs;
+        }
+        Fault::Slow { mean, lasts } => {
+            node.device().set_mean(*mean);
+            wait(workload, node, *lasts, Duration::MAX).await;
+            node.device().set_mean(workload.plan.sync_mean);
+            return disk.counts().syncs > before.syncs;
+        }
+        Fault::Full { free, lasts } => {
+            disk.set_free(*free);
+            wait(workload, node, *lasts, Duration::MAX).await;
+            disk.set_faults(|faults| faults.capacity = u64::MAX);
+            let is_noticed = node.broker().is_some_and(|broker| broker.disk_is_full());
+            return is_noticed || disk.counts().rejected_full > before.rejected_full;
+        }
+        Fault::FullPower { free, lasts, tear } => {
+            disk.set_free(*free);
+            wait(workload, node, *lasts / 2, Duration::MAX).await;
+            lose_power(workload, node, *tear);
+            // The power loss has freed space: fill the disk again.
+            disk.set_free(*free);
+            restart(workload, node);
+            wait(workload, node, *lasts / 2, Duration::MAX).await;
+            disk.set_faults(|faults| faults.capacity = u64::MAX);
+            return true;
+        }
+        other => unreachable!("{other:?} does not degrade the disk"),
+    }
+    false
+}

@@ -1,0 +1,134 @@
+//! Faults that need a certain order and timing, which independent draws would almost never give.
+
+use std::time::Duration;
+
+use highwater_sim_disk::{chance, stream};
+use rand_chacha::ChaCha8Rng;
+
+use super::fault::draw_tear;
+use super::{
+    Action, Direction, Durability, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan,
+    Step, Target, kind, pick, pick_ms,
+};
+use crate::history::TopicPartition;
+use crate::watch::lag_limit;
+
+/// The partition at which the faults are aimed.
+const FIRST: TopicPartition = TopicPartition {
+    topic: 0,
+    partition: 0,
+};
+
+/// Each kind of staged fault: its random stream, and the share of cluster seeds in permille.
+const STAGED: [(&str, u32, fn(&mut Plan, &mut ChaCha8Rng)); 4] = [
+    ("staged.unclean", 120, Plan::add_unclean_election),
+    ("staged.outage", 150, Plan::add_outages),
+    ("staged.lossy-leader", 80, Plan::add_lossy_leader),
+    ("staged.slow-follower", 150, Plan::add_slow_follower),
+];
+
+impl Plan {
+    /// Adds staged faults to a share of the cluster plans. Call it after all other faults are drawn.
+    pub(super) fn add_staged(&mut self) {
+        for (name, permille, add) in STAGED {
+            let rng = &mut stream(self.seed, name);
+            if self.brokers > 1 && chance(rng, permille) {
+                add(self, rng);
+            }
+        }
+        self.steps.sort_by_key(|step| step.at);
+    }
+
+    /// Allows unclean elections, and usually provokes one: the followers fall out of the ISR, and
+    /// then the leader fails.
+    fn add_unclean_election(&mut self, rng: &mut ChaCha8Rng) {
+        self.topics.iter_mut().for_each(|one| one.unclean = true);
+        if !chance(rng, 800) {
+            return;
+        }
+        // With a higher value, the followers would be in the ELR, and their election clean.
+        self.topics[0].min_in_sync = 1;
+        let alone = self.timeouts.lag_max + pick_ms(rng, 500, 1_500);
+        let at = self.draw_time(alone, rng);
+        let lasts = self.timeouts.session + pick_ms(rng, 500, 3_000);
+        let action = self.delayed_replication(alone + lasts);
+        self.steps.push(Step { at, action });
+        let target = Target::Leader(FIRST);
+        let machine = |fault| Action::Machine { target, fault };
+        let action = match pick(rng, 0, 2) {
+            0 => machine(Fault::Kill { down: lasts }),
+            1 => machine(Fault::Pause { lasts }),
+            _ => Action::Isolate {
+                target,
+                from: Peers::Others,
+                direction: Direction::Both,
+                lasts,
+            },
+        };
+        let at = at + alone;
+        self.steps.push(Step { at, action });
+    }
+
+    /// Adds power losses of the whole cluster.
+    fn add_outages(&mut self, rng: &mut ChaCha8Rng) {
+        if chance(rng, 300) {
+            self.topics[0].durability = Durability::Replicated;
+        }
+        for _ in 0..pick(rng, 1, 2) {
+            let action = Action::Outage {
+                down: pick_ms(rng, 10, 1_000),
+                stagger: pick_ms(rng, 1, 1_500),
+                tear: draw_tear(rng),
+            };
+            let at = self.draw_time(Duration::ZERO, rng);
+            self.steps.push(Step { at, action });
+        }
+    }
+
+    /// Makes a leader lose its page cache and return before it is fenced.
+    fn add_lossy_leader(&mut self, rng: &mut ChaCha8Rng) {
+        self.topics[0].durability = Durability::Replicated;
+        let fault = Fault::Power {
+            down: pick_ms(rng, 10, 200),
+            tear: draw_tear(rng),
+        };
+        let (at, target) = (self.draw_time(Duration::ZERO, rng), Target::Leader(FIRST));
+        let action = Action::Machine { target, fault };
+        self.steps.push(Step { at, action });
+    }
+
+    /// Begins the run with a follower that lags for longer than `watch/lag.rs` allows, and moves
+    /// all other faults behind that, because they would excuse it.
+    fn add_slow_follower(&mut self, rng: &mut ChaCha8Rng) {
+        let at = pick_ms(rng, 300, 800);
+        let lasts = lag_limit(self) + pick_ms(rng, 700, 1_500);
+        let target = Target::Follower(FIRST);
+        let action = match chance(rng, 700) {
+            true => Action::Machine {
+                target,
+                fault: Fault::Stall { lasts },
+            },
+            false => self.delayed_replication(lasts),
+        };
+        self.steps.iter_mut().for_each(|step| step.at += at + lasts);
+        self.safety += at + lasts;
+        self.steps.push(Step { at, action });
+    }
+
+    /// Delays the next fetch response of the leader of [`FIRST`] to each other broker.
+    fn delayed_replication(&self, delay: Duration) -> Action {
+        Action::Messages(MessageRule {
+            kind: MessageKind::Peer(kind("fetched").expect("it is a kind")),
+            from: Some(Target::Leader(FIRST)),
+            after: 0,
+            count: u32::from(self.brokers) - 1,
+            fault: MessageFault::Delay(delay),
+        })
+    }
+
+    /// Draws a time from which on `needed` is left of the safety phase.
+    fn draw_time(&self, needed: Duration, rng: &mut ChaCha8Rng) -> Duration {
+        let latest_ms = self.safety.saturating_sub(needed).as_millis() as u64;
+        Duration::from_millis(pick(rng, 400, latest_ms.max(500) - 100))
+    }
+}

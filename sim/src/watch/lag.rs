@@ -1,0 +1,107 @@
+//! ISR shrink: a follower that stays behind for `replica.lag.time.max.ms` leaves the ISR, so that it
+//! no longer delays acks=all. Source: kafka rules 41 and 42.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_metadata::MetadataState;
+use highwater_types::LeaderEpoch;
+
+use super::Replica;
+use crate::exec;
+use crate::history::{Failure, TopicPartition};
+use crate::nemesis::Scope;
+use crate::plan::{Durability, Plan};
+use crate::workload::Workload;
+
+/// How long an AlterIsr request that an earlier fault has lost may hold up the next one.
+const ALTER_ISR_TIMEOUT: Duration = Duration::from_millis(3_500);
+
+/// The leader's log end offset at some time, which a follower has not reached yet.
+#[derive(Clone, Copy)]
+struct Milestone {
+    epoch: LeaderEpoch,
+    end: u64,
+    at: Duration,
+}
+
+/// The oldest milestone of each follower that lags.
+#[derive(Default)]
+pub struct Lags(BTreeMap<(TopicPartition, u8), Milestone>);
+
+/// How long a follower may lag while it is in the ISR: the leader looks every 250 ms, may be made to
+/// process a response 500 ms late, and the quorum must commit the change.
+pub fn lag_limit(plan: &Plan) -> Duration {
+    plan.timeouts.lag_max + Duration::from_millis(750) + plan.commit_time_max()
+}
+
+impl Lags {
+    /// Checks the followers of every partition of the plan.
+    ///
+    /// # Errors
+    /// A follower is still in the ISR, although no fault has kept the leader from removing it.
+    pub fn check(&mut self, workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
+        let (now, limit) = (exec::now(), lag_limit(&workload.plan));
+        let before = std::mem::take(&mut self.0);
+        for place in workload.plan.partitions() {
+            let topic = truth.topic(&place.topic_name());
+            let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
+            let Some(state) = state.filter(|state| state.in_sync.len() > 1) else {
+                continue;
+            };
+            let by_sync = workload.durability(place) == Durability::Fsync;
+            let (mut leader, mut reached) = (None, Vec::new());
+            Replica::for_each(&workload.cluster, place, |replica| {
+                let (node, end) = (replica.node.number(), replica.offsets.end);
+                if replica.leader.is_some() && replica.epoch == state.leader_epoch {
+                    leader = Some((node, end));
+                } else if state.in_sync.contains(&crate::world::id_of(node)) {
+                    reached.push((node, if by_sync { replica.synced } else { end }));
+                }
+            });
+            let Some((leader, end)) = leader else {
+                continue;
+            };
+            for (node, reached) in reached.into_iter().filter(|(_, reached)| *reached < end) {
+                let (epoch, at) = (state.leader_epoch, now);
+                let pending = before.get(&(place, node)).copied();
+                let pending = pending.filter(|old| old.epoch == epoch && reached < old.end);
+                let milestone = pending.unwrap_or(Milestone { epoch, end, at });
+                self.0.insert((place, node), milestone);
+                let lag = now - milestone.at;
+                if lag <= workload.plan.timeouts.lag_max || !can_shrink(workload, node, limit) {
+                    continue;
+                }
+                workload.marks.add("workload.slow-follower-judged");
+                if lag > limit {
+                    let lag_max = workload.plan.timeouts.lag_max.as_millis();
+                    let what = format!(
+                        "{place}: broker {node} is at offset {reached}, and leader {leader} has had \
+                         offset {} for {} ms with replica.lag.time.max.ms={lag_max}",
+                        milestone.end - 1,
+                        lag.as_millis(),
+                    );
+                    let property = "ISR shrink: a follower that stays behind leaves the ISR";
+                    return Err(Failure::liveness(property, what).since(milestone.at));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the leader could reach a working quorum during the last `time`. Faults of the `follower`
+/// do not matter, unless the quorum needs it.
+fn can_shrink(workload: &Workload, follower: u8, time: Duration) -> bool {
+    let world = &workload.cluster;
+    let voters = world.voters();
+    let is_dispensable = world.controller().is_some_and(|node| node != follower)
+        && (voters.len() > 2 || !voters.contains(&follower));
+    let matters = |scope| match scope {
+        Scope::Replication => false,
+        Scope::Machine(node) => node != follower || !is_dispensable,
+        Scope::Cluster => true,
+    };
+    let last = workload.faults.last_active(world, matters);
+    last.is_none_or(|last| last + ALTER_ISR_TIMEOUT + time <= exec::now())
+}

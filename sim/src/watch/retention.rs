@@ -1,0 +1,187 @@
+//! No early deletion: each advance of a leader's log start offset is justified by a DeleteRecords
+//! request, by `retention.bytes` or by `retention.ms`. Source: kafka rules 92 and 93.
+
+use std::collections::BTreeMap;
+
+use super::Replica;
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::{EPOCH_MS, Failure, Outcome, TopicPartition};
+use crate::workload::Workload;
+
+/// A bound of the drift of a broker's clock over a whole run, in milliseconds.
+const DRIFT_MS_MAX: i64 = 100;
+
+/// What may be deleted from each partition.
+#[derive(Default)]
+pub struct Retention(BTreeMap<TopicPartition, Deletable>);
+
+#[derive(Default)]
+struct Deletable {
+    /// The highest log start offset that is justified so far.
+    start_max: i64,
+    /// The highest observed high watermark.
+    committed_end: i64,
+    /// The greatest observed size of each segment, by start offset. Truncations and compaction only
+    /// shrink a log, so the sum is an upper bound of what retention saw.
+    segment_bytes: BTreeMap<i64, u64>,
+    /// The number of DeleteRecords requests with offset -1 that are in flight.
+    in_flight: u32,
+    /// The number of such requests that got no response. Each may still delete once.
+    unanswered: u32,
+}
+
+impl Retention {
+    /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.
+    pub fn on_request(&mut self, place: TopicPartition, to: i64) {
+        let deletable = self.0.entry(place).or_default();
+        deletable.start_max = deletable.start_max.max(to);
+        deletable.in_flight += u32::from(to < 0);
+    }
+
+    /// Records the end of a request with offset -1. `late_count` is how often brokers may still
+    /// execute it. Call [`Retention::check`] first.
+    pub fn on_request_end(&mut self, place: TopicPartition, late_count: u32) {
+        let deletable = self.0.entry(place).or_default();
+        deletable.in_flight -= 1;
+        deletable.unanswered += late_count;
+    }
+
+    /// The highest log start offset of `place` that was justified at the last check.
+    pub fn start_max(&self, place: TopicPartition) -> i64 {
+        self.0.get(&place).map_or(0, |one| one.start_max)
+    }
+
+    /// Checks the log start offset of every replica that leads `place`. Call it before each fault
+    /// that stops a broker, too.
+    ///
+    /// # Errors
+    /// A leader has deleted records that neither a request nor a retention limit covers.
+    pub fn check(&mut self, workload: &Workload, place: TopicPartition) -> Result<(), Failure> {
+        let deletable = self.0.entry(place).or_default();
+        let retention_bytes = workload.plan.topic(place).retention_bytes;
+        // Followers adopt their leader's log start offset.
+        let mut highest = (0, 0);
+        Replica::for_each(&workload.cluster, place, |replica| {
+            let end = replica.offsets.high_watermark as i64;
+            deletable.committed_end = deletable.committed_end.max(end);
+            if retention_bytes.is_some() {
+                replica.partition.with_log(|log| {
+                    for segment in log.segments() {
+                        let known = deletable.segment_bytes.entry(segment.start.wire());
+                        let known = known.or_default();
+                        *known = segment.bytes.max(*known);
+                    }
+                });
+            }
+            if replica.leader.is_some() {
+                highest = highest.max((replica.offsets.start as i64, replica.node.number()));
+            }
+        });
+        if deletable.in_flight > 0 {
+            deletable.start_max = deletable.start_max.max(deletable.committed_end);
+        }
+        let (start, node) = highest;
+        if start <= deletable.start_max {
+            return Ok(());
+        }
+        if let Some(why) = deletable.objection(workload, place, start) {
+            let is_late_request = deletable.unanswered > 0 && start <= deletable.committed_end;
+            let exemption = Exemption::UnansweredDeleteRecords;
+            if !workload.exemptions.excuses(exemption, is_late_request) {
+                return Err(Failure::safety(
+                    "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
+                    format!("{place} starts at offset {start} on broker {node}, but {why}"),
+                ));
+            }
+            deletable.unanswered -= 1;
+        }
+        deletable.start_max = start;
+        Ok(())
+    }
+}
+
+impl Deletable {
+    /// Why the retention limits do not justify the log start offset `start`, if they do not.
+    fn objection(&self, workload: &Workload, place: TopicPartition, start: i64) -> Option<String> {
+        let topic = workload.plan.topic(place);
+        let by_size = (topic.retention_bytes).map_or(0, |limit| self.start_max_by_size(limit));
+        let from = self.start_max.max(by_size);
+        if start <= from {
+            return None;
+        }
+        let size = topic.retention_bytes.map(|limit| {
+            let kept: u64 = self.segment_bytes.range(start..).map(|(_, len)| len).sum();
+            format!("only {kept} bytes remain with retention.bytes={limit}")
+        });
+        let Some(retention_ms) = topic.retention_ms else {
+            return size.or(Some(format!("deletion was requested up to offset {from}")));
+        };
+        let offsets = workload.plan.clocks.iter().map(|clock| clock.offset_ms);
+        let now_ms = EPOCH_MS + exec::now().as_millis() as i64;
+        let latest_clock_ms = now_ms + offsets.max().unwrap_or(0) + DRIFT_MS_MAX;
+        let (timestamp, offset) = newest_record(workload, place, from..start)?;
+        (timestamp + retention_ms as i64 > latest_clock_ms).then(|| {
+            let (age, size) = (now_ms - timestamp, size.map(|size| format!(", and {size}")));
+            let size = size.unwrap_or_default();
+            format!("offset {offset} is {age} ms old with retention.ms={retention_ms}{size}")
+        })
+    }
+
+    /// The highest segment boundary from which on the log holds at least `limit` bytes.
+    fn start_max_by_size(&self, limit: u64) -> i64 {
+        if limit == 0 {
+            return self.committed_end;
+        }
+        let mut kept = 0;
+        let mut newest_first = self.segment_bytes.iter().rev();
+        let found = newest_first.find(|(_, len)| {
+            kept += **len;
+            kept >= limit
+        });
+        found.map_or(0, |(start, _)| *start)
+    }
+}
+
+/// The timestamp and offset of the newest record that is known to have been stored at `offsets`.
+fn newest_record(
+    workload: &Workload,
+    place: TopicPartition,
+    offsets: std::ops::Range<i64>,
+) -> Option<(i64, i64)> {
+    let history = workload.history.borrow();
+    let at = |time: std::time::Duration| EPOCH_MS + time.as_millis() as i64;
+    // A failover may lose an acks=1 record, and give its offset to another.
+    let sent = history.sent.get(&place).into_iter().flatten();
+    let sent = sent.filter(|sent| {
+        sent.outcome != Outcome::Unknown && (sent.acks_all || workload.cluster.is_single_node())
+    });
+    let keyed = history.keyed.records.iter();
+    let keyed = keyed.filter(|record| record.place == place);
+    let all = (sent.map(|sent| (sent.timestamp, sent.offset)))
+        .chain(keyed.map(|record| (at(record.created), record.offset)));
+    // Compaction may have removed the newest records of a segment before it expired.
+    let is_compacted = workload.plan.topic(place).compaction.is_some();
+    all.filter_map(|(timestamp, offset)| Some((timestamp, offset?)))
+        .filter(|(timestamp, offset)| {
+            let is_kept = || (history.losses.of_record(place, Some(*offset), *timestamp)).is_none();
+            !is_compacted && offsets.contains(offset) && is_kept()
+        })
+        .max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_by_size_keeps_at_least_the_limit() {
+        let deletable = Deletable {
+            segment_bytes: BTreeMap::from([(0, 500), (10, 500), (20, 300)]),
+            committed_end: 25,
+            ..Deletable::default()
+        };
+        let starts = [0, 300, 301, 800, 801, 9_000].map(|one| deletable.start_max_by_size(one));
+        assert_eq!(starts, [25, 20, 10, 10, 0, 0]);
+    }
+}
