@@ -34,6 +34,14 @@ pub enum Exemption {
     LossyPartitionSkipped,
     /// A broker responded as the leader or coordinator after it was deposed, within its lease.
     WithinLease,
+    /// A quorum node forgot its term or its vote, because its disk was replaced or restored.
+    QuorumDiskLost,
+    /// A request without a response took effect after a later one was acknowledged.
+    LateRequest,
+    /// A record or a read of the recreated topic overlapped a change of its topic id on the broker.
+    AmbiguousTopicId,
+    /// A read of the recreated topic during the faults ended before an acknowledged record.
+    LaggingRead,
 }
 
 impl Exemption {
@@ -50,6 +58,10 @@ impl Exemption {
             Self::UnrepairableSegment => "unrepairable-segment",
             Self::LossyPartitionSkipped => "lossy-partition-skipped",
             Self::WithinLease => "within-lease",
+            Self::QuorumDiskLost => "quorum-disk-lost",
+            Self::LateRequest => "late-request",
+            Self::AmbiguousTopicId => "ambiguous-topic-id",
+            Self::LaggingRead => "lagging-read",
         }
     }
 }

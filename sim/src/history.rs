@@ -200,6 +200,18 @@ pub enum TopicChange {
     Delete,
 }
 
+/// A CreateTopics or DeleteTopics request.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicRequest {
+    /// The requested change.
+    pub change: TopicChange,
+    /// Whether a response confirmed that the topic exists, or does not exist.
+    pub outcome: Outcome,
+    /// The request was sent to a cluster and got no response. It may be delayed on its way to the
+    /// controller, and take effect after later requests.
+    pub may_be_late: bool,
+}
+
 /// An offset commit by a member of the multi-member group.
 #[derive(Clone, Debug)]
 pub struct GroupCommit {
@@ -270,10 +282,13 @@ pub struct History {
     pub read: BTreeMap<TopicPartition, BTreeMap<i64, ReadRecord>>,
     /// The sequential offset commits of each group, in send order.
     pub commits: BTreeMap<(String, TopicPartition), Vec<(i64, Outcome)>>,
+    /// The offsets of those commits that got no response from a running broker of a cluster. They
+    /// may be delayed, and take effect after later commits.
+    pub late_commits: std::collections::BTreeSet<i64>,
     /// The history of the multi-member group.
     pub group: GroupHistory,
     /// The creations and deletions of each short-lived topic, in order.
-    pub topics: BTreeMap<String, Vec<(TopicChange, Outcome)>>,
+    pub topics: BTreeMap<String, Vec<TopicRequest>>,
     /// The largest log start offset in a DeleteRecords response. That offset is durable.
     pub acked_log_starts: BTreeMap<TopicPartition, i64>,
     /// The intervals in which partitions may legitimately have lost acknowledged records.

@@ -26,6 +26,7 @@ pub mod output;
 mod panic;
 pub mod plan;
 mod process;
+mod quorum;
 mod replay;
 pub mod report;
 pub mod run;

@@ -11,6 +11,7 @@ use crate::exec;
 use crate::nemesis::{FaultCounts, Scope};
 use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step, kind};
 use crate::process::{PEER_PORT, PORT};
+use crate::quorum::Inbox;
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace};
 use crate::world::CLIENTS;
@@ -53,9 +54,16 @@ struct ActiveFault {
 }
 
 impl MessageFaults {
-    /// Installs message filters on `net`, only on the ports for which `plan` has message faults.
-    /// Each injected fault is added to `trace` and counted in `marks`.
-    pub fn new(plan: &Plan, net: &SimNet, trace: &Trace, marks: &Marks) -> Self {
+    /// Installs message filters on `net`: for peers, whose messages `quorum` gets to see, and for
+    /// clients if `plan` has faults of their messages. Each injected fault is added to `trace` and
+    /// counted in `marks`.
+    pub(crate) fn new(
+        plan: &Plan,
+        net: &SimNet,
+        trace: &Trace,
+        marks: &Marks,
+        quorum: Inbox,
+    ) -> Self {
         let strays = Self(Arc::new(Mutex::new(State {
             trace: trace.clone(),
             marks: marks.clone(),
@@ -64,23 +72,21 @@ impl MessageFaults {
             effective: FaultCounts::new(),
             in_flight: BTreeMap::new(),
         })));
-        let has = |is_meant: fn(&MessageKind) -> bool| {
-            let is_hit =
-                |step: &Step| matches!(&step.action, Action::Messages(one) if is_meant(&one.kind));
-            plan.steps.iter().any(is_hit)
+        let judged = strays.clone();
+        net.intercept(Framing {
+            port: PEER_PORT,
+            caller_greeting: HANDSHAKE_LENS.0,
+            listener_greeting: HANDSHAKE_LENS.1,
+            interceptor: Arc::new(move |passing: &InFlightMessage<'_>| {
+                quorum.add(passing);
+                judged.lock().filter_peer_message(passing)
+            }),
+        });
+        let hits_clients = |step: &Step| match &step.action {
+            Action::Messages(rule) => !matches!(rule.kind, MessageKind::Peer(_)),
+            _ => false,
         };
-        if has(|transport| matches!(transport, MessageKind::Peer(_))) {
-            let judged = strays.clone();
-            net.intercept(Framing {
-                port: PEER_PORT,
-                caller_greeting: HANDSHAKE_LENS.0,
-                listener_greeting: HANDSHAKE_LENS.1,
-                interceptor: Arc::new(move |passing: &InFlightMessage<'_>| {
-                    judged.lock().filter_peer_message(passing)
-                }),
-            });
-        }
-        if has(|transport| !matches!(transport, MessageKind::Peer(_))) {
+        if plan.steps.iter().any(hits_clients) {
             let judged = strays.clone();
             net.intercept(Framing {
                 port: PORT,

@@ -154,7 +154,14 @@ const FOR_THE_SWARM: &[(&str, Range<u64>)] = &[
     ("bug.outage-loss-not-recorded", CLUSTER),
     ("bug.committed-never-truncated", CLUSTER),
     // The metadata quorum, leases and topic changes.
-
+    ("bug.vote-not-persisted", CLUSTER),
+    ("bug.vote-before-fsync", CLUSTER),
+    ("bug.term-forgotten", CLUSTER),
+    ("bug.append-acked-before-fsync", CLUSTER),
+    ("bug.lease-never-expires", CLUSTER),
+    ("bug.coordinator-ignores-lease", CLUSTER),
+    ("bug.recreated-topic-keeps-log", CLUSTER),
+    ("bug.controller-trusts-lease", CLUSTER),
     // Client behaviour.
 ];
 

@@ -65,6 +65,7 @@ struct Inner {
     disk_replaced: Mutex<bool>,
     /// The losses that the disk does not count itself.
     losses: Mutex<DataLosses>,
+    disk_number: Mutex<u32>,
     status: Mutex<Status>,
     broker: Mutex<Option<SimBroker>>,
     stop: Mutex<Stop>,
@@ -125,6 +126,7 @@ impl Node {
             copy: Mutex::default(),
             disk_replaced: Mutex::default(),
             losses: Mutex::default(),
+            disk_number: Mutex::default(),
             status: Mutex::new(Status::Down),
             broker: Mutex::new(None),
             stop: Mutex::default(),
@@ -359,12 +361,18 @@ impl Node {
         self.trace_line("disk replaced with an empty one".to_owned());
         *lock(&self.inner.disk_replaced) = true;
         self.note_disk_loss();
+        *lock(&self.inner.disk_number) += 1;
         self.disk().wipe();
     }
 
     /// Whether the disk was replaced and the other brokers may not know it yet.
     pub fn is_disk_replaced(&self) -> bool {
         *lock(&self.inner.disk_replaced)
+    }
+
+    /// How often the disk was replaced or restored from a copy.
+    pub fn disk_number(&self) -> u32 {
+        *lock(&self.inner.disk_number)
     }
 
     /// Copies the disk, for [`Node::restore_disk_copy`].
@@ -378,6 +386,7 @@ impl Node {
             self.trace_line("disk restored from an old copy".to_owned());
             *lock(&self.inner.disk_replaced) = true;
             self.note_disk_loss();
+            *lock(&self.inner.disk_number) += 1;
             self.disk().restore(copy);
         }
     }

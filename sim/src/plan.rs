@@ -1,6 +1,7 @@
 //! The plan of a run, generated from its seed: cluster configuration, workload and fault schedule.
 
 mod cluster;
+mod controller;
 mod describe;
 mod fault;
 mod keyed;

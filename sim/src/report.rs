@@ -251,11 +251,16 @@ pub const IN_CLUSTERS: &[&str] = &[
     "replica.restarted",
     "replica.rolled",
     "replica.truncated",
+    "workload.contested-election",
+    "workload.deposed-controller-asked",
+    "workload.deposed-coordinator-rejected",
+    "workload.deposed-leader-rejected",
     "workload.end-txn-rejected",
     "workload.latency-judged",
     "workload.slow-follower-judged",
     "workload.transaction-committed",
     "workload.unclean-election",
+    "workload.voter-crashed",
     "writer.retry",
 ];
 

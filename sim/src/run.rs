@@ -19,7 +19,7 @@ use crate::runtime::Marks;
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::workload::{Phase, Workload, keyed, mqtt};
 use crate::world::SimCluster;
-use crate::{converge, watch};
+use crate::{converge, quorum, watch};
 
 /// The virtual time after which a run fails. No healthy run comes close.
 const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
@@ -220,7 +220,9 @@ async fn simulate(plan: Plan, trace: Trace) -> Outcome {
         recorder.observe(&workload);
     }
     let world = Rc::clone(&workload.cluster);
+    exec::spawn(quorum::run(Rc::clone(&workload)));
     let result = phases(&workload).await;
+    world.quorum().inbox().close();
     let failure = workload.first_violation().or(result.clone().err());
     let (fault_counts, faults_without_effect) = workload.faults.counts(&world);
     if let Some(failure) = &failure {

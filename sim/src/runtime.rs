@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub struct Clock {
 
 impl Clock {
     /// The time that the machine's clock measures during `duration` of virtual time.
-    fn seen(self, duration: Duration) -> Duration {
+    pub(crate) fn seen(self, duration: Duration) -> Duration {
         // A run lasts minutes: 64 bits are enough, and divide much faster.
         let nanos = duration.as_nanos() as i64;
         let drifted = nanos + nanos * self.drift_ppm / 1_000_000;
@@ -76,6 +77,8 @@ struct Suspended {
 #[derive(Clone, Debug, Default)]
 pub struct MachineState {
     suspended: Arc<Mutex<Suspended>>,
+    /// The suspends that have ended.
+    suspends: Arc<Mutex<Vec<Range<Duration>>>>,
     /// The injected wall clock offset, in milliseconds.
     stepped_ms: Arc<AtomicI64>,
     /// Set when the faults end. Disables all buggify sites.
@@ -95,6 +98,8 @@ impl MachineState {
         let now = exec::now();
         if let Some(since) = suspended.since.take() {
             suspended.before += now - since;
+            let mut suspends = self.suspends.lock().expect("reading clocks never panics");
+            suspends.push(since..now);
         }
         suspended.since = is_suspended.then_some(now);
     }
@@ -103,6 +108,18 @@ impl MachineState {
     fn awake(&self) -> Duration {
         let suspended = *self.suspended.lock().expect("reading clocks never panics");
         suspended.since.unwrap_or_else(exec::now) - suspended.before
+    }
+
+    /// The part of the virtual time `span` in which the machine was not suspended.
+    pub fn awake_during(&self, span: Range<Duration>) -> Duration {
+        let suspended = *self.suspended.lock().expect("reading clocks never panics");
+        let suspends = self.suspends.lock().expect("reading clocks never panics");
+        let current = suspended.since.map(|since| since..Duration::MAX);
+        let overlap = |one: &Range<Duration>| {
+            let (start, end) = (one.start.max(span.start), one.end.min(span.end));
+            end.saturating_sub(start)
+        };
+        overlap(&span) - suspends.iter().chain(&current).map(overlap).sum()
     }
 
     /// Disables all buggify sites.

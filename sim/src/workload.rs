@@ -5,6 +5,7 @@ mod codec;
 mod commits;
 mod consumer;
 mod delete_records;
+mod deposed;
 mod fence;
 mod finals;
 mod group;
@@ -160,6 +161,12 @@ impl Workload {
         }
         if self.plan.measures_latency {
             self.spawn("latency".to_owned(), latency::run(self.clone()));
+        }
+        if self.plan.brokers > 1 {
+            self.spawn("stale".to_owned(), deposed::run(self.clone()));
+        }
+        if self.plan.churn && self.plan.brokers > 2 {
+            self.spawn("failover".to_owned(), admin::across_failovers(self.clone()));
         }
         if self.plan.reassigns {
             self.spawn("moves".to_owned(), reassignment::run(self.clone()));

@@ -1,5 +1,7 @@
 //! The simulated cluster: its machines, and a global view of their state for faults and checkers.
 
+mod changes;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,12 +13,15 @@ use highwater_runtime::Disk as _;
 use highwater_sim_disk::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, SegmentNo, TopicId};
 
+use self::changes::MetadataChanges;
 use crate::corruption::{self, Corruption, CorruptionTracker};
+use crate::exec;
 use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
 use crate::nemesis::{FaultCounts, Scope};
 use crate::node::{Node, SimBroker, Status};
 use crate::plan::{Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
+use crate::quorum::QuorumObserver;
 use crate::runtime::Marks;
 use crate::trace::Trace;
 
@@ -36,6 +41,8 @@ pub struct SimCluster {
     /// The newest metadata observed on any broker, with its applied index. That broker may be down
     /// by now.
     newest: RefCell<Option<(u64, Arc<MetadataState>)>>,
+    changes: RefCell<MetadataChanges>,
+    quorum: QuorumObserver,
     /// The successive leaders of each partition.
     leader_history: RefCell<BTreeMap<TopicPartition, Vec<u8>>>,
     /// Machines that a fault has claimed: no other fault may stop or start them.
@@ -55,11 +62,14 @@ pub struct SimCluster {
 impl SimCluster {
     /// Creates the cluster from the machines `nodes` on `net`.
     pub fn new(plan: &Plan, nodes: Vec<Node>, net: SimNet, trace: &Trace, marks: &Marks) -> Self {
-        let fault = MessageFaults::new(plan, &net, trace, marks);
+        let quorum = QuorumObserver::default();
+        let fault = MessageFaults::new(plan, &net, trace, marks, quorum.inbox().clone());
         Self {
             nodes,
             net,
             newest: RefCell::default(),
+            changes: RefCell::default(),
+            quorum,
             leader_history: RefCell::default(),
             claimed: RefCell::default(),
             message_faults: fault,
@@ -116,7 +126,11 @@ impl SimCluster {
         for (_, broker) in self.brokers() {
             let applied = broker.metadata().applied();
             if newest.as_ref().is_none_or(|(known, _)| *known < applied) {
-                *newest = Some((applied, broker.metadata().state()));
+                let state = broker.metadata().state();
+                let (known, old) = newest.take().unwrap_or_default();
+                let mut changes = self.changes.borrow_mut();
+                changes.record(&old, &state, applied > known + 1, exec::now());
+                *newest = Some((applied, state));
             }
         }
         newest.as_ref().map(|(_, state)| Arc::clone(state))
@@ -136,15 +150,63 @@ impl SimCluster {
         self.is_single_node() || state.is_some_and(|state| state.leader == Some(id_of(node)))
     }
 
-    /// The leader of the partition of the internal `topic` that `key` hashes to, as in Kafka.
-    pub fn coordinator(&self, topic: &str, key: &str) -> Option<u8> {
+    /// When broker `node` stopped leading a partition, given by topic and index. `None` if it leads
+    /// the partition or never did.
+    pub fn deposed_at(&self, node: u8, (topic, partition): (&str, i32)) -> Option<Duration> {
+        let replica = (
+            self.latest_metadata()?.topic(topic)?.id,
+            partition as u32,
+            node,
+        );
+        self.changes.borrow().deposed().get(&replica).copied()
+    }
+
+    /// The topic, partition index, broker and time of every [`SimCluster::deposed_at`].
+    pub fn deposed(&self) -> Vec<(String, i32, u8, Duration)> {
+        let (truth, changes) = (self.latest_metadata(), self.changes.borrow());
+        let named = changes
+            .deposed()
+            .iter()
+            .filter_map(|((id, index, node), at)| {
+                let topic = truth.as_ref()?.topic_by_id(*id)?;
+                Some((topic.name.to_string(), *index as i32, *node, *at))
+            });
+        named.collect()
+    }
+
+    /// The id of the topic `name` in the newest metadata, and a number that increases whenever that
+    /// changes.
+    pub fn topic_id(&self, name: &str) -> (Option<TopicId>, u64) {
+        let truth = self.latest_metadata();
+        let id = truth.and_then(|truth| Some(truth.topic(name)?.id));
+        (id, self.changes.borrow().topic_changes(name))
+    }
+
+    /// The partition of the internal `topic` that `key` hashes to, as in Kafka.
+    pub fn partition_of_key(&self, topic: &str, key: &str) -> Option<i32> {
         let hash = key.bytes().fold(0_i32, |hash, byte| {
             hash.wrapping_mul(31).wrapping_add(byte.into())
         });
-        let truth = self.latest_metadata()?;
-        let partitions = &truth.topic(topic)?.partitions;
-        let state = &partitions[hash.checked_abs().unwrap_or(0) as usize % partitions.len()];
+        let count = self.latest_metadata()?.topic(topic)?.partitions.len();
+        Some(hash.checked_abs().unwrap_or(0) % count as i32)
+    }
+
+    /// The leader of the partition of the internal `topic` that `key` hashes to.
+    pub fn coordinator(&self, topic: &str, key: &str) -> Option<u8> {
+        let state = self.partition(topic, self.partition_of_key(topic, key)?)?;
         state.leader.map(|id| id.0 as u8)
+    }
+
+    /// What the simulator has seen of the metadata quorum.
+    pub(crate) fn quorum(&self) -> &QuorumObserver {
+        &self.quorum
+    }
+
+    /// Whether the last elected controller is up, so that the newest metadata has every commit.
+    pub fn is_metadata_current(&self) -> bool {
+        let broker = self.controller().and_then(|node| self.node(node).broker());
+        let term = broker.map(|broker| broker.metadata().quorum().status().term);
+        term >= Some(self.quorum.leader_term())
     }
 
     /// The brokers that are assigned a replica of `place`.

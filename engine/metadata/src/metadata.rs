@@ -44,9 +44,9 @@ const COMMIT_LIMIT: Duration = Duration::from_secs(15);
 /// The maximum on-disk overhead that the quorum adds to a commit, in bytes.
 const FRAME_BYTES: u64 = 128;
 
-/// The leader lease: no other node can be elected for this long after a majority of voters
-/// responded. Shorter than the minimum election timeout.
-const LEASE: Duration = Duration::from_millis(400);
+/// How long [`Metadata::is_still_controller`] waits for a majority of voters. Shorter than the
+/// minimum election timeout.
+const CONFIRM_LIMIT: Duration = Duration::from_millis(400);
 
 /// The size of a large but ordinary commit, in bytes.
 const COMMIT_BYTES: usize = 4 << 10;
@@ -196,7 +196,7 @@ impl<R: Runtime> Metadata<R> {
             ..
         } = &*self.shared;
         let deadline = runtime.mono() + COMMIT_LIMIT;
-        let ran = loop {
+        let (term, ran) = loop {
             let update = {
                 let mut inner = ledger.lock();
                 match inner.availability() {
@@ -210,7 +210,7 @@ impl<R: Runtime> Metadata<R> {
                             let quorum = &self.shared.quorum;
                             quorum.propose(term, *ticket, payload.clone());
                         }
-                        break ran;
+                        break (term, ran);
                     }
                     Availability::NotLeader(Some(leader)) => {
                         return Err(CommitError::NotController(Some(leader)));
@@ -227,8 +227,8 @@ impl<R: Runtime> Metadata<R> {
         let CommandOutput {
             result: response,
             records,
+            proposal,
             outcome: fate,
-            ..
         } = ran;
         if let Some(fate) = fate {
             let left = deadline.saturating_sub(runtime.mono());
@@ -239,8 +239,11 @@ impl<R: Runtime> Metadata<R> {
                     return Err(CommitError::Undecided);
                 }
             }
-        } else {
-            self.confirm_lease(deadline).await?;
+        }
+        // The commit of an earlier proposal proves nothing: a majority may have acknowledged it
+        // before this node was deposed.
+        if proposal.is_none() && !self.confirm_leadership(term, deadline).await {
+            return Err(CommitError::NotController(None));
         }
         match response {
             Ok(response) => Ok((response, records)),
@@ -248,31 +251,35 @@ impl<R: Runtime> Metadata<R> {
         }
     }
 
-    /// Whether a majority of voters still recognises this node as the controller. Waits up to one
-    /// lease period for their responses.
+    /// Whether a majority of voters still recognises this node as the controller. If so, its state
+    /// has every change that was committed before the call. Takes one round trip, or fails after
+    /// 400 ms.
     pub async fn is_still_controller(&self) -> bool {
-        let deadline = self.shared.runtime.mono() + LEASE;
-        self.confirm_lease::<Infallible>(deadline).await.is_ok()
+        let deadline = self.shared.runtime.mono() + CONFIRM_LIMIT;
+        let term = self.shared.quorum.status().term;
+        self.is_controller() && self.confirm_leadership(term, deadline).await
     }
 
-    /// Waits until a majority of voters has responded within the lease, which proves that this node
-    /// is still the leader. Needed for any result that commits nothing: if this node was paused or
-    /// is isolated, a new leader may have newer state.
-    async fn confirm_lease<E>(&self, deadline: Duration) -> Result<(), CommitError<E>> {
-        let runtime = &self.shared.runtime;
-        loop {
-            let now = runtime.mono();
-            let status = self.shared.quorum.status();
-            let received = status.majority_contact(self.broker(), now);
-            if received.is_some_and(|received| now <= received + LEASE) {
-                return Ok(());
+    /// Whether a majority of voters confirms before `deadline` that this node still leads in
+    /// `term`. Needed for any result that commits nothing: if this node was paused, suspended or
+    /// isolated, a new leader may have newer state.
+    async fn confirm_leadership(&self, term: u64, deadline: Duration) -> bool {
+        let (runtime, quorum) = (&self.shared.runtime, &self.shared.quorum);
+        let now = runtime.mono();
+        // Planted bug: recent contact with a majority is taken as proof, although the clock stops
+        // during a suspend.
+        if runtime.planted_bug("bug.controller-trusts-lease") {
+            let contact = quorum.status().majority_contact(self.broker(), now);
+            if contact.is_some_and(|contact| now <= contact + CONFIRM_LIMIT) {
+                return true;
             }
-            if !self.is_controller() || now >= deadline {
-                return Err(CommitError::NotController(None));
-            }
-            runtime.mark("metadata.unconfirmed");
-            timeout(runtime, LEASE / 8, self.next_event()).await;
         }
+        let left = deadline.saturating_sub(now);
+        let is_confirmed = timeout(runtime, left, quorum.confirm_leadership(term)).await;
+        if is_confirmed != Some(true) {
+            runtime.mark("metadata.unconfirmed");
+        }
+        is_confirmed == Some(true)
     }
 
     /// Awaits `outcome`, but returns an error if the disk fails first.

@@ -67,6 +67,9 @@ pub(crate) trait Consensus {
     /// Sends the latest commit index to the other nodes again.
     fn broadcast_commit(&mut self);
 
+    /// Sends a heartbeat to the other nodes now, if this node is the leader.
+    fn broadcast_heartbeat(&mut self);
+
     /// Returns the entries starting at index `first`.
     fn entries_from(&self, first: u64) -> Vec<Entry>;
 

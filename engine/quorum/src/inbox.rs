@@ -29,6 +29,8 @@ pub(crate) struct Batch<D: Disk> {
     pub proposals: VecDeque<Proposal>,
     pub changes: Vec<(Change, oneshot::Sender<Result<(), ChangeError>>)>,
     pub transfer: Option<BrokerId>,
+    /// Callers waiting for confirmation that this node still leads in the given term.
+    pub confirmations: Vec<(u64, oneshot::Sender<()>)>,
     /// Callers waiting for the task to stop.
     pub stops: Vec<oneshot::Sender<()>>,
     message_bytes: usize,
@@ -49,6 +51,7 @@ impl<D: Disk> Default for Batch<D> {
             proposals: VecDeque::new(),
             changes: Vec::new(),
             transfer: None,
+            confirmations: Vec::new(),
             stops: Vec::new(),
             message_bytes: 0,
         }
@@ -62,6 +65,7 @@ impl<D: Disk> Batch<D> {
             && self.proposals.is_empty()
             && self.changes.is_empty()
             && self.transfer.is_none()
+            && self.confirmations.is_empty()
             && self.stops.is_empty()
     }
 

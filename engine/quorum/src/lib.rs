@@ -1,7 +1,7 @@
 //! The metadata quorum: a log replicated with Raft. Kafka: KRaft.
 //!
 //! ```text
-//!             propose, receive, change, transfer, stop            (any core, non-blocking)
+//!        propose, receive, change, transfer, confirm, stop        (any core, non-blocking)
 //!                                |
 //!                              inbox
 //!                                |

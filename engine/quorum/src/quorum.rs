@@ -124,7 +124,17 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         if is_new {
             disk.create_dir(DIR_NAME)?;
         }
-        let start = replay(&*machine, me, log)?;
+        let mut start = replay(&*machine, me, log)?;
+        // Planted bug: the term is taken from the last entry instead of the hard state.
+        if runtime.planted_bug("bug.term-forgotten") {
+            let term = start
+                .entries
+                .last()
+                .map_or(start.base.term, |last| last.term);
+            if term < start.hard.term {
+                (start.hard.term, start.hard.vote) = (term, None);
+            }
+        }
         let recovery = Recovery {
             fresh: is_new,
             applied: start.applied.index,
@@ -196,6 +206,16 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
     /// remains the leader if the transfer does not complete within an election timeout.
     pub fn transfer(&self, to: BrokerId) {
         self.shared.push(|batch| batch.transfer = Some(to));
+    }
+
+    /// Returns true once a majority of voters has acknowledged a heartbeat of `term` that was sent
+    /// after this call. No other leader had committed anything when the call began. Returns false
+    /// if this node is not, or no longer, the leader of `term`. The caller must set a timeout.
+    pub async fn confirm_leadership(&self, term: u64) -> bool {
+        let (sender, confirmed) = oneshot::channel();
+        self.shared
+            .push(|batch| batch.confirmations.push((term, sender)));
+        confirmed.await.is_ok()
     }
 
     /// Returns this node's view of the quorum.

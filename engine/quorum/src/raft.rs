@@ -484,6 +484,10 @@ impl Consensus for Raft {
         }
     }
 
+    fn broadcast_heartbeat(&mut self) {
+        self.node.ping();
+    }
+
     fn entries_from(&self, first: u64) -> Vec<Entry> {
         let memory = self.node.store();
         let skipped = first.saturating_sub(memory.base.index + 1) as usize;

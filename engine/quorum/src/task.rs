@@ -11,6 +11,7 @@
 //! with a working disk becomes leader.
 
 mod abstain;
+mod confirm;
 mod follow;
 mod write;
 mod writes;
@@ -24,6 +25,7 @@ use highwater_runtime::{DiskError, LogLimiter, Runtime};
 use highwater_types::BrokerId;
 
 use self::abstain::OTHER_VERSION;
+use self::confirm::Confirmations;
 use self::follow::Applier;
 use self::writes::{Changed, HeldOutput, Unwritten, Writes};
 use crate::consensus::{Command, Consensus, Work};
@@ -73,6 +75,7 @@ pub(crate) struct Task<R: Runtime, M, C> {
     held: Vec<Proposal>,
     /// Committed membership changes, until a majority of voters knows that they are committed.
     changed: Vec<Changed>,
+    confirmations: Confirmations,
     next_tick: Option<Duration>,
     /// The last contact with each node; see [`Member::heard`].
     last_contact: BTreeMap<BrokerId, Duration>,
@@ -102,6 +105,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             started: Some(parts.started),
             held: Vec::new(),
             changed: Vec::new(),
+            confirmations: Confirmations::default(),
             next_tick: None,
             last_contact: BTreeMap::new(),
             covers: None,
@@ -195,6 +199,12 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         if let Some(to) = batch.transfer {
             self.consensus.transfer(to);
         }
+        if !batch.confirmations.is_empty() && !self.writes.is_failing() {
+            self.consensus.broadcast_heartbeat();
+        }
+        for (term, reply) in batch.confirmations {
+            self.confirmations.add(term, now, reply);
+        }
         self.is_ending |= !batch.stops.is_empty();
         self.stops.extend(batch.stops);
     }
@@ -274,9 +284,14 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             self.consensus.campaign();
             campaigned = true;
         }
-        self.applier.report_role(&self.raft_status());
+        let status = self.raft_status();
+        self.applier.report_role(&status);
         self.complete_changes();
         self.publish_status();
+        let led_term = status.is_leader.then_some(status.term);
+        let voters = &self.consensus.members().voters;
+        self.confirmations
+            .complete(self.me, led_term, voters, &self.last_contact);
         if self.writes.is_all_durable() {
             self.report_started(Ok(()));
         }
@@ -351,7 +366,20 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         for envelope in work.messages {
             self.send(envelope);
         }
-        promises.extend(work.held_messages.into_iter().map(HeldOutput::Message));
+        for envelope in work.held_messages {
+            // Planted bugs: a vote or an acknowledgement of entries does not wait for the fsync.
+            let is_early = match envelope.message.content {
+                Content::VoteResponse { .. } => self.runtime.planted_bug("bug.vote-before-fsync"),
+                Content::AppendAccepted { .. } => {
+                    self.runtime.planted_bug("bug.append-acked-before-fsync")
+                }
+                _ => false,
+            };
+            match is_early {
+                true => self.send(envelope),
+                false => promises.push(HeldOutput::Message(envelope)),
+            }
+        }
         let lacking = Unwritten {
             any: work.must_write,
             from: work.changed_from,
@@ -368,7 +396,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
                 *incarnation = self.applier.machine().incarnation(envelope.to);
             }
             Content::Heartbeat { sent_us, .. } => {
-                *sent_us = u64::try_from(self.runtime.mono().as_micros()).unwrap_or(0);
+                *sent_us = self.confirmations.stamp_us(self.runtime.mono());
             }
             _ => {}
         }

@@ -230,6 +230,20 @@ impl SimDisk {
         Some(look(&file.cache))
     }
 
+    /// Passes to `look` what survives any power loss of the file in `dir` whose durable name ends
+    /// with `suffix` and sorts last. Bypasses fault injection and the observer.
+    pub fn peek_last_durable<T>(
+        &self,
+        dir: &str,
+        suffix: &str,
+        look: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        let state = self.lock();
+        let mut entries = state.names.durable_entries(dir)?.iter();
+        let (_, ino) = entries.rfind(|(name, _)| name.ends_with(suffix))?;
+        Some(look(state.files.get(ino)?.durable()))
+    }
+
     /// Flips bit `bit` of the byte at `position` in the file at `path`, both in the page cache and
     /// on disk. Returns whether the byte exists.
     pub fn corrupt(&self, path: &str, position: u64, bit: u8) -> bool {

@@ -71,6 +71,11 @@ impl Inode {
         self.cache.len() as u64
     }
 
+    /// The content that survives any power loss, possibly without trailing zeros.
+    pub fn durable(&self) -> &[u8] {
+        &self.durable[..self.durable.len().min(self.durable_len as usize)]
+    }
+
     /// Appends to the page cache.
     pub fn append(&mut self, part: &[u8]) {
         if part.is_empty() {

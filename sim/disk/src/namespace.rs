@@ -60,6 +60,14 @@ impl Namespace {
         })
     }
 
+    /// The durable entries of the directory at `path`, if it is durably linked itself.
+    pub fn durable_entries(&self, path: &str) -> Option<&Names> {
+        let root = &self.dirs.get(&ROOT)?.durable;
+        path.split('/').try_fold(root, |names, name| {
+            Some(&self.dirs.get(names.get(name)?)?.durable)
+        })
+    }
+
     /// Returns the parent directory and the last component of `path`.
     pub fn parent<'a>(&self, path: &'a str) -> Option<(Ino, &'a str)> {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));

@@ -2,6 +2,7 @@
 //! one.
 
 use super::CheckInput;
+use crate::exemption::Exemption;
 use crate::history::{Failure, Outcome};
 
 /// Checks the final committed offset of every group and partition.
@@ -10,16 +11,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         let acked = commits
             .iter()
             .rposition(|(_, outcome)| *outcome != Outcome::Unknown);
-        // A request may be delayed by a network partition and arrive after its client timed out.
-        let may_be_late =
-            |at: usize| evidence.plan.brokers > 1 && commits[at].1 == Outcome::Unknown;
-        let last = acked.unwrap_or(0);
-        let mut allowed: Vec<i64> = commits
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| *at >= last || may_be_late(*at))
-            .map(|(_, (offset, _))| *offset)
-            .collect();
+        let latest = &commits[acked.unwrap_or(0)..];
+        let mut allowed: Vec<i64> = latest.iter().map(|(offset, _)| *offset).collect();
         if acked.is_none() {
             allowed.push(-1);
         }
@@ -29,7 +22,11 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             .get(&(group.clone(), *place))
             .copied()
             .unwrap_or(-1);
-        if !allowed.contains(&found) {
+        let is_late = evidence.history.late_commits.contains(&found)
+            && commits.iter().any(|(offset, _)| *offset == found);
+        if !allowed.contains(&found)
+            && !evidence.exemptions.excuses(Exemption::LateRequest, is_late)
+        {
             return Err(Failure::safety(
                 "offset commit durability: an acknowledged commit is never lost",
                 format!("group {group}, {place}: {found}, allowed {allowed:?}"),

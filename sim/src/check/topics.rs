@@ -1,36 +1,42 @@
 //! Topic durability: whether a topic exists matches its last acknowledged creation or deletion.
 
 use super::CheckInput;
-use crate::history::{Failure, Outcome, TopicChange, topic_name};
+use crate::exemption::Exemption;
+use crate::history::{Failure, Outcome, TopicChange, TopicRequest, topic_name};
 
 /// Checks the topics that were created and deleted during the run, and the plan's own topics.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
-    for (name, changes) in &evidence.history.topics {
-        let acked = changes
-            .iter()
-            .rposition(|(_, outcome)| *outcome != Outcome::Unknown);
-        // A broker forwards the request to the controller, where it may arrive after the client
-        // timed out.
-        let may_be_late =
-            |at: usize| evidence.plan.brokers > 1 && changes[at].1 == Outcome::Unknown;
-        let last = acked.unwrap_or(0);
-        let mut allowed: Vec<bool> = changes
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| *at >= last || may_be_late(*at))
-            .map(|(_, (change, _))| *change == TopicChange::Create)
-            .collect();
-        if acked.is_none() {
-            allowed.push(false);
-        }
+    for (name, requests) in &evidence.history.topics {
         let exists = evidence.final_state.topics.contains(name);
-        if !allowed.contains(&exists) {
-            let is = if exists { "exists" } else { "does not exist" };
-            return Err(Failure::safety(
-                "topic durability: an acknowledged creation or deletion is never lost",
-                format!("topic {name} {is} after {changes:?}"),
-            ));
+        let explains = |request: &TopicRequest| (request.change == TopicChange::Create) == exists;
+        let acked = requests
+            .iter()
+            .rposition(|request| request.outcome != Outcome::Unknown);
+        let (earlier, latest) = requests.split_at(acked.unwrap_or(0));
+        let is_late = |request: &TopicRequest| request.may_be_late && explains(request);
+        if latest.iter().any(explains)
+            || acked.is_none() && !exists
+            || (evidence.exemptions).excuses(Exemption::LateRequest, earlier.iter().any(is_late))
+        {
+            continue;
         }
+        let (is, last) = match exists {
+            true => ("exists", "deletion"),
+            false => ("does not exist", "creation"),
+        };
+        let property = "topic durability: an acknowledged creation or deletion is never lost";
+        return Err(match latest[0].outcome {
+            Outcome::Acked(at) => {
+                let seconds = at.as_secs_f64();
+                let what =
+                    format!("topic {name} {is}, but its {last} was acknowledged at {seconds:.3} s");
+                Failure::safety(property, what).since(at)
+            }
+            Outcome::Unknown => Failure::safety(
+                property,
+                format!("topic {name} {is}, but was never created"),
+            ),
+        });
     }
     for (topic, _) in evidence.plan.all_topics() {
         let name = topic_name(topic);

@@ -134,7 +134,7 @@ pub struct Subscription {
     /// The UNSUBSCRIBE request.
     pub unsubscribe: Option<Request>,
     /// Whether a deposed leader may have determined where the subscription starts. After a suspend,
-    /// a broker considers itself the leader until its next heartbeat.
+    /// a broker considers itself the leader until its next heartbeat, or until its lease expires.
     pub may_start_early: bool,
 }
 

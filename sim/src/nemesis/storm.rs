@@ -1,6 +1,7 @@
 //! The nemesis for clusters: injects each fault at its scheduled time, so faults may overlap.
 
 mod links;
+mod election;
 mod outage;
 
 use std::cell::Cell;
@@ -127,6 +128,16 @@ impl ClusterNemesis {
                 }
                 self.workload.faults.count_injected();
                 world.add_message_fault(*message, node);
+            }
+            &Action::CrashVoters {
+                skip,
+                count,
+                lasts,
+                down,
+                tear,
+            } => {
+                let crash = tear.map_or(Fault::Kill { down }, |tear| Fault::Power { down, tear });
+                self.crash_voters(step, (skip, count), lasts, crash).await;
             }
             Action::Roll { down } => {
                 self.trace(step, "all brokers");

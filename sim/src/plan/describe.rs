@@ -194,7 +194,7 @@ impl Action {
             | Self::ColdStart { target, .. }
             | Self::Blackout { target, .. } => Some(*target),
             Self::Messages(rule) => rule.from,
-            Self::Split { .. } | Self::Roll { .. } | Self::Outage { .. } => None,
+            Self::Split { .. } | Self::CrashVoters { .. } | Self::Roll { .. } | Self::Outage { .. } => None,
         }
     }
 }
@@ -242,6 +242,10 @@ impl fmt::Display for Action {
                     0 => format!("{messages} {fault}"),
                     _ => format!("{messages} {fault}, after {after} delivered normally"),
                 }
+            }
+            Self::CrashVoters { down, tear, .. } => {
+                let crash = tear.map_or("killed", |_| "power loss");
+                format!("{crash} right after its vote, down for {}", time(down))
             }
             Self::Roll { down } => format!("rolling restart, each down for {}", time(down)),
             Self::Outage { down, stagger, .. } => {

@@ -106,10 +106,7 @@ impl Plan {
         }
         if !is_single_node {
             self.add_rare_net();
-            // After a suspend, the old controller briefly believes that it is still the leader and
-            // returns stale topic metadata.
-            self.recreate &= !self.suspends();
-            self.churn &= !self.suspends();
+            self.add_controller_faults();
         }
         self.steps.sort_by_key(|step| step.at);
     }

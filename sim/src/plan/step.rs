@@ -118,6 +118,20 @@ pub enum Action {
     },
     /// Individual messages are delayed, dropped or duplicated.
     Messages(MessageRule),
+    /// Nodes of the metadata quorum crash right after they have requested or granted a vote. Other
+    /// faults must cause the election.
+    CrashVoters {
+        /// Number of vote requests and grants that pass first.
+        skip: u32,
+        /// Maximum number of crashes, one after the other.
+        count: u32,
+        /// How long the fault waits for votes.
+        lasts: Duration,
+        /// The downtime of each node.
+        down: Duration,
+        /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
+        tear: Option<Tear>,
+    },
     /// A rolling restart of all brokers.
     Roll {
         /// The downtime of each broker.
@@ -217,6 +231,7 @@ impl Action {
                 ..
             }) => "message-faults",
             Self::Messages(_) => "client-message-faults",
+            Self::CrashVoters { .. } => "voter-crash",
             Self::Roll { .. } => "rolling-restart",
             Self::Outage { .. } => "outage",
             Self::ColdStart { .. } => "cold-start",

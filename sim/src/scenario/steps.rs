@@ -13,7 +13,7 @@ use crate::plan::{
 };
 
 /// The valid values of `do`.
-const ACTIONS: [&str; 39] = [
+const ACTIONS: [&str; 40] = [
     "kill",
     "power-loss",
     "power-loss-at",
@@ -48,6 +48,7 @@ const ACTIONS: [&str; 39] = [
     "slow-links",
     "hang",
     "message",
+    "crash-voters",
     "rolling-restart",
     "disk-full-power-loss",
     "outage",
@@ -139,13 +140,23 @@ fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
             lasts: lasts(2_000)?,
         },
         "message" => Action::Messages(message(fields)?),
+        "crash-voters" => Action::CrashVoters {
+            skip: fields.number("skip")?.unwrap_or(0) as u32,
+            count: fields.number("count")?.unwrap_or(1) as u32,
+            lasts: lasts(2_000)?,
+            down: fields.time("down")?.unwrap_or(Duration::from_millis(20)),
+            tear: match fields.flag("power_loss")? {
+                Some(true) => Some(parse_tear(fields)?),
+                _ => None,
+            },
+        },
         "rolling-restart" => Action::Roll {
             down: fields.time("down")?.unwrap_or(Duration::from_millis(100)),
         },
         "outage" => Action::Outage {
             down: fields.time("down")?.unwrap_or(Duration::from_millis(300)),
             stagger: fields.time("stagger")?.unwrap_or_default(),
-            tear: tear(fields)?,
+            tear: parse_tear(fields)?,
         },
         "cold-start" => Action::ColdStart {
             target: target_field(fields, "node")?,
@@ -164,14 +175,6 @@ fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
     })
 }
 
-fn tear(fields: &Fields<'_>) -> Result<Tear, String> {
-    let keep = fields.number("keep")?;
-    Ok(Tear {
-        unit: fields.number("tear")?.unwrap_or(TEAR.unit).max(1),
-        keep_percent: keep.map_or(TEAR.keep_percent, |keep| keep.min(100) as u32),
-    })
-}
-
 fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
     let time = |key, default: u64| {
         let time = fields.time(key)?;
@@ -184,7 +187,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         },
         "power-loss" => Fault::Power {
             down: time("down", 300)?,
-            tear: tear(fields)?,
+            tear: parse_tear(fields)?,
         },
         "power-loss-at" => Fault::PowerAt {
             trap: CrashPoint {
@@ -193,7 +196,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             },
             limit: time("for", 2_000)?,
             down: time("down", 300)?,
-            tear: tear(fields)?,
+            tear: parse_tear(fields)?,
         },
         "stop" => Fault::Stop {
             down: time("down", 300)?,
@@ -243,7 +246,7 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
         "disk-full-power-loss" => Fault::FullPower {
             free: fields.number("free")?.unwrap_or(100),
             lasts: time("for", 2_000)?,
-            tear: tear(fields)?,
+            tear: parse_tear(fields)?,
         },
         "corrupt-index" => Fault::CorruptKv,
         "bit-rot" | "misdirect-write" | "unreadable-segment" | "stale-read" => {
@@ -272,6 +275,14 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             return Err(format!("do = {other:?} needs more than one broker"));
         }
         other => return Err(unknown("do", other, &ACTIONS)),
+    })
+}
+
+fn parse_tear(fields: &Fields<'_>) -> Result<Tear, String> {
+    let keep = fields.number("keep")?;
+    Ok(Tear {
+        unit: fields.number("tear")?.unwrap_or(TEAR.unit).max(1),
+        keep_percent: keep.map_or(TEAR.keep_percent, |keep| keep.min(100) as u32),
     })
 }
 

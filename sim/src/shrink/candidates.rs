@@ -213,7 +213,7 @@ fn targets(action: &mut Action) -> Vec<&mut Target> {
         | Action::Blackout { target, .. } => vec![target],
         Action::Split { group, .. } => group.iter_mut().collect(),
         Action::Messages(rule) => rule.from.iter_mut().collect(),
-        Action::Roll { .. } | Action::Outage { .. } => Vec::new(),
+        Action::CrashVoters { .. } | Action::Roll { .. } | Action::Outage { .. } => Vec::new(),
     }
 }
 

@@ -41,6 +41,7 @@ impl Recording {
         let (style, lasts, label) = match action {
             // These are recorded where they take effect: on the machine, or on the links.
             Action::Machine { .. }
+            | Action::CrashVoters { .. }
             | Action::Isolate { .. }
             | Action::Split { .. }
             | Action::Bridge { .. } => return,

@@ -14,7 +14,8 @@ use super::route::Router;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, Outcome, TopicChange, topic_name};
+use crate::exemption::Exemption;
+use crate::history::{Failure, Outcome, TopicChange, TopicRequest, topic_name};
 use crate::mutant::Mutant;
 use crate::plan::Durability;
 
@@ -91,7 +92,7 @@ pub(super) async fn churn(workload: Rc<Workload>) {
             0 => TopicChange::Create,
             _ => TopicChange::Delete,
         };
-        if let Err(error) = apply(&workload, &mut route, &name, change).await {
+        if let Err(error) = apply(&workload, &mut route, (&name, 2), change).await {
             workload.log_error("admin", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }
@@ -99,43 +100,134 @@ pub(super) async fn churn(workload: Rc<Workload>) {
     }
 }
 
-async fn apply(
+/// Creates or deletes a topic on each new controller. If the previous controller still believes that
+/// it leads, asks that one to undo the change, which its stale state shows as already done.
+pub(super) async fn across_failovers(workload: Rc<Workload>) {
+    const TOPIC: &str = "failover";
+    let (cluster, mut route) = (&workload.cluster, Router::new(&workload, "failover"));
+    let mut known = None;
+    while workload.phase.get() == Phase::Faults {
+        exec::sleep(Duration::from_millis(100)).await;
+        let Some(new) = cluster.controller().filter(|new| known != Some(*new)) else {
+            continue;
+        };
+        let changes = match cluster.topic_id(TOPIC).0 {
+            None => [TopicChange::Create, TopicChange::Delete],
+            Some(_) => [TopicChange::Delete, TopicChange::Create],
+        };
+        let brokers = [Some(new), known.replace(new)].into_iter().flatten();
+        for (node, change) in brokers.zip(changes) {
+            let broker = cluster.node(node).broker();
+            if !broker.is_some_and(|broker| broker.metadata().is_controller()) {
+                break;
+            }
+            if node != new {
+                workload.marks.add("workload.deposed-controller-asked");
+            }
+            route.pin(node);
+            if let Err(error) = apply(&workload, &mut route, (TOPIC, 1), change).await {
+                workload.log_error("admin", &error);
+            }
+        }
+    }
+}
+
+/// Sends one request to create the topic `name` with `partitions`, or to delete it, and checks the
+/// response. Returns whether the response confirms that the topic exists, or does not exist.
+///
+/// # Errors
+/// See [`ClientError`].
+pub(super) async fn apply(
     workload: &Workload,
     route: &mut Router,
-    name: &str,
+    (name, partitions): (&str, i32),
     change: TopicChange,
-) -> Result<(), ClientError> {
-    let at = {
-        let mut history = workload.history.borrow_mut();
-        let all = history.topics.entry(name.to_owned()).or_default();
-        all.push((change, Outcome::Unknown));
-        all.len() - 1
+) -> Result<bool, ClientError> {
+    let (began, (_, changes_before)) = (exec::now(), workload.cluster.topic_id(name));
+    let mut request = TopicRequest {
+        change,
+        outcome: Outcome::Unknown,
+        may_be_late: false,
     };
     let (code, already) = match change {
         TopicChange::Create => {
-            let shape = (2, workload.replication());
-            let code = create(route, name, shape, &[]).await?;
-            (code, TOPIC_ALREADY_EXISTS)
+            let shape = (partitions, workload.replication());
+            (create(route, name, shape, &[]).await, TOPIC_ALREADY_EXISTS)
         }
-        TopicChange::Delete => (delete(route, name).await?, UNKNOWN_TOPIC_OR_PARTITION),
+        TopicChange::Delete => (delete(route, name).await, UNKNOWN_TOPIC_OR_PARTITION),
     };
-    workload.log("admin", format!("{change:?} {name}, error {code}"));
-    if code == 0 || code == already {
+    let is_done = code == Ok(0) || code == Ok(already);
+    if is_done {
+        request.outcome = Outcome::Acked(exec::now());
+    }
+    // After an error response the change is in the metadata log already, or never will be.
+    request.may_be_late = workload.plan.brokers > 1 && route.unanswered_since(began).is_some();
+    {
         let mut history = workload.history.borrow_mut();
-        let all = history.topics.get_mut(name).expect("inserted above");
-        all[at].1 = Outcome::Acked(exec::now());
+        history
+            .topics
+            .entry(name.to_owned())
+            .or_default()
+            .push(request);
+    }
+    let code = code?;
+    let what = format!("{change:?} {name}, error {code}");
+    workload.log("admin", what.clone());
+    if is_done {
+        let (broker, _) = route.last_answered();
+        if !was_ever_true(workload, name, change, code == 0, changes_before).await {
+            let property = "topic linearizability: CreateTopics and DeleteTopics respond from the \
+                            current metadata";
+            let is = match change {
+                TopicChange::Create => "did not exist",
+                TopicChange::Delete => "existed",
+            };
+            let what = format!("broker {broker}: {what}, but the topic {is} all the time");
+            workload.fail(Failure::safety(property, what).since(began));
+        }
     } else if !is_retriable(code) {
-        let what = format!("{change:?} {name}, error {code}");
         workload.fail(Failure::safety(
             "error codes: CreateTopics and DeleteTopics return only expected errors",
             what,
         ));
     }
-    Ok(())
+    Ok(is_done)
+}
+
+/// Whether the committed metadata has shown the result of `change` at some time since the topic had
+/// changed `changes_before` times. `took_effect` is false if the response said that there was
+/// nothing to do.
+async fn was_ever_true(
+    workload: &Workload,
+    name: &str,
+    change: TopicChange,
+    took_effect: bool,
+    changes_before: u64,
+) -> bool {
+    loop {
+        let (id, changes) = workload.cluster.topic_id(name);
+        let is_true = id.is_some() == (change == TopicChange::Create);
+        if is_true || changes > changes_before || workload.phase.get() == Phase::Done {
+            return true;
+        }
+        // The controller may have failed before the simulator saw its last commit.
+        if workload.cluster.is_metadata_current() {
+            break;
+        }
+        exec::sleep(Duration::from_millis(100)).await;
+    }
+    // A late request may have undone the change before the simulator saw it.
+    let history = workload.history.borrow();
+    let late = history.topics[name].iter().filter(|one| one.may_be_late);
+    let is_undone = late.clone().any(|one| one.change != change)
+        && (took_effect || late.clone().any(|one| one.change == change));
+    workload
+        .exemptions
+        .excuses(Exemption::LateRequest, is_undone)
 }
 
 /// Creates a topic; returns the error code.
-pub(super) async fn create(
+async fn create(
     route: &mut Router,
     name: &str,
     (partitions, replicas): (i32, i16),
@@ -161,7 +253,7 @@ pub(super) async fn create(
 }
 
 /// Deletes a topic; returns the error code.
-pub(super) async fn delete(route: &mut Router, name: &str) -> Result<i16, ClientError> {
+async fn delete(route: &mut Router, name: &str) -> Result<i16, ClientError> {
     let name = TopicName(StrBytes::from_string(name.to_owned()));
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![name])

@@ -31,7 +31,13 @@ pub(super) async fn run(workload: Rc<Workload>) {
     while workload.phase.get() == Phase::Faults {
         let place = places[(rng.next_u64() % places.len() as u64) as usize];
         next += 1;
+        let began = exec::now();
         if let Err(error) = commit(&workload, &mut route, place, next).await {
+            // A request does not outlive the process that it was sent to.
+            let is_up = |broker| workload.cluster.node(broker).broker().is_some();
+            if workload.plan.brokers > 1 && route.unanswered_since(began).is_some_and(is_up) {
+                workload.history.borrow_mut().late_commits.insert(next);
+            }
             workload.log_error("commits", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }

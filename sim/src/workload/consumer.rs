@@ -412,7 +412,7 @@ impl Consumer {
         // A restarted follower also has a lower high watermark until it hears from its leader.
         let world = &self.workload.cluster;
         let leads = world.leads(cursor.source, &place.topic_name(), place.partition);
-        let is_told = is_fenced && leads;
+        let is_told = is_fenced && (leads || cursor.read_replica.is_none());
         if durable && is_told && high_watermark < cursor.high_watermark {
             let before = cursor.high_watermark;
             self.workload.fail(Failure::safety(

@@ -97,10 +97,9 @@ async fn delete_records(
         history.failed_deletions.entry(place).or_default().push(to);
     }
     // A deposed leader, or one that lost data, may lack acknowledged records.
-    let is_leader = workload
-        .cluster
-        .leads(broker, &place.topic_name(), place.partition);
-    let may_be_behind = !is_leader || workload.may_lose(place);
+    let (_, sent) = route.last_answered();
+    let may_be_behind =
+        || workload.may_lose(place) || super::deposed::excuses(workload, broker, place, sent);
     if code == 0 {
         if low < to {
             workload.fail(Failure::safety(
@@ -109,7 +108,7 @@ async fn delete_records(
             ));
         }
         workload.history.borrow_mut().record_log_start(place, low);
-    } else if !(is_retriable(code) || code == 1 && may_be_behind) {
+    } else if !(is_retriable(code) || code == 1 && may_be_behind()) {
         workload.fail(Failure::safety(
             "error codes: DeleteRecords returns only expected errors",
             format!("{place} to {to}, error {code}"),

@@ -324,7 +324,7 @@ pub(super) async fn fetch_offset(
     let Some(offset) = committed(route, GROUP, place).await? else {
         return Ok(None);
     };
-    if !route.has_current_coordinator(GROUP) {
+    if !super::deposed::is_offset_current(workload, route, GROUP) {
         // A deposed coordinator may return a stale offset.
         return Ok(Some(offset));
     }

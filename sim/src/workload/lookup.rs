@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
-use super::{Phase, Workload, is_retriable};
+use super::{Phase, Workload, deposed, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
@@ -60,11 +60,7 @@ async fn round(
         }
         return Ok(());
     }
-    // A deposed leader does not know the newest records.
-    let is_leader = workload
-        .cluster
-        .leads(broker, &place.topic_name(), place.partition);
-    if !is_leader || !workload.is_durable(place) {
+    if !workload.is_durable(place) {
         return Ok(());
     }
     // Ignore records that have been deleted since.
@@ -87,7 +83,9 @@ async fn round(
         earlier.map(|(earlier, _)| format!("{what}, but offset {earlier} already matches"))
     };
     drop(history);
-    if let Some(wrong) = wrong {
+    // A deposed leader does not know the newest records.
+    let (_, sent) = route.last_answered();
+    if let Some(wrong) = wrong.filter(|_| !deposed::excuses(workload, broker, place, sent)) {
         let property = "timestamp lookup: ListOffsets finds the first record at or after the time";
         workload.fail(Failure::safety(property, wrong));
     }

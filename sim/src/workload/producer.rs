@@ -432,11 +432,9 @@ impl Producer {
                     && self.workload.may_advance_log_start(place)
                     && !lane.acknowledged.is_some_and(is_there);
                 // After a suspend, a broker considers itself the leader until its next heartbeat.
+                let (_, sent) = self.route.last_answered();
                 let is_old = self.workload.plan.suspends()
-                    && !self
-                        .workload
-                        .cluster
-                        .leads(broker, &place.topic_name(), place.partition);
+                    && super::deposed::excuses_produce(&self.workload, broker, place, sent);
                 let may_lose = self.workload.may_lose(place);
                 if may_lose || is_forgotten || is_old {
                     if !may_lose {

@@ -19,7 +19,6 @@ use crate::client::{Client, ClientError};
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::process::PORT;
-use crate::world::OFFSETS_TOPIC;
 
 /// The minimum interval between metadata refreshes.
 const METADATA_BACKOFF: Duration = Duration::from_millis(40);
@@ -64,6 +63,14 @@ pub(super) struct Router {
     refreshed_at: Duration,
     /// The broker that receives all writes and forwards them to the leaders.
     forwarder: Option<u8>,
+    /// The broker that receives all requests, whatever the metadata says.
+    pinned: Option<u8>,
+    /// When each request in flight was sent, by broker and correlation id.
+    sent_at: BTreeMap<(u8, i32), Duration>,
+    /// The broker and send time of the last request that got a response, and of the last call that
+    /// got none.
+    answered: (u8, Duration),
+    unanswered: Option<(u8, Duration)>,
 }
 
 impl Router {
@@ -79,7 +86,27 @@ impl Router {
             coordinators: BTreeMap::new(),
             refreshed_at: Duration::ZERO,
             forwarder: None,
+            pinned: None,
+            sent_at: BTreeMap::new(),
+            answered: (0, Duration::ZERO),
+            unanswered: None,
         }
+    }
+
+    /// Sends all further calls to `broker`, as a client with stale metadata does.
+    pub fn pin(&mut self, broker: u8) {
+        self.pinned = Some(broker);
+    }
+
+    /// The broker that sent the last response, and the time at which its request was sent.
+    pub fn last_answered(&self) -> (u8, Duration) {
+        self.answered
+    }
+
+    /// The broker that may have received a call made at or after `since`, and did not respond.
+    pub fn unanswered_since(&self, since: Duration) -> Option<u8> {
+        let (broker, sent) = self.unanswered?;
+        (sent >= since).then_some(broker)
     }
 
     /// Returns the leader of `place`, refreshing the metadata if it is unknown.
@@ -87,9 +114,9 @@ impl Router {
     /// # Errors
     /// [`ClientError::NoLeader`] if there is no known leader, or the error of the Metadata request.
     pub async fn leader(&mut self, place: TopicPartition) -> Result<Leader, ClientError> {
-        if self.workload.cluster.is_single_node() {
+        if self.workload.cluster.is_single_node() || self.pinned.is_some() {
             return Ok(Leader {
-                broker: 1,
+                broker: self.pinned.unwrap_or(1),
                 epoch: -1,
             });
         }
@@ -179,8 +206,8 @@ impl Router {
     /// Picks a random broker, preferring one that already has a metadata connection.
     fn any_broker(&mut self) -> u8 {
         let count = self.workload.cluster.nodes().len() as u64;
-        if count == 1 {
-            return 1;
+        if count == 1 || self.pinned.is_some() {
+            return self.pinned.unwrap_or(1);
         }
         let draw = self.rng.next_u64();
         match self.metadata_clients.keys().next() {
@@ -259,10 +286,12 @@ impl Router {
         request: &R,
     ) -> Result<i32, ClientError> {
         let limit = self.workload.timeouts().1;
-        let sent = self.client(broker).await?.send(version, request, limit);
-        let sent = sent.await;
-        if sent.is_err() {
-            self.disconnect(broker);
+        let client = self.client(broker).await?;
+        let began = exec::now();
+        let sent = client.send(version, request, limit).await;
+        match sent {
+            Ok(correlation) => drop(self.sent_at.insert((broker, correlation), began)),
+            Err(_) => self.disconnect(broker),
         }
         sent
     }
@@ -280,8 +309,10 @@ impl Router {
         let limit = self.workload.timeouts().1;
         let client = self.clients.get_mut(&broker).ok_or(ClientError::Closed)?;
         let response = client.receive::<R>(version, correlation, limit).await;
-        if response.is_err() {
-            self.disconnect(broker);
+        let sent = self.sent_at.remove(&(broker, correlation));
+        match response {
+            Ok(_) => self.answered = (broker, sent.unwrap_or_default()),
+            Err(_) => self.disconnect(broker),
         }
         response
     }
@@ -292,8 +323,12 @@ impl Router {
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
+        self.client(broker).await?;
+        let earlier = self.unanswered.replace((broker, exec::now()));
         let correlation = self.send(broker, version, request).await?;
-        self.receive::<R>(broker, version, correlation).await
+        let response = self.receive::<R>(broker, version, correlation).await?;
+        self.unanswered = earlier;
+        Ok(response)
     }
 
     /// Sends `request` to any broker and returns the response.
@@ -348,7 +383,7 @@ impl Router {
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let broker = match (to, self.coordinators.get(to.key())) {
+        let broker = match (to, self.pinned.as_ref().or(self.coordinators.get(to.key()))) {
             (Coordinator::Group(_), _) if self.workload.cluster.is_single_node() => 1,
             (_, Some(broker)) => *broker,
             (_, None) => self.find_coordinator(to).await?,
@@ -368,14 +403,5 @@ impl Router {
             }
             _ => Err(ClientError::NoLeader),
         }
-    }
-
-    /// Whether the cached coordinator of `group` is current according to the newest metadata. A
-    /// deposed coordinator may return stale data.
-    pub fn has_current_coordinator(&self, group: &'static str) -> bool {
-        let world = &self.workload.cluster;
-        let broker = self.coordinators.get(group);
-        let is_current = |broker: &u8| world.coordinator(OFFSETS_TOPIC, group) == Some(*broker);
-        world.is_single_node() || broker.is_some_and(is_current)
     }
 }

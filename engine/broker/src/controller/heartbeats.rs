@@ -182,8 +182,9 @@ impl<R: Runtime> Broker<R> {
             return commit_rejection(error);
         }
         // A new controller may have fenced this broker already, so this one must not renew its
-        // lease.
-        if !self.metadata.is_still_controller().await {
+        // lease. The controller's own lease does not depend on the response, except at shutdown.
+        let grants_lease = heartbeat.node != self.metadata.broker() || heartbeat.leaving;
+        if grants_lease && !self.metadata.is_still_controller().await {
             return Reply::Rejected(PeerRejection::NotController(None));
         }
         Reply::HeartbeatAck {

@@ -188,8 +188,10 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
         if self.broker.is_stopping() {
             return Err(CoordinatorError::NotCoordinator);
         }
-        if self.broker.lease_expired() {
-            self.broker.runtime().mark("group.lease-expired");
+        // Planted bug: a coordinator keeps serving without a lease.
+        let runtime = self.broker.runtime();
+        if self.broker.lease_expired() && !runtime.planted_bug("bug.coordinator-ignores-lease") {
+            runtime.mark("group.lease-expired");
             return Err(CoordinatorError::Unavailable);
         }
         self.update(&mut shards);

@@ -64,6 +64,11 @@ impl<R: Runtime> Broker<R> {
     }
 
     fn set_lease(&self, time: Duration) {
+        // Planted bug: the lease is granted once and never expires.
+        let time = match self.runtime.planted_bug("bug.lease-never-expires") {
+            true => time + Duration::from_secs(3_600),
+            false => time,
+        };
         let until = self.cluster.lease_deadline.lock();
         *until.expect("the lock is not poisoned") = time;
     }

@@ -76,7 +76,21 @@ impl<R: Runtime> Broker<R> {
             self.broker_configured();
         }
         let (live, gone) = self.split_live_and_deleted(changed.clone());
-        self.delete_topics(gone).await;
+        // Planted bug: replicas are matched by topic name, as before KIP-516, so a new topic takes
+        // over the logs of a deleted one that were not removed yet.
+        if self.runtime.planted_bug("bug.recreated-topic-keeps-log") {
+            self.change_catalog(|catalog| {
+                for topic in &live {
+                    let old = catalog.named(&topic.name).map(|old| old.id);
+                    if let Some(old) = old.and_then(|old| catalog.take(old)) {
+                        let (id, old) = (topic.id, TopicEntry::clone(&old));
+                        catalog.put(TopicEntry { id, ..old });
+                    }
+                }
+            });
+        } else {
+            self.delete_topics(gone).await;
+        }
         self.reconcile_topics(live).await;
         self.start_fetchers();
         self.reapply_positions(|topic| brokers_came || changed.contains(&topic));

@@ -29,7 +29,11 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     /// Starts the next journal write if there is unwritten state. Returns whether more work is now
     /// known to be durable, which may produce new work.
     pub(super) fn write(&mut self) -> bool {
-        let hard = self.consensus.hard_state();
+        let mut hard = self.consensus.hard_state();
+        // Planted bug: a vote for another node is kept in memory only.
+        if self.runtime.planted_bug("bug.vote-not-persisted") {
+            hard.vote = hard.vote.filter(|vote| *vote == self.me);
+        }
         match self.writes.next(self.runtime.mono()) {
             Next::Wait => return false,
             Next::Durable {

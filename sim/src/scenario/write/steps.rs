@@ -49,6 +49,21 @@ pub(super) fn step(step: &Step) -> Table {
         }
         Action::Hang { target, lasts } => on("hang", target).time("for", *lasts),
         Action::Messages(rule) => message(table.text("do", "message"), rule),
+        Action::CrashVoters {
+            skip,
+            count,
+            lasts,
+            down,
+            tear,
+        } => {
+            let table = table.text("do", "crash-voters").plain("skip", skip);
+            let table = table.plain("count", count).time("for", *lasts);
+            let table = table.time("down", *down);
+            match tear {
+                Some(tear) => torn(table.plain("power_loss", true), tear),
+                None => table,
+            }
+        }
         Action::Roll { down } => table.text("do", "rolling-restart").time("down", *down),
         Action::Outage {
             down,
@@ -69,12 +84,6 @@ pub(super) fn step(step: &Step) -> Table {
             .optional("snapshot", *snapshot, Table::time)
             .time("ahead", *ahead),
     }
-}
-
-fn torn(table: Table, tear: &Tear) -> Table {
-    table
-        .plain("keep", tear.keep_percent)
-        .plain("tear", tear.unit)
 }
 
 fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
@@ -138,6 +147,12 @@ fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
             named("clock").time(key, Duration::from_millis(by_ms.unsigned_abs()))
         }
     }
+}
+
+fn torn(table: Table, tear: &Tear) -> Table {
+    table
+        .plain("keep", tear.keep_percent)
+        .plain("tear", tear.unit)
 }
 
 fn links(table: Table, from: Peers, direction: Direction) -> Table {

@@ -17,6 +17,7 @@ use crate::exec;
 use crate::history::TopicPartition;
 use crate::plan::{TransactionPlan, TransactionVersion, WriterPlan};
 use crate::workload::commits::stable_offset;
+use crate::workload::deposed;
 use crate::workload::{CODECS, Phase, Workload};
 
 /// Maximum time until an application runs again after it crashed or was fenced.
@@ -224,7 +225,9 @@ impl Application {
             }
             match stable_offset(&mut producer.route, group, input).await {
                 // A deposed coordinator may return an old offset.
-                Ok(Some(offset)) if producer.route.has_current_coordinator(group) => {
+                Ok(Some(offset))
+                    if deposed::is_offset_current(workload, &producer.route, group) =>
+                {
                     break offset.max(0);
                 }
                 Ok(_) => {}

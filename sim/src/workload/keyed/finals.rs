@@ -15,6 +15,7 @@ use crate::plan::TRANSACTIONAL_IDS;
 use crate::watch::KeyIndex;
 use crate::workload::Workload;
 use crate::workload::commits::stable_offset;
+use crate::workload::deposed;
 use crate::workload::route::Router;
 
 /// Timeout for each step. It exceeds every transaction timeout and `delete.retention.ms`.
@@ -159,7 +160,7 @@ async fn read(
     for writer in plan.writers.iter().filter_map(|one| one.transactions) {
         let group = TRANSACTIONAL_IDS[writer.id].1;
         let offset = stable_offset(route, group, plan.input()).await?;
-        let offset = offset.filter(|_| route.has_current_coordinator(group));
+        let offset = offset.filter(|_| deposed::is_offset_current(workload, route, group));
         let offset = offset.ok_or(ClientError::TimedOut)?;
         finals.offsets.insert(writer.id, offset);
     }

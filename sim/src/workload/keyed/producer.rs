@@ -207,12 +207,15 @@ impl KeyedProducer {
 
     /// Sends each of `queue` once. Returns the partitions that must not be retried, with the error.
     async fn attempt(&mut self, queue: &mut Vec<Batch>) -> Vec<(TopicPartition, i16)> {
+        let sent = exec::now();
         let errors = self.send_all(queue).await;
         let is_final = |(broker, batch, code): &(u8, Batch, i16)| {
             let first = queue.iter().find(|other| other.place == batch.place);
             let is_first = first.is_some_and(|first| first.records == batch.records);
             match *code {
-                OUT_OF_ORDER_SEQUENCE_NUMBER => is_first && self.is_sequence_lost(*broker, batch),
+                OUT_OF_ORDER_SEQUENCE_NUMBER => {
+                    is_first && self.is_sequence_lost(*broker, batch, sent)
+                }
                 code if is_retriable(code) || code == CONCURRENT_TRANSACTIONS => false,
                 code if self.transaction.is_some() && FENCING_ERRORS.contains(&code) => true,
                 code => {
@@ -228,11 +231,10 @@ impl KeyedProducer {
     }
 
     /// Judges OUT_OF_ORDER_SEQUENCE_NUMBER from `broker` for the oldest unacknowledged batch of a
-    /// partition. Returns whether a retry is pointless.
-    fn is_sequence_lost(&self, broker: u8, batch: &Batch) -> bool {
+    /// partition, which was `sent` then. Returns whether a retry is pointless.
+    fn is_sequence_lost(&self, broker: u8, batch: &Batch, sent: std::time::Duration) -> bool {
         let (workload, place) = (&self.workload, batch.place);
-        let cluster = &workload.cluster;
-        if !cluster.leads(broker, &place.topic_name(), place.partition) {
+        if crate::workload::deposed::excuses_produce(workload, broker, place, sent) {
             return false;
         }
         if !workload.may_lose(place) && !workload.plan.may_forget_producers(place) {

@@ -118,7 +118,12 @@ impl Subscriber {
                 id,
                 subscribe: request(),
                 unsubscribe: None,
-                may_start_early: has_faults && cx.workload.plan.suspends(),
+                may_start_early: has_faults
+                    && cx.workload.plan.suspends()
+                    && crate::workload::deposed::excuses_any(
+                        cx.workload,
+                        &["mqtt.messages", "__mqtt_retained"],
+                    ),
             });
         }
         if filters.is_empty() {

@@ -143,11 +143,13 @@ pub(crate) async fn add_voter<R: Runtime>(
     _context: &Context<'_>,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
+    let is_controller = broker.metadata().is_still_controller().await;
     let members = broker.metadata().quorum().status().members;
     let id = node(request.voter_id);
     let member = members.iter().find(|member| Some(member.id) == id);
     let done = match (id, member) {
         _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
+        _ if !is_controller => Err(not_controller()),
         (_, Some(member)) if member.is_voter => Err((
             ResponseError::DuplicateVoter,
             "the node is already a voter".to_owned(),
@@ -176,10 +178,12 @@ pub(crate) async fn remove_voter<R: Runtime>(
     _context: &Context<'_>,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
+    let is_controller = broker.metadata().is_still_controller().await;
     let members = broker.metadata().quorum().status().members;
     let votes = |id: &Id| members.iter().any(|one| one.id == *id && one.is_voter);
     let done = match node(request.voter_id).filter(votes) {
         _ if is_other_cluster(broker, request.cluster_id.as_deref()) => Err(other_cluster(broker)),
+        _ if !is_controller => Err(not_controller()),
         Some(id) => change(broker, Change::Remove(id)).await,
         None => Err((
             ResponseError::VoterNotFound,
@@ -192,6 +196,12 @@ pub(crate) async fn remove_voter<R: Runtime>(
             .with_error_code(error.code())
             .with_error_message(Some(StrBytes::from_string(why))),
     }
+}
+
+/// The error of a node whose view of the membership may be stale.
+fn not_controller() -> ApiError {
+    let why = "this node is not the controller, or cannot reach a majority of the cluster's nodes";
+    (ResponseError::NotController, why.to_owned())
 }
 
 /// Whether the request specifies a cluster id that differs from this cluster's.
@@ -270,6 +280,10 @@ pub(crate) async fn unregister<R: Runtime>(
             .with_error_code(error.code())
             .with_error_message(Some(StrBytes::from_string(why)))
     };
+    if !broker.metadata().is_still_controller().await {
+        let (error, why) = not_controller();
+        return rejected(error, why);
+    }
     let id = node(request.broker_id.0);
     let members = broker.metadata().quorum().status().members;
     let is_member = |id: &Id| members.iter().any(|member| member.id == *id);

@@ -52,6 +52,10 @@ pub(crate) async fn delete<R: Runtime>(
                     let followed = partition.delete_records(Some(start), left).await;
                     followed.map_err(|error| error.wire())
                 }
+                // Another broker may be the leader by now and have the offset.
+                Err(ResponseError::OffsetOutOfRange) if broker.lease_expired() => {
+                    Err(ResponseError::NotLeaderOrFollower)
+                }
                 Err(error) => Err(error),
             };
             let (low_watermark, error) = match deleted {

@@ -190,6 +190,12 @@ pub(crate) async fn list_reassignments<R: Runtime>(
     _context: &Context<'_>,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
+    // A client takes an empty list to mean that its reassignment has finished.
+    let metadata = broker.metadata();
+    if metadata.is_controller() && !metadata.is_still_controller().await {
+        let code = ResponseError::NotController.code();
+        return ListPartitionReassignmentsResponse::default().with_error_code(code);
+    }
     let wanted: Option<BTreeMap<String, Vec<i32>>> = request.topics.map(|topics| {
         let topics = topics.into_iter();
         topics

@@ -1,0 +1,187 @@
+//! Judges the responses of deposed leaders and coordinators, and sends them requests as a client
+//! with stale metadata does.
+//!
+//! A broker may not know that it was deposed until its lease expires, at most one session timeout
+//! later on its own monotonic clock. After that it must reject all group requests, and must not
+//! report that a record does not exist (`engine/broker/src/membership/lease.rs`).
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::commits::committed;
+use super::lookup::list_offset;
+use super::route::Router;
+use super::{Phase, Workload};
+use crate::client::ClientError;
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::{Failure, TopicPartition};
+use crate::node::{Node, Status};
+use crate::world::OFFSETS_TOPIC;
+
+/// How often the client looks for brokers whose lease has expired.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Groups without members, one for each partition of the offsets topic.
+const GROUPS: [&str; 2] = ["stale-0", "stale-1"];
+
+/// A timestamp that no record has reached.
+const FAR_FUTURE: i64 = i64::MAX / 2;
+
+/// The relation of a broker to a partition, for a request that it has responded to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// The broker is the leader, or never was.
+    NotDeposed,
+    /// The broker was deposed, but its lease may have been valid when the request was sent.
+    WithinLease,
+    /// The broker was deposed at this time, more than a lease before the request was sent.
+    Expired(Duration),
+}
+
+fn standing(workload: &Workload, node: u8, partition: (&str, i32), sent: Duration) -> Standing {
+    let Some(deposed) = workload.cluster.deposed_at(node, partition) else {
+        return Standing::NotDeposed;
+    };
+    let machine = workload.cluster.node(node).machine_state();
+    let awake = machine.awake_during(deposed..sent);
+    match workload.plan.clock_of(node).seen(awake) > workload.plan.timeouts.session {
+        true => Standing::Expired(deposed),
+        false => Standing::WithinLease,
+    }
+}
+
+/// Whether a wrong response about `place` is excused: `broker` is a deposed leader, and the request
+/// was `sent` within its lease. Counts the exemption.
+pub(super) fn excuses(
+    workload: &Workload,
+    broker: u8,
+    place: TopicPartition,
+    sent: Duration,
+) -> bool {
+    let standing = standing(
+        workload,
+        broker,
+        (&place.topic_name(), place.partition),
+        sent,
+    );
+    (workload.exemptions).excuses(Exemption::WithinLease, standing == Standing::WithinLease)
+}
+
+/// Like [`excuses`] for a Produce request, which `broker` may have forwarded to any other.
+pub(super) fn excuses_produce(
+    workload: &Workload,
+    broker: u8,
+    place: TopicPartition,
+    sent: Duration,
+) -> bool {
+    let nodes = workload.cluster.nodes().iter().map(Node::number);
+    let mut handlers = nodes.filter(|node| *node == broker || workload.plan.forwards);
+    handlers.any(|node| excuses(workload, node, place, sent))
+}
+
+/// Whether a deposed leader of any partition of `topics` is within its lease now. Counts the
+/// exemption.
+pub(super) fn excuses_any(workload: &Workload, topics: &[&str]) -> bool {
+    let is_within_lease = |(topic, partition, node, _): &(String, i32, u8, Duration)| {
+        topics.contains(&topic.as_str())
+            && standing(workload, *node, (topic, *partition), exec::now()) == Standing::WithinLease
+    };
+    let applies = workload.cluster.deposed().iter().any(is_within_lease);
+    workload.exemptions.excuses(Exemption::WithinLease, applies)
+}
+
+/// Judges the last response that `route` received, a successful OffsetFetch for `group`. Returns
+/// whether the offset must be current. Reports a violation if the coordinator's lease had expired.
+pub(super) fn is_offset_current(workload: &Workload, route: &Router, group: &str) -> bool {
+    let (broker, sent) = route.last_answered();
+    let Some(partition) = workload.cluster.partition_of_key(OFFSETS_TOPIC, group) else {
+        return true;
+    };
+    match standing(workload, broker, (OFFSETS_TOPIC, partition), sent) {
+        Standing::NotDeposed => true,
+        Standing::WithinLease => !workload.exemptions.excuses(Exemption::WithinLease, true),
+        Standing::Expired(deposed) => {
+            let property = "coordinator lease: a deposed coordinator stops when its lease expires";
+            let what = format!("{OFFSETS_TOPIC}-{partition}: an OffsetFetch of group {group}");
+            workload.fail(served_too_long(workload, property, &what, route, deposed));
+            false
+        }
+    }
+}
+
+fn served_too_long(
+    workload: &Workload,
+    property: &str,
+    request: &str,
+    route: &Router,
+    deposed: Duration,
+) -> Failure {
+    let (broker, sent) = route.last_answered();
+    let what = format!(
+        "{request}, sent at {:.3} s, succeeded on broker {broker}, which was deposed at {:.3} s \
+         and had a lease of {} ms",
+        sent.as_secs_f64(),
+        deposed.as_secs_f64(),
+        workload.plan.timeouts.session.as_millis(),
+    );
+    Failure::safety(property, what).since(deposed)
+}
+
+/// Sends one request to each deposed leader and coordinator after its lease, until the faults end.
+pub(super) async fn run(workload: Rc<Workload>) {
+    let mut route = Router::new(&workload, "stale");
+    let mut done = BTreeSet::new();
+    while workload.phase.get() == Phase::Faults {
+        exec::sleep(INTERVAL).await;
+        for deposed in workload.cluster.deposed() {
+            let (topic, partition, node, _) = &deposed;
+            let partition = (topic.as_str(), *partition);
+            let is_due = workload.phase.get() == Phase::Faults
+                && !done.contains(&deposed)
+                && workload.cluster.node(*node).status() == Status::Up
+                && matches!(
+                    standing(&workload, *node, partition, exec::now()),
+                    Standing::Expired(_)
+                );
+            if !is_due {
+                continue;
+            }
+            route.pin(*node);
+            if let Err(error) = probe(&workload, &mut route, partition).await {
+                workload.log_error("stale", &error);
+            }
+            done.insert(deposed);
+        }
+    }
+}
+
+async fn probe(
+    workload: &Workload,
+    route: &mut Router,
+    (topic, partition): (&str, i32),
+) -> Result<(), ClientError> {
+    if topic == OFFSETS_TOPIC {
+        let is_there =
+            |group: &&str| workload.cluster.partition_of_key(topic, group) == Some(partition);
+        let group = GROUPS.into_iter().find(is_there);
+        let group = group.expect("each partition has one of the groups");
+        match committed(route, group, TopicPartition::RECREATED).await? {
+            Some(_) => drop(is_offset_current(workload, route, group)),
+            None => drop(workload.marks.add("workload.deposed-coordinator-rejected")),
+        }
+    } else if let Some(place) = TopicPartition::named(topic, partition as u32) {
+        let (broker, code, _) = list_offset(route, place, FAR_FUTURE).await?;
+        let (_, sent) = route.last_answered();
+        if code != 0 {
+            workload.marks.add("workload.deposed-leader-rejected");
+        } else if let Standing::Expired(at) = standing(workload, broker, (topic, partition), sent) {
+            let property = "leader lease: after its lease, a deposed leader never reports that a \
+                            record does not exist";
+            let what = format!("{place}: a ListOffsets for a timestamp after the last record");
+            workload.fail(served_too_long(workload, property, &what, route, at));
+        }
+    }
+    Ok(())
+}
