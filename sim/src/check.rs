@@ -3,6 +3,7 @@
 //! A checker draws no random numbers and has no side effects. Each has its own file.
 
 mod availability;
+mod clients;
 mod commits;
 mod consumed;
 mod durable;
@@ -43,6 +44,7 @@ pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
     [
         offsets::check,
         durable::check,
+        clients::check,
         invented::check,
         producers::check,
         starts::check,

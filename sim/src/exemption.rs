@@ -42,6 +42,26 @@ pub enum Exemption {
     AmbiguousTopicId,
     /// A read of the recreated topic during the faults ended before an acknowledged record.
     LaggingRead,
+    /// A leader that replicated its log from the log start offset lacks a producer's state.
+    ProducerForgotten,
+    /// A partition that may have lost records lacks a producer's state or an acks=0 record, or
+    /// reports that a consumer has diverged.
+    LogRolledBack,
+    /// A consumer saw the log start offset decrease, after a crash or a failed DeleteRecords.
+    LogStartReverted,
+    /// A consumer saw the high watermark decrease with a Fetch version that has no leader epoch.
+    FetchWithoutEpoch,
+    /// A Fetch response came before `min_bytes` and `max_wait_ms`, in a run that injects this.
+    EarlyFetchInjected,
+    /// The idle group member lost its place after a fault delayed its heartbeats for a session
+    /// timeout or moved its coordinator.
+    HeartbeatGap,
+    /// A fenced member's heartbeat succeeded once, as it does while the coordinator is loading.
+    CoordinatorLoading,
+    /// A group changed after a request that got no response, and that may have arrived late.
+    LateGroupRequest,
+    /// A response was not compared with the broker's state, which changed during the request.
+    StateChanged,
 }
 
 impl Exemption {
@@ -62,6 +82,15 @@ impl Exemption {
             Self::LateRequest => "late-request",
             Self::AmbiguousTopicId => "ambiguous-topic-id",
             Self::LaggingRead => "lagging-read",
+            Self::ProducerForgotten => "producer-forgotten",
+            Self::LogRolledBack => "log-rolled-back",
+            Self::LogStartReverted => "log-start-reverted",
+            Self::FetchWithoutEpoch => "fetch-without-epoch",
+            Self::EarlyFetchInjected => "early-fetch-injected",
+            Self::HeartbeatGap => "heartbeat-gap",
+            Self::CoordinatorLoading => "coordinator-loading",
+            Self::LateGroupRequest => "late-group-request",
+            Self::StateChanged => "state-changed",
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
+pub mod clients;
 pub mod keyed;
 pub mod losses;
 pub mod mqtt;
@@ -90,8 +91,8 @@ pub fn topic_name(topic: u16) -> String {
     }
 }
 
-/// The name and value of a record header.
-pub type Header = (String, Bytes);
+/// The name and value of a record header. The value may be null.
+pub type Header = (String, Option<Bytes>);
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +117,8 @@ pub struct SentRecord {
     pub number: u64,
     /// The record's key.
     pub key: Option<Bytes>,
-    /// The record's value, which is unique within the run.
-    pub value: Bytes,
+    /// The record's value; see [`SentRecord::id`].
+    pub value: Option<Bytes>,
     /// The record's timestamp.
     pub timestamp: i64,
     /// The record's headers, in order.
@@ -312,6 +313,8 @@ pub struct History {
     pub deaths: Vec<Duration>,
     /// The times of power losses.
     pub power_losses: Vec<Duration>,
+    /// The history of epoch bumps and of the acks=0 producer.
+    pub clients: clients::ClientsHistory,
     /// The history of the MQTT clients.
     pub mqtt: mqtt::MqttHistory,
     /// The history of the keyed workload.

@@ -163,6 +163,16 @@ const FOR_THE_SWARM: &[(&str, Range<u64>)] = &[
     ("bug.recreated-topic-keeps-log", CLUSTER),
     ("bug.controller-trusts-lease", CLUSTER),
     // Client behaviour.
+    ("bug.producer-epoch-ignored", SINGLE_NODE),
+    ("bug.static-rejoin-unwritten", SINGLE_NODE),
+    ("bug.heartbeat-keeps-deadline", SINGLE_NODE),
+    ("bug.acks-zero-error-ignored", SINGLE_NODE),
+    ("bug.min-bytes-ignored", SINGLE_NODE),
+    ("bug.waits-at-segment-end", SINGLE_NODE),
+    ("bug.empty-value-as-null", SINGLE_NODE),
+    ("bug.session-forgets-by-name", SINGLE_NODE),
+    ("bug.diverges-at-epoch-end", SINGLE_NODE),
+    ("bug.validate-only-ignored", SINGLE_NODE),
 ];
 
 impl Mutant {

@@ -1,5 +1,6 @@
 //! The plan of a run, generated from its seed: cluster configuration, workload and fault schedule.
 
+mod clients;
 mod cluster;
 mod controller;
 mod describe;
@@ -21,6 +22,7 @@ use crate::history::{MQTT_TOPIC, TopicPartition};
 use crate::mutant::Mutant;
 use crate::runtime::{Buggify, Clock};
 
+pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;
 pub use describe::counted;
 pub use fault::{Fault, SequentialFault};
@@ -102,6 +104,11 @@ pub struct ProducerPlan {
     pub codec: Compression,
     /// True for acks=all. False for acks=1, with which a failover may lose acknowledged records.
     pub acks_all: bool,
+    /// The probability that an idempotent producer bumps its epoch after a round of requests
+    /// (KIP-360). Unless it is 0, the producer also does so after OUT_OF_ORDER_SEQUENCE_NUMBER.
+    pub epoch_bump_percent: u32,
+    /// The share of the records with a null or empty key, value or header value.
+    pub null_percent: u32,
 }
 
 /// The timeouts of a cluster.
@@ -134,6 +141,8 @@ pub struct Plan {
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
     pub consumers: u16,
+    /// The optional behaviour of the Kafka clients.
+    pub clients: ClientsPlan,
     /// Whether a standalone client commits offsets.
     pub commits: bool,
     /// Number of members in the consumer group, which subscribes to all partitions.
@@ -213,6 +222,7 @@ impl Plan {
         };
         plan.add_mqtt();
         plan.add_keyed();
+        plan.add_client_behaviour();
         plan.add_staged();
         plan
     }

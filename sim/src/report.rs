@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::check::Judged;
 use crate::plan::{CLUSTER_SEEDS, counted};
 use crate::run::Outcome;
+use crate::workload::API_EVENTS;
 
 pub use entry::Entry;
 pub use plain::plain;
@@ -80,6 +81,9 @@ impl Totals {
         due(SOMETIMES, single_node, SOMETIMES_SEEDS)
             .chain(due(RARELY, single_node, RARELY_SEEDS))
             .chain(due(IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(&OF_CLIENTS, single_node, SOMETIMES_SEEDS))
+            .chain(due(&OF_CLIENTS, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
 
@@ -207,6 +211,20 @@ pub const SOMETIMES: &[&str] = &[
     "workload.topic-recreated",
     "workload.transaction-aborted",
     "workload.transaction-committed",
+];
+
+/// Coverage events of the clients' optional behaviour, which are required along with both
+/// [`SOMETIMES`] and [`IN_CLUSTERS`].
+pub const OF_CLIENTS: [&str; 9] = [
+    "workload.acks-0-closed",
+    "workload.acks-0-stored",
+    "workload.epoch-bumped",
+    "workload.idle-member-kept",
+    "workload.min-bytes-awaited",
+    "workload.null-value",
+    "workload.old-epoch-rejected",
+    "workload.static-member-fenced",
+    "workload.static-member-restarted",
 ];
 
 /// The batch size from which all of [`SOMETIMES`] are required.

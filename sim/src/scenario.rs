@@ -16,7 +16,7 @@ use std::time::Duration;
 use highwater_sim_disk::Tear;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
-use crate::plan::{Plan, ProducerPlan, TopicPlan};
+use crate::plan::{ExtraClient, Plan, ProducerPlan, TopicPlan};
 use crate::workload::CODECS;
 
 pub use document::{Document, Key, Value};
@@ -170,6 +170,10 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
     // Read only for client kinds that can have several instances. For the others, `count` is an
     // unknown key.
     let count = || client.number("count").map(|count| count.unwrap_or(1));
+    if let Some(extra) = ExtraClient::of_kind(&kind) {
+        plan.clients.extra.insert(extra);
+        return client.done();
+    }
     match kind.as_str() {
         "producer" => {
             let idempotent = client.flag("idempotent")?.unwrap_or(true);
@@ -192,10 +196,15 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 value_max: client.number("bytes")?.unwrap_or(100),
                 pause_max,
                 window: client.number("window")?.unwrap_or(3) as usize,
-                version: client.number_in("version", 3..=12)?.unwrap_or(9) as i16,
+                version: client.number_in("version", 3..=13)?.unwrap_or(9) as i16,
                 codec: CODECS[nth],
                 acks_all,
+                epoch_bump_percent: client.number_in("epoch_bumps", 0..=100)?.unwrap_or(0) as u32,
+                null_percent: client.number_in("nulls", 0..=100)?.unwrap_or(0) as u32,
             };
+            if producer.epoch_bump_percent > 0 && !idempotent {
+                return Err("epoch_bumps requires an idempotent producer".to_owned());
+            }
             let all = std::iter::repeat_n(producer, count()? as usize);
             plan.producers.extend(all);
         }
@@ -224,7 +233,8 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "reassign",
                 "alter-min-isr",
             ];
-            let kinds = [&kinds[..], &keyed::CLIENTS].concat();
+            let extra = ExtraClient::ALL.map(ExtraClient::kind);
+            let kinds = [&kinds[..], &keyed::CLIENTS, &extra].concat();
             return Err(fields::unknown("client", other, &kinds));
         }
     }

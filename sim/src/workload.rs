@@ -1,5 +1,6 @@
 //! The workload of a run: producers, consumers, groups, transactions, admin and MQTT clients.
 
+mod acks_zero;
 mod admin;
 mod codec;
 mod commits;
@@ -9,9 +10,12 @@ mod deposed;
 mod fence;
 mod finals;
 mod group;
+mod idle_member;
+mod inspector;
 pub(crate) mod keyed;
 mod latency;
 mod lookup;
+mod min_bytes;
 pub(crate) mod mqtt;
 mod probe;
 mod producer;
@@ -22,6 +26,8 @@ mod route;
 mod rules;
 mod session;
 mod single;
+mod static_members;
+mod wire;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -34,7 +40,7 @@ use crate::exec;
 use crate::exemption::Exemptions;
 use crate::history::{Failure, History, TopicPartition};
 use crate::nemesis::FaultActivity;
-use crate::plan::{Durability, Plan};
+use crate::plan::{Durability, ExtraClient, Plan};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace, VIOLATION};
 use crate::watch::{LossTracker, Retention, mqtt_log};
@@ -44,6 +50,7 @@ pub(crate) use codec::CODECS;
 pub use finals::{FinalLog, FinalState};
 pub use keyed::KeyedFinals;
 pub(crate) use single::{Acks, SingleProducer};
+pub(crate) use wire::API_EVENTS;
 
 /// The connect and request timeouts: first for a single-node broker, then for a cluster, where a
 /// client can fail over to another broker.
@@ -174,8 +181,22 @@ impl Workload {
         if self.plan.alters_min_isr {
             self.spawn("rules".to_owned(), rules::run(self.clone()));
         }
+        for client in &self.plan.clients.extra {
+            self.start_extra(*client);
+        }
         mqtt::start(self);
         keyed::start(self);
+    }
+
+    fn start_extra(self: &Rc<Self>, client: ExtraClient) {
+        let (name, workload) = (client.kind().to_owned(), self.clone());
+        match client {
+            ExtraClient::AcksZero => self.spawn(name, acks_zero::run(workload)),
+            ExtraClient::MinBytes => self.spawn(name, min_bytes::run(workload)),
+            ExtraClient::IdleMember => self.spawn(name, idle_member::run(workload)),
+            ExtraClient::StaticMembers => self.spawn(name, static_members::run(workload)),
+            ExtraClient::Inspector => self.spawn(name, inspector::run(workload)),
+        }
     }
 
     fn spawn(self: &Rc<Self>, name: String, client: impl Future<Output = ()> + 'static) {
@@ -341,6 +362,7 @@ pub(crate) fn is_retriable(code: i16) -> bool {
     // UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER,
     // REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS(_AFTER_APPEND), KAFKA_STORAGE_ERROR,
     // COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
-    // NOT_CONTROLLER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, OFFSET_NOT_AVAILABLE.
-    [3, 5, 6, 7, 14, 15, 16, 19, 20, 41, 56, 74, 75, 78].contains(&code)
+    // NOT_CONTROLLER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, OFFSET_NOT_AVAILABLE,
+    // UNKNOWN_TOPIC_ID.
+    [3, 5, 6, 7, 14, 15, 16, 19, 20, 41, 56, 74, 75, 78, 100].contains(&code)
 }

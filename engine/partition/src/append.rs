@@ -73,6 +73,15 @@ impl<R: Runtime> Partition<R> {
         let mut state = self.lock();
         state.may_append(acks)?;
         self.check_verified(&state, batch.facts())?;
+        if self.runtime.planted_bug("bug.producer-epoch-ignored")
+            && batch.facts().transactional_producer().is_none()
+            && let Some(producer) = batch.facts().producer
+            && let Some(entry) = state.log.producer(producer.id)
+        {
+            // Planted bug: without transactions, an older epoch is taken for the current one.
+            let epoch = entry.epoch.max(producer.epoch);
+            batch.set_producer(Producer { epoch, ..producer });
+        }
         let appended = self.append_to_log(&mut state, batch, original, now_ms)?;
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;

@@ -13,15 +13,15 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         let by_value: BTreeMap<&[u8], &ReadRecord> = log
             .records
             .iter()
-            .filter_map(|record| record.value.as_ref().map(|value| (&value[..], record)))
+            .map(|record| (record.id(), record))
             .collect();
         for record in sent {
             let Outcome::Acked(at) = record.outcome else {
                 continue;
             };
-            let found = by_value.get(&record.value[..]);
+            let found = by_value.get(record.id());
             let story = || {
-                let name = String::from_utf8_lossy(&record.value[..record.value.len().min(24)]);
+                let name = String::from_utf8_lossy(&record.id()[..record.id().len().min(24)]);
                 let offset = record
                     .offset
                     .map_or("unknown".to_owned(), |at| at.to_string());
@@ -73,7 +73,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
 
 /// Whether the key, value, timestamp and headers are equal.
 pub(super) fn same(sent: &SentRecord, read: &ReadRecord) -> bool {
-    read.value.as_ref() == Some(&sent.value)
+    read.value == sent.value
         && read.key == sent.key
         && read.timestamp == sent.timestamp
         && read.headers == sent.headers

@@ -20,19 +20,14 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             .sent
             .get(place)
             .map_or(&[][..], Vec::as_slice);
-        let by_value: BTreeMap<&[u8], &SentRecord> = sent
-            .iter()
-            .map(|record| (&record.value[..], record))
-            .collect();
+        let by_id: BTreeMap<&[u8], &SentRecord> =
+            sent.iter().map(|record| (record.id(), record)).collect();
         for read in &log.records {
             // `mqtt/cross_protocol.rs` checks the content of these.
             if evidence.history.mqtt.published_as(*place, read).is_some() {
                 continue;
             }
-            let sent = read
-                .value
-                .as_ref()
-                .and_then(|value| by_value.get(&value[..]));
+            let sent = by_id.get(read.id());
             if !sent.is_some_and(|sent| same(sent, read)) {
                 return Err(Failure::safety(
                     "no phantom records: every stored record was produced by a client",

@@ -17,10 +17,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             .sent
             .get(place)
             .map_or(&[][..], Vec::as_slice);
-        let by_value: BTreeMap<&[u8], &SentRecord> = sent
-            .iter()
-            .map(|record| (&record.value[..], record))
-            .collect();
+        let by_id: BTreeMap<&[u8], &SentRecord> =
+            sent.iter().map(|record| (record.id(), record)).collect();
         let given_up = sent.iter().filter(|record| record.abandoned);
         let given_up: BTreeSet<(u16, u64)> = given_up
             .map(|record| (record.producer, record.number))
@@ -28,8 +26,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         let mut seen: BTreeMap<(u16, u64), i64> = BTreeMap::new();
         let mut last: BTreeMap<u16, u64> = BTreeMap::new();
         for read in &log.records {
-            let Some(value) = &read.value else { continue };
-            let Some(sent) = by_value.get(&value[..]) else {
+            let Some(sent) = by_id.get(read.id()) else {
                 continue;
             };
             let SentRecord {

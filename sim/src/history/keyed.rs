@@ -124,14 +124,14 @@ impl KeyedHistory {
             key: Some(record.key.clone().into()),
             value: record.value.clone(),
             timestamp: 1_767_225_600_000 + record.created.as_millis() as i64,
-            headers: vec![(ID_HEADER.to_owned(), index.to_string().into())],
+            headers: vec![(ID_HEADER.to_owned(), Some(index.to_string().into()))],
         }
     }
 
     /// The index of the record that was sent to `place` with exactly the content of `read`.
     pub fn identify(&self, place: TopicPartition, read: &ReadRecord) -> Option<usize> {
         let (_, id) = read.headers.first()?;
-        let index: usize = std::str::from_utf8(id).ok()?.parse().ok()?;
+        let index: usize = std::str::from_utf8(id.as_ref()?).ok()?.parse().ok()?;
         let is_same =
             self.records.get(index)?.place == place && self.content(index, read.offset) == *read;
         is_same.then_some(index)

@@ -1,7 +1,7 @@
 //! The nemesis for clusters: injects each fault at its scheduled time, so faults may overlap.
 
-mod links;
 mod election;
+mod links;
 mod outage;
 
 use std::cell::Cell;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    Action, Direction, Durability, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers,
-    Plan, REQUESTS, TRANSACTION_REQUESTS, Target,
+    Action, Direction, Durability, ExtraClient, Fault, KINDS, MessageFault, MessageKind,
+    MessageRule, Peers, Plan, REQUESTS, TRANSACTION_REQUESTS, Target,
 };
 use crate::corruption::{Corruption, Files};
 use crate::history::topic_name;
@@ -82,7 +82,15 @@ impl Plan {
             (mqtt + subscribers, "MQTT client"),
             (admins.into_iter().map(usize::from).sum(), "admin client"),
         ];
-        counts.into_iter().filter(|(count, _)| *count > 0)
+        let extra = self.clients.extra.iter().map(|client| match client {
+            ExtraClient::AcksZero => (1, "acks=0 producer"),
+            ExtraClient::MinBytes => (1, "min_bytes consumer"),
+            ExtraClient::IdleMember => (1, "idle group member"),
+            ExtraClient::StaticMembers => (2, "static group member"),
+            ExtraClient::Inspector => (1, "inspector"),
+        });
+        let counts = counts.into_iter().chain(extra);
+        counts.filter(|(count, _)| *count > 0)
     }
 
     /// Number of faults in the plan.
@@ -194,7 +202,10 @@ impl Action {
             | Self::ColdStart { target, .. }
             | Self::Blackout { target, .. } => Some(*target),
             Self::Messages(rule) => rule.from,
-            Self::Split { .. } | Self::CrashVoters { .. } | Self::Roll { .. } | Self::Outage { .. } => None,
+            Self::Split { .. }
+            | Self::CrashVoters { .. }
+            | Self::Roll { .. }
+            | Self::Outage { .. } => None,
         }
     }
 }

@@ -10,7 +10,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::fault::{UNITS, draw_fault};
 use super::{
-    Durability, Plan, ProducerPlan, SequentialFault, Timeouts, TopicPlan, draw_clock, pick, pick_ms,
+    ClientsPlan, Durability, Plan, ProducerPlan, SequentialFault, Timeouts, TopicPlan, draw_clock,
+    pick, pick_ms,
 };
 use crate::runtime::Buggify;
 use crate::workload::CODECS;
@@ -47,6 +48,7 @@ impl Plan {
             keyed: None,
             producers,
             consumers: pick(rng, 1, 2) as u16,
+            clients: ClientsPlan::default(),
             commits: chance(rng, 700),
             members: [0, 0, 2, 3][pick(rng, 0, 3) as usize],
             recreate: chance(rng, 300),
@@ -128,6 +130,8 @@ impl ProducerPlan {
                 codec
             },
             acks_all: true,
+            epoch_bump_percent: 0,
+            null_percent: 0,
         }
     }
 }

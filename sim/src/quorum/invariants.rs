@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_second_leader_is_never_excused() {
-        let leader = |node| (node, node.into(), 3, 5, Content::FromLeader);
+        let leader = |node: u8| (node, node.into(), 3, 5, Content::FromLeader);
         let found = violation(vec![leader(1), leader(2)]);
         assert_eq!(found.as_deref(), Some(ONE_LEADER));
     }

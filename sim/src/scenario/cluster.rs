@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fields::Fields;
-use crate::plan::{Durability, Plan, Timeouts, TopicPlan};
+use crate::plan::{ClientsPlan, Durability, Plan, Timeouts, TopicPlan};
 use crate::runtime::{Buggify, Clock};
 
 /// Builds a plan without clients or faults from the `[cluster]` table.
@@ -48,6 +48,11 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         keyed: None,
         producers: Vec::new(),
         consumers: 0,
+        clients: ClientsPlan {
+            newest_versions: cluster.flag("newest_versions")?.unwrap_or(false),
+            last_fetched_epoch: cluster.flag("last_fetched_epoch")?.unwrap_or(false),
+            ..ClientsPlan::default()
+        },
         commits: false,
         members: 0,
         recreate: false,
@@ -73,7 +78,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         buggify: Buggify {
             fire_permille: permille("buggify_permille", 0)?,
         },
-        fetch_version: cluster.number_in("fetch_version", 4..=12)?.unwrap_or(12) as i16,
+        fetch_version: cluster.number_in("fetch_version", 4..=18)?.unwrap_or(12) as i16,
         sessions: cluster.flag("fetch_sessions")?.unwrap_or(true),
         flush: time("flush", 500)?,
         checkpoint: time("checkpoint", 500)?,

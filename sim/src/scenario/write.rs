@@ -68,6 +68,8 @@ fn cluster(plan: &Plan) -> Table {
         .plain("tail_bytes", plan.tail_bytes)
         .plain("fetch_version", plan.fetch_version)
         .plain("fetch_sessions", plan.sessions)
+        .plain("last_fetched_epoch", plan.clients.last_fetched_epoch)
+        .plain("newest_versions", plan.clients.newest_versions)
         .plain("clock_offsets_ms", toml::Value::from(offsets))
         .plain("clock_drifts_ppm", toml::Value::from(drifts))
         .plain("unit", plan.write_back_unit)
@@ -146,6 +148,8 @@ fn producer(producer: &ProducerPlan) -> Table {
         .plain("bytes", producer.value_max)
         .time("pause", producer.pause_max)
         .plain("version", producer.version)
+        .plain("epoch_bumps", producer.epoch_bump_percent)
+        .plain("nulls", producer.null_percent)
         .text("codec", CODEC_NAMES[codec.expect("every codec is listed")])
 }
 
@@ -163,7 +167,8 @@ fn other_clients(plan: &Plan) -> impl Iterator<Item = Table> {
     ];
     let single = single.into_iter().filter(|(_, exists)| *exists);
     let counted = counted.map(|(kind, count)| client(kind).plain("count", count));
-    counted.chain(single.map(|(kind, _)| client(kind)))
+    let extra = plan.clients.extra.iter().map(|extra| extra.kind());
+    counted.chain(single.map(|(kind, _)| kind).chain(extra).map(client))
 }
 
 fn mqtt_client(plan: &MqttClientPlan) -> Table {

@@ -31,6 +31,7 @@ impl Limits {
     pub fn of(plan: &Plan) -> Self {
         let clients = plan.producers.len()
             + usize::from(plan.consumers + plan.members)
+            + plan.clients.extra.len()
             + plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len())
             + plan
                 .keyed

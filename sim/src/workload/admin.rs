@@ -227,7 +227,7 @@ async fn was_ever_true(
 }
 
 /// Creates a topic; returns the error code.
-async fn create(
+pub(super) async fn create(
     route: &mut Router,
     name: &str,
     (partitions, replicas): (i32, i16),

@@ -7,13 +7,15 @@ use highwater_sim_disk::stream;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
-use super::{Phase, Workload, is_retriable};
+use super::{Phase, Workload, is_retriable, wire};
 use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, Outcome, TopicPartition};
@@ -64,7 +66,8 @@ async fn commit(
         history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
         return Ok(());
     }
-    let response = route.call_coordinator(GROUP, 8, &request).await?;
+    let version = route.version::<OffsetCommitRequest>(8);
+    let response = route.call_coordinator(GROUP, version, &request).await?;
     let code = response
         .topics
         .first()
@@ -141,33 +144,63 @@ async fn fetch_offset(
     place: TopicPartition,
     require_stable: bool,
 ) -> Result<Option<i64>, ClientError> {
-    let topic = OffsetFetchRequestTopic::default()
-        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
-        .with_partition_indexes(vec![place.partition]);
-    let request = OffsetFetchRequest::default()
-        .with_group_id(GroupId(StrBytes::from_static_str(group)))
-        .with_topics(Some(vec![topic]))
-        .with_require_stable(require_stable);
-    let version = if require_stable { 7 } else { 6 };
+    let version = route.version::<OffsetFetchRequest>(if require_stable { 7 } else { 6 });
+    let request = offset_fetch_request(version, group, place).with_require_stable(require_stable);
     let response = route.call_coordinator(group, version, &request).await?;
-    let part = response
-        .topics
-        .first()
-        .and_then(|topic| topic.partitions.first());
-    let code = part.map_or(0, |part| part.error_code);
-    let code = code.max(response.error_code);
+    let (group_code, part) = match response.groups.first() {
+        Some(listed) => {
+            let part = listed
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .next();
+            (
+                listed.error_code,
+                part.map(|part| (part.error_code, part.committed_offset)),
+            )
+        }
+        None => {
+            let part = response
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .next();
+            (
+                response.error_code,
+                part.map(|part| (part.error_code, part.committed_offset)),
+            )
+        }
+    };
+    let code = part.map_or(0, |(code, _)| code).max(group_code);
     route.on_coordinator_error(group, code);
     if code != 0 {
         route.log(format!("OffsetFetch of {group} for {place}: error {code}"));
+        return Ok(None);
     }
-    match part {
-        Some(part) if response.error_code == 0 && part.error_code == 0 => {
-            Ok(Some(part.committed_offset))
-        }
-        Some(_) => Ok(None),
-        None if response.error_code != 0 => Ok(None),
-        None => Err(ClientError::Malformed(
-            "OffsetFetch response omits the partition".to_owned(),
-        )),
+    let omitted = || ClientError::Malformed("OffsetFetch response omits the partition".to_owned());
+    part.map(|(_, offset)| Some(offset)).ok_or_else(omitted)
+}
+
+/// From version 8 on, a request has a list of groups (KIP-709).
+fn offset_fetch_request(
+    version: i16,
+    group: &'static str,
+    place: TopicPartition,
+) -> OffsetFetchRequest {
+    let (name, partitions) = (wire::topic(&place.topic_name()), vec![place.partition]);
+    if version < 8 {
+        let topic = OffsetFetchRequestTopic::default()
+            .with_name(name)
+            .with_partition_indexes(partitions);
+        return OffsetFetchRequest::default()
+            .with_group_id(wire::group(group))
+            .with_topics(Some(vec![topic]));
     }
+    let topic = OffsetFetchRequestTopics::default()
+        .with_name(name)
+        .with_partition_indexes(partitions);
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(wire::group(group))
+        .with_topics(Some(vec![topic]));
+    OffsetFetchRequest::default().with_groups(vec![group])
 }

@@ -1,25 +1,30 @@
 //! A consumer that reads all partitions from the beginning and validates every Fetch response.
 
+mod divergence;
+mod request;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_disk::{chance, stream};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::delete_records::{acknowledged_end, log_start};
 use super::fence;
-use super::records::decode;
+use super::records::{decode, last_leader_epoch};
 use super::route::{Leader, Router};
 use super::session::FetchSession;
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, TopicPartition, topic_name};
+use crate::exemption::Exemption;
+use crate::history::{Failure, TopicPartition};
+
+pub(super) use request::{fetch_request, fetch_topic};
 
 /// How long a consumer uses a preferred read replica before it returns to the leader.
 const READ_REPLICA_TTL: Duration = Duration::from_secs(3);
@@ -28,6 +33,8 @@ const READ_REPLICA_TTL: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     next: i64,
+    /// The leader epoch of the record before `next`, if the consumer has read it.
+    last_fetched_epoch: Option<i32>,
     /// The preferred read replica, and when the leader returned it (KIP-392).
     read_replica: Option<(u8, Duration)>,
     /// The broker that the last fetch was sent to.
@@ -143,6 +150,8 @@ impl Consumer {
             };
             let request =
                 request.with_rack_id(StrBytes::from_string(self.rack.clone().unwrap_or_default()));
+            let request = self.with_last_fetched_epochs(request);
+            let request = self.workload.with_topic_ids(version, request);
             let over = fence::stale_partitions(&self.workload, broker, &parts);
             match self.route.send(broker, version, &request).await {
                 Ok(correlation) => open.push((broker, correlation, parts, over)),
@@ -155,6 +164,7 @@ impl Consumer {
                 .receive::<FetchRequest>(broker, version, correlation);
             let taken = match answer.await {
                 Ok(response) => {
+                    let response = self.workload.with_topic_names(version, response);
                     fence::check(&self.workload, broker, &over, &response);
                     self.handle_response(broker, &parts, &response).await
                 }
@@ -285,6 +295,9 @@ impl Consumer {
                     went_well = false;
                     continue;
                 }
+                if self.handle_divergence(broker, place, &part.diverging_epoch) {
+                    continue;
+                }
                 let records = part.records.clone().unwrap_or_default();
                 if part.high_watermark < self.cursors[&place].high_watermark {
                     let what = format!(
@@ -365,7 +378,7 @@ impl Consumer {
             let property = "readability: a committed offset stays readable until it is deleted";
             self.workload.fail(Failure::safety(property, what));
         }
-        cursor.next = start;
+        (cursor.next, cursor.last_fetched_epoch) = (start, None);
     }
 
     /// Checks the log start offset of a Fetch response.
@@ -385,7 +398,11 @@ impl Consumer {
         let was_not_written =
             self.workload.cluster.is_single_node() && failed.any(|to| *to == before || *to < 0);
         drop(history);
-        if start < before && !died && !was_not_written && self.workload.is_durable(place) {
+        let may_revert = died || was_not_written;
+        if start < before
+            && self.workload.is_durable(place)
+            && !(self.workload.exemptions).excuses(Exemption::LogStartReverted, may_revert)
+        {
             self.workload.fail(Failure::safety(
                 "log start offset monotonicity: a consumer never sees it decrease",
                 format!("{}, {place}: {start} after {before}", self.name),
@@ -412,8 +429,10 @@ impl Consumer {
         // A restarted follower also has a lower high watermark until it hears from its leader.
         let world = &self.workload.cluster;
         let leads = world.leads(cursor.source, &place.topic_name(), place.partition);
-        let is_told = is_fenced && (leads || cursor.read_replica.is_none());
-        if durable && is_told && high_watermark < cursor.high_watermark {
+        let is_leader = leads || cursor.read_replica.is_none();
+        let has_decreased = durable && is_leader && high_watermark < cursor.high_watermark;
+        let exemptions = &self.workload.exemptions;
+        if has_decreased && !exemptions.excuses(Exemption::FetchWithoutEpoch, !is_fenced) {
             let before = cursor.high_watermark;
             self.workload.fail(Failure::safety(
                 "high watermark monotonicity: a consumer never sees it decrease",
@@ -428,6 +447,7 @@ impl Consumer {
             let mut history = self.workload.history.borrow_mut();
             history.record_committed(place, epoch, high_watermark);
         }
+        let last_epoch = last_leader_epoch(records.clone());
         let reads = decode(records).map_err(|why| {
             ClientError::Malformed(format!("{place} at offset {}: {why}", cursor.next))
         })?;
@@ -454,6 +474,7 @@ impl Consumer {
                 .record_read(place, durable, read);
         }
         if count > 0 {
+            cursor.last_fetched_epoch = last_epoch;
             let next = cursor.next;
             let what = format!(
                 "{place}: read {count} up to offset {next}, high watermark {high_watermark}"
@@ -462,55 +483,4 @@ impl Consumer {
         }
         Ok(())
     }
-}
-
-/// Builds a sessionless Fetch request.
-pub(super) fn fetch_request(parts: &[FetchPosition], bytes_max: i32, wait_ms: i32) -> FetchRequest {
-    let mut topics: BTreeMap<u16, Vec<FetchPosition>> = BTreeMap::new();
-    for part in parts {
-        topics
-            .entry(part.topic_partition.topic)
-            .or_default()
-            .push(*part);
-    }
-    let topics = topics
-        .into_iter()
-        .map(|(topic, parts)| topic_to_fetch(&topic_name(topic), &parts, bytes_max));
-    of_topics(topics.collect(), bytes_max, wait_ms)
-}
-
-/// Builds a sessionless Fetch request for one partition of `topic`.
-pub(super) fn fetch_topic(
-    topic: &str,
-    part: FetchPosition,
-    bytes_max: i32,
-    wait_ms: i32,
-) -> FetchRequest {
-    let topic = topic_to_fetch(topic, &[part], bytes_max);
-    of_topics(vec![topic], bytes_max, wait_ms)
-}
-
-fn topic_to_fetch(topic: &str, parts: &[FetchPosition], bytes_max: i32) -> FetchTopic {
-    let parts = parts.iter().map(|part| {
-        FetchPartition::default()
-            .with_partition(part.topic_partition.partition)
-            .with_current_leader_epoch(part.epoch)
-            .with_fetch_offset(part.offset)
-            .with_log_start_offset(-1)
-            .with_partition_max_bytes(bytes_max)
-    });
-    FetchTopic::default()
-        .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
-        .with_partitions(parts.collect())
-}
-
-fn of_topics(topics: Vec<FetchTopic>, bytes_max: i32, wait_ms: i32) -> FetchRequest {
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_max_wait_ms(wait_ms)
-        .with_min_bytes(1)
-        .with_max_bytes(bytes_max.saturating_mul(4))
-        .with_session_id(0)
-        .with_session_epoch(-1)
-        .with_topics(topics)
 }

@@ -69,6 +69,15 @@ pub(super) fn excuses(
     (workload.exemptions).excuses(Exemption::WithinLease, standing == Standing::WithinLease)
 }
 
+/// Like [`excuses`] for the last response that `route` received from a coordinator of `group`.
+pub(super) fn excuses_coordinator(workload: &Workload, route: &Router, group: &str) -> bool {
+    let (broker, sent) = route.last_answered();
+    let partition = workload.cluster.partition_of_key(OFFSETS_TOPIC, group);
+    let standing = partition.map(|at| standing(workload, broker, (OFFSETS_TOPIC, at), sent));
+    let applies = standing == Some(Standing::WithinLease);
+    workload.exemptions.excuses(Exemption::WithinLease, applies)
+}
+
 /// Like [`excuses`] for a Produce request, which `broker` may have forwarded to any other.
 pub(super) fn excuses_produce(
     workload: &Workload,

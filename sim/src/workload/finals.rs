@@ -133,6 +133,7 @@ async fn read_log(
         };
         let request = fetch_request(&[requested], 1 << 20, 100);
         let version = workload.plan.fetch_version;
+        let request = workload.with_topic_ids(version, request);
         let (_, response) = route.call_leader(place, version, &request).await?;
         let part = response
             .responses

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     SyncGroupRequest,
 };
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::protocol::{Request, StrBytes};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -30,10 +30,10 @@ pub(super) const GROUP: &str = "team";
 /// The session timeout, also used as the rebalance timeout.
 const SESSION: Duration = Duration::from_millis(1_500);
 
-const ILLEGAL_GENERATION: i16 = 22;
-const UNKNOWN_MEMBER_ID: i16 = 25;
-const REBALANCE_IN_PROGRESS: i16 = 27;
-const MEMBER_ID_REQUIRED: i16 = 79;
+pub(super) const ILLEGAL_GENERATION: i16 = 22;
+pub(super) const UNKNOWN_MEMBER_ID: i16 = 25;
+pub(super) const REBALANCE_IN_PROGRESS: i16 = 27;
+pub(super) const MEMBER_ID_REQUIRED: i16 = 79;
 
 /// One member.
 pub(super) struct Member {
@@ -112,17 +112,8 @@ impl Member {
     }
 
     async fn join(&mut self) -> Result<Option<JoinGroupResponse>, ClientError> {
-        let protocol = JoinGroupRequestProtocol::default()
-            .with_name(StrBytes::from_static_str("own"))
-            .with_metadata(Bytes::from_static(b"\x00\x01"));
-        let request = JoinGroupRequest::default()
-            .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
-            .with_session_timeout_ms(SESSION.as_millis() as i32)
-            .with_rebalance_timeout_ms(SESSION.as_millis() as i32)
-            .with_member_id(self.id.clone())
-            .with_protocol_type(StrBytes::from_static_str("consumer"))
-            .with_protocols(vec![protocol]);
-        let joined = self.route.call_coordinator(GROUP, 5, &request).await?;
+        let request = join_request(GROUP, &self.id, SESSION);
+        let joined = self.call(5, &request).await?;
         let (code, generation) = (joined.error_code, joined.generation_id);
         self.workload.log(
             &self.name,
@@ -159,7 +150,7 @@ impl Member {
             .with_generation_id(generation)
             .with_member_id(self.id.clone())
             .with_assignments(members.map(|(at, one)| share(at, &one.member_id)).collect());
-        let synced = self.route.call_coordinator(GROUP, 3, &request).await?;
+        let synced = self.call(3, &request).await?;
         let code = synced.error_code;
         let text = String::from_utf8_lossy(&synced.assignment).into_owned();
         self.workload
@@ -205,11 +196,7 @@ impl Member {
             .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
             .with_generation_id(share.generation)
             .with_member_id(self.id.clone());
-        let code = self
-            .route
-            .call_coordinator(GROUP, 3, &request)
-            .await?
-            .error_code;
+        let code = self.call(3, &request).await?.error_code;
         if code != 0 {
             self.on_error("Heartbeat", code);
         }
@@ -243,7 +230,7 @@ impl Member {
         let request = commit_request(GROUP, place, offset)
             .with_generation_id_or_member_epoch(share.generation)
             .with_member_id(self.id.clone());
-        let response = self.route.call_coordinator(GROUP, 7, &request).await?;
+        let response = self.call(7, &request).await?;
         let part = response
             .topics
             .first()
@@ -286,14 +273,20 @@ impl Member {
             .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
             .with_members(vec![member]);
         self.id = StrBytes::default();
-        let code = self
-            .route
-            .call_coordinator(GROUP, 3, &request)
-            .await?
-            .error_code;
+        let code = self.call(3, &request).await?.error_code;
         self.workload.log(&self.name, format!("left, error {code}"));
         self.pause(1_000).await;
         Ok(())
+    }
+
+    /// Sends `request` to the coordinator, in the version `usual` or the newest one.
+    async fn call<R: Request>(
+        &mut self,
+        usual: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let version = self.route.version::<R>(usual);
+        self.route.call_coordinator(GROUP, version, request).await
     }
 
     fn on_error(&mut self, what: &str, code: i16) {
@@ -308,6 +301,24 @@ impl Member {
             )),
         }
     }
+}
+
+/// Builds a JoinGroup request with `timeout` as both the session and the rebalance timeout.
+pub(super) fn join_request(
+    group: &'static str,
+    id: &StrBytes,
+    timeout: Duration,
+) -> JoinGroupRequest {
+    let protocol = JoinGroupRequestProtocol::default()
+        .with_name(StrBytes::from_static_str("own"))
+        .with_metadata(Bytes::from_static(b"\x00\x01"));
+    JoinGroupRequest::default()
+        .with_group_id(GroupId(StrBytes::from_static_str(group)))
+        .with_session_timeout_ms(timeout.as_millis() as i32)
+        .with_rebalance_timeout_ms(timeout.as_millis() as i32)
+        .with_member_id(id.clone())
+        .with_protocol_type(StrBytes::from_static_str("consumer"))
+        .with_protocols(vec![protocol])
 }
 
 /// Fetches the group's committed offset for `place` and records it in the history. Returns `None`

@@ -111,7 +111,8 @@ pub(super) async fn list_offset(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    let (broker, response) = route.call_leader(place, 5, &request).await?;
+    let version = route.version::<ListOffsetsRequest>(5);
+    let (broker, response) = route.call_leader(place, version, &request).await?;
     let part = response
         .topics
         .first()

@@ -1,5 +1,8 @@
 //! A pipelining producer. If it is idempotent, it retries unacknowledged batches.
 
+mod contents;
+mod epoch;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,19 +10,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_sim_disk::{chance, stream};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    InitProducerIdRequest, ProduceRequest, ProduceResponse, ProducerId, TopicName,
-};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::records::{ProducerSequence, encode};
+use super::records::ProducerSequence;
 use super::route::Router;
-use super::{Phase, Workload, is_retriable, mqtt};
+use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition, topic_name};
+use crate::exemption::Exemption;
+use crate::history::{Failure, TopicPartition, topic_name};
 use crate::mutant::Mutant;
 use crate::node::Node;
 use crate::plan::ProducerPlan;
@@ -29,15 +31,12 @@ const NONE: i16 = 0;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
-/// A broker deduplicates only the last five batches of a producer, so a producer sends at most
-/// five, counted from its oldest unacknowledged batch (kafka rule 73).
-const DEDUP_WINDOW: u64 = 5;
-
 /// A batch that is not acknowledged yet.
 struct Batch {
     /// The history index of the batch's first record.
     index: usize,
     count: usize,
+    stamp: ProducerSequence,
     bytes: Bytes,
     /// Number of batches created before this one.
     nth: u64,
@@ -65,6 +64,7 @@ struct PartitionQueue {
     /// A later batch was acknowledged before the first one.
     acked_out_of_order: bool,
     batches: VecDeque<Batch>,
+    epochs: epoch::AckedEpochs,
 }
 
 /// One producer.
@@ -115,6 +115,7 @@ impl Producer {
                 self.init_id().await;
             } else {
                 self.round().await;
+                self.vary_epoch().await;
             }
         }
     }
@@ -169,7 +170,9 @@ impl Producer {
                 .route
                 .receive::<ProduceRequest>(broker, version, one.correlation);
             let taken = match answer.await {
-                Ok(response) => self.handle_response(&one, &response),
+                Ok(response) => {
+                    self.handle_response(&one, &self.workload.with_topic_names(version, response))
+                }
                 Err(error) => Err(error),
             };
             match taken {
@@ -224,6 +227,7 @@ impl Producer {
         }
         for (broker, parts) in parts {
             let request = produce_request(&parts, self.plan.acks_all, self.timeout_ms());
+            let request = self.workload.with_topic_ids(self.plan.version, request);
             match self.route.send(broker, self.plan.version, &request).await {
                 Ok(correlation) => requested.push_back(InFlightRequest {
                     broker,
@@ -277,83 +281,6 @@ impl Producer {
         Ok(accepted)
     }
 
-    /// Queues a batch of new records for `place`, if the window has room.
-    fn fill(&mut self, place: TopicPartition) {
-        let lane = self.queues.get_mut(&place).expect("the caller listed it");
-        let oldest = lane
-            .batches
-            .front()
-            .map_or(lane.batch_count, |batch| batch.nth);
-        let is_remembered = !self.plan.idempotent || lane.batch_count - oldest < DEDUP_WINDOW;
-        if lane.batches.len() >= self.plan.window || !is_remembered {
-            return;
-        }
-        let count = 1 + self.rng.next_u64() % self.plan.batch_max;
-        let mut history = self.workload.history.borrow_mut();
-        let mut records = Vec::new();
-        let mut index = usize::MAX;
-        // As in Kafka, a batch larger than a segment is rejected.
-        let room = self.workload.plan.topic(place).segment_bytes as usize / 3;
-        let mut bytes = 0;
-        for _ in 0..count {
-            if bytes > room {
-                break;
-            }
-            let padding = (self.rng.next_u64() % (self.plan.value_max + 1)) as usize;
-            let unique = format!("{}.{place}.{}:", self.number, lane.next_number);
-            let mut value = unique.into_bytes();
-            value.resize(
-                value.len() + padding.min(room / 2),
-                b'a' + (self.rng.next_u64() % 26) as u8,
-            );
-            let mut sent = SentRecord {
-                producer: self.number,
-                idempotent: self.plan.idempotent,
-                acks_all: self.plan.acks_all,
-                number: lane.next_number,
-                key: chance(&mut self.rng, 500).then(|| Bytes::from(format!("k{padding}"))),
-                value: value.into(),
-                timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-                headers: Vec::from_iter(
-                    chance(&mut self.rng, 200)
-                        .then(|| ("h".to_owned(), Bytes::from_static(b"\xff\x00"))),
-                ),
-                outcome: Outcome::Unknown,
-                offset: None,
-                abandoned: false,
-                possible_writes: 0,
-            };
-            if place.topic == MQTT_TOPIC {
-                mqtt::address_record(&mut sent, place, &mut history.mqtt, &mut self.rng);
-                bytes += 200;
-            }
-            lane.next_number += 1;
-            bytes += sent.value.len() + 100;
-            let at = history.send(place, sent.clone());
-            index = index.min(at);
-            records.push(sent);
-        }
-        let stamp = match self.id {
-            _ if self.workload.plan.mutant == Some(Mutant::NoDedup) => ProducerSequence::NONE,
-            Some((producer_id, producer_epoch)) => ProducerSequence {
-                producer_id,
-                producer_epoch,
-                sequence: lane.next_sequence,
-            },
-            None => ProducerSequence::NONE,
-        };
-        lane.next_sequence += records.len() as i32;
-        let bytes = encode(&records, stamp, self.plan.codec);
-        lane.batches.push_back(Batch {
-            index,
-            count: records.len(),
-            bytes,
-            nth: lane.batch_count,
-            in_flight_to: None,
-        });
-        lane.batch_count += 1;
-    }
-
     /// Handles the result from `broker` for the batch whose first record is `index`. Returns
     /// whether the batch was accepted.
     fn handle_batch_result(
@@ -387,6 +314,8 @@ impl Producer {
                 let offset = (base_offset >= 0).then_some(base_offset + record as i64);
                 history.ack(place, index + record, offset, exec::now());
             }
+            lane.epochs
+                .record_ack(&lane.batches[at], place, &mut history);
             drop(history);
             if self.plan.acks_all && base_offset >= 0 {
                 let end = base_offset + count as i64;
@@ -436,11 +365,15 @@ impl Producer {
                 let is_old = self.workload.plan.suspends()
                     && super::deposed::excuses_produce(&self.workload, broker, place, sent);
                 let may_lose = self.workload.may_lose(place);
-                if may_lose || is_forgotten || is_old {
+                let excuses = |why, applies| self.workload.exemptions.excuses(why, applies);
+                if excuses(Exemption::LogRolledBack, may_lose)
+                    || excuses(Exemption::ProducerForgotten, is_forgotten)
+                    || is_old
+                {
                     if !may_lose {
                         self.workload.marks.add("workload.producer-forgotten");
                     }
-                    self.reset_producer_id();
+                    self.restart_sequences();
                     return false;
                 }
                 let failure = Failure::safety(
@@ -462,51 +395,6 @@ impl Producer {
             lane.batches.remove(at);
         }
         false
-    }
-
-    /// Abandons the queued batches and drops the producer id, so that a new one is requested.
-    /// Called when the broker has legitimately lost acknowledged records or this producer's state.
-    fn reset_producer_id(&mut self) {
-        self.workload
-            .log(&self.name, "resets its producer id".to_owned());
-        self.id = None;
-        let mut history = self.workload.history.borrow_mut();
-        for (place, lane) in &mut self.queues {
-            for batch in lane.batches.drain(..) {
-                history.abandon(*place, batch.index..batch.index + batch.count);
-            }
-            (lane.next_sequence, lane.acknowledged) = (0, None);
-        }
-    }
-
-    async fn init_id(&mut self) {
-        let request = InitProducerIdRequest::default()
-            .with_transactional_id(None)
-            .with_transaction_timeout_ms(i32::MAX)
-            .with_producer_id(ProducerId(-1))
-            .with_producer_epoch(-1);
-        let what = match self.route.call_any(4, &request).await {
-            Ok(response) if response.error_code == NONE => {
-                let id = response.producer_id.0;
-                self.id = Some((id, response.producer_epoch));
-                let is_new = self.workload.history.borrow_mut().producer_ids.insert(id);
-                if !is_new {
-                    let what = format!("{} got {id}", self.name);
-                    let property = "producer id uniqueness: no id is allocated twice";
-                    self.workload.fail(Failure::safety(property, what));
-                }
-                self.workload
-                    .log(&self.name, format!("got producer id {id}"));
-                return;
-            }
-            Ok(response) => format!("InitProducerId failed: error {}", response.error_code),
-            Err(error) => {
-                self.workload.log_error(&self.name, &error);
-                "InitProducerId failed".to_owned()
-            }
-        };
-        self.workload.log(&self.name, what);
-        self.pause(Duration::from_millis(200)).await;
     }
 }
 

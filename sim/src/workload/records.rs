@@ -49,7 +49,7 @@ pub(crate) fn encode(
     let contents = records.iter().map(|sent| ReadRecord {
         offset: 0,
         key: sent.key.clone(),
-        value: Some(sent.value.clone()),
+        value: sent.value.clone(),
         timestamp: sent.timestamp,
         headers: sent.headers.clone(),
     });
@@ -68,7 +68,7 @@ pub(crate) fn encode_batch(
         .map(|(at, sent)| {
             let mut headers = IndexMap::default();
             for (name, value) in &sent.headers {
-                headers.insert(StrBytes::from_string(name.clone()), Some(value.clone()));
+                headers.insert(StrBytes::from_string(name.clone()), value.clone());
             }
             Record {
                 transactional,
@@ -167,6 +167,15 @@ pub(crate) fn decode_batches(mut batches: Bytes) -> Result<Vec<WireBatch>, Strin
     Ok(decoded)
 }
 
+/// The leader epoch of the last complete batch.
+pub(crate) fn last_leader_epoch(mut batches: Bytes) -> Option<i32> {
+    let mut epoch = None;
+    while let Some(len) = batch_len(&batches) {
+        epoch = Some((&batches.split_to(len)[12..]).get_i32());
+    }
+    epoch
+}
+
 /// Takes one record, which the decoder has validated, off `records` and returns its headers. The
 /// decoder's own map drops headers with duplicate names.
 fn take_headers(records: &mut Bytes) -> Vec<Header> {
@@ -180,15 +189,19 @@ fn take_headers(records: &mut Bytes) -> Vec<Header> {
     let count = take_varint(record);
     let header = |_| {
         let name = String::from_utf8_lossy(&take_field(record)).into_owned();
-        (name, take_field(record))
+        (name, take_nullable(record))
     };
     (0..count).map(header).collect()
 }
 
 /// Takes a length and that many bytes. Null is returned as empty.
 fn take_field(input: &mut Bytes) -> Bytes {
-    let len = take_varint(input).max(0);
-    input.split_to(len as usize)
+    take_nullable(input).unwrap_or_default()
+}
+
+fn take_nullable(input: &mut Bytes) -> Option<Bytes> {
+    let len = usize::try_from(take_varint(input)).ok()?;
+    Some(input.split_to(len))
 }
 
 fn take_varint(input: &mut Bytes) -> i64 {

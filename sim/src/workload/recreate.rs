@@ -136,7 +136,7 @@ async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<()
         acks_all: true,
         number,
         key: None,
-        value: value.clone().into(),
+        value: Some(value.clone().into()),
         timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
         headers: Vec::new(),
         outcome: Outcome::Unknown,

@@ -15,6 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::Workload;
+use super::wire::api_event;
 use crate::client::{Client, ClientError};
 use crate::exec;
 use crate::history::TopicPartition;
@@ -145,7 +146,8 @@ impl Router {
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let response = self.call_metadata_broker(9, &request).await?;
+        let version = self.version::<MetadataRequest>(9);
+        let response = self.call_metadata_broker(version, &request).await?;
         for topic in &response.topics {
             for part in &topic.partitions {
                 let is_meant = |place: &&TopicPartition| {
@@ -196,6 +198,7 @@ impl Router {
             .metadata_clients
             .get_mut(&broker)
             .expect("inserted above");
+        self.workload.marks.add(api_event::<R>());
         let response = guide.call(version, request, responses).await;
         if response.is_err() {
             self.metadata_clients.remove(&broker);
@@ -225,6 +228,11 @@ impl Router {
             .get_or_insert_with(|| (rng.next_u64() % count) as u8 + 1)
     }
 
+    /// See [`Workload::version`].
+    pub fn version<R: Request>(&self, usual: i16) -> i16 {
+        self.workload.version::<R>(usual)
+    }
+
     /// Adds a line from this client to the trace.
     pub fn log(&self, what: String) {
         self.workload.log(&self.name, what);
@@ -233,8 +241,8 @@ impl Router {
     /// Invalidates the cached leader of `place` if the error `code` indicates a leader change.
     pub fn on_partition_error(&mut self, place: TopicPartition, code: i16) {
         // UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER,
-        // KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
-        if [3, 5, 6, 56, 74, 75].contains(&code) {
+        // KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, UNKNOWN_TOPIC_ID.
+        if [3, 5, 6, 56, 74, 75, 100].contains(&code) {
             self.leaders.remove(&place);
             // The broker that returned this leader may have stale metadata. Try any broker next, as
             // real clients do.
@@ -289,9 +297,11 @@ impl Router {
         let client = self.client(broker).await?;
         let began = exec::now();
         let sent = client.send(version, request, limit).await;
-        match sent {
-            Ok(correlation) => drop(self.sent_at.insert((broker, correlation), began)),
-            Err(_) => self.disconnect(broker),
+        if let Ok(correlation) = sent {
+            self.sent_at.insert((broker, correlation), began);
+            self.workload.marks.add(api_event::<R>());
+        } else {
+            self.disconnect(broker);
         }
         sent
     }
@@ -317,7 +327,11 @@ impl Router {
         response
     }
 
-    async fn call<R: Request>(
+    /// Sends `request` to `broker` and returns the response.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn call<R: Request>(
         &mut self,
         broker: u8,
         version: i16,
@@ -383,19 +397,38 @@ impl Router {
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let broker = match (to, self.pinned.as_ref().or(self.coordinators.get(to.key()))) {
-            (Coordinator::Group(_), _) if self.workload.cluster.is_single_node() => 1,
-            (_, Some(broker)) => *broker,
-            (_, None) => self.find_coordinator(to).await?,
-        };
+        let broker = self.coordinator(to).await?;
         self.call(broker, version, request).await
     }
 
+    /// Returns the coordinator `of`, and looks it up if it is unknown.
+    ///
+    /// # Errors
+    /// [`ClientError::NoLeader`] if there is none, or the error of the FindCoordinator request.
+    pub async fn coordinator(&mut self, of: Coordinator) -> Result<u8, ClientError> {
+        match (of, self.pinned.as_ref().or(self.coordinators.get(of.key()))) {
+            (Coordinator::Group(_), _) if self.workload.cluster.is_single_node() => Ok(1),
+            (_, Some(broker)) => Ok(*broker),
+            (_, None) => self.find_coordinator(of).await,
+        }
+    }
+
     async fn find_coordinator(&mut self, of: Coordinator) -> Result<u8, ClientError> {
+        let version = self.version::<FindCoordinatorRequest>(3);
+        let key = StrBytes::from_static_str(of.key());
         let request = FindCoordinatorRequest::default()
-            .with_key(StrBytes::from_static_str(of.key()))
             .with_key_type(matches!(of, Coordinator::Transaction(_)).into());
-        let found = self.call_metadata_broker(3, &request).await?;
+        // From version 4 on, a request has a list of keys (KIP-699).
+        let request = match version {
+            4.. => request.with_coordinator_keys(vec![key]),
+            _ => request.with_key(key),
+        };
+        let mut found = self.call_metadata_broker(version, &request).await?;
+        if version >= 4 {
+            let omitted = || ClientError::Malformed("FindCoordinator omits the key".to_owned());
+            let listed = found.coordinators.first().ok_or_else(omitted)?;
+            (found.node_id, found.error_code) = (listed.node_id, listed.error_code);
+        }
         match u8::try_from(found.node_id.0) {
             Ok(broker) if found.error_code == 0 => {
                 self.coordinators.insert(of.key(), broker);

@@ -57,34 +57,7 @@ impl SingleProducer {
         asks: Acks,
         value: impl Into<Bytes>,
     ) -> Result<i16, ClientError> {
-        let record = SentRecord {
-            producer: self.producer,
-            idempotent: false,
-            acks_all: asks == Acks::All,
-            number: self.sent,
-            key: None,
-            value: value.into(),
-            timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-            headers: Vec::new(),
-            outcome: Outcome::Unknown,
-            offset: None,
-            abandoned: false,
-            possible_writes: 1,
-        };
-        self.sent += 1;
-        let one = std::slice::from_ref(&record);
-        let bytes = encode(one, ProducerSequence::NONE, Compression::None);
-        let index = self.workload.history.borrow_mut().send(place, record);
-        let data = PartitionProduceData::default()
-            .with_index(place.partition)
-            .with_records(Some(bytes));
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(StrBytes::from_string(place.topic_name())))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_acks(if asks == Acks::All { -1 } else { 1 })
-            .with_timeout_ms(1_000)
-            .with_topic_data(vec![topic]);
+        let (index, request) = self.request(place, if asks == Acks::All { -1 } else { 1 }, value);
         let broker = match broker {
             None => self.route.leader(place).await?.broker,
             Some(broker) => broker,
@@ -114,5 +87,63 @@ impl SingleProducer {
             code => history.record_error(place, index..index + 1, code),
         }
         Ok(part.error_code)
+    }
+
+    /// Sends one record for `place` to `broker` with acks=0; returns its index in the history.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn write_without_acks(
+        &mut self,
+        place: TopicPartition,
+        broker: u8,
+        value: impl Into<Bytes>,
+    ) -> Result<usize, ClientError> {
+        let (index, request) = self.request(place, 0, value);
+        self.route.send(broker, 9, &request).await?;
+        Ok(index)
+    }
+
+    /// The producer's connections and metadata.
+    pub(super) fn route(&mut self) -> &mut Router {
+        &mut self.route
+    }
+
+    /// Adds a record to the history. Returns its index there and a request with it.
+    fn request(
+        &mut self,
+        place: TopicPartition,
+        acks: i16,
+        value: impl Into<Bytes>,
+    ) -> (usize, ProduceRequest) {
+        let record = SentRecord {
+            producer: self.producer,
+            idempotent: false,
+            acks_all: acks == -1,
+            number: self.sent,
+            key: None,
+            value: Some(value.into()),
+            timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
+            headers: Vec::new(),
+            outcome: Outcome::Unknown,
+            offset: None,
+            abandoned: false,
+            possible_writes: 1,
+        };
+        self.sent += 1;
+        let one = std::slice::from_ref(&record);
+        let bytes = encode(one, ProducerSequence::NONE, Compression::None);
+        let index = self.workload.history.borrow_mut().send(place, record);
+        let data = PartitionProduceData::default()
+            .with_index(place.partition)
+            .with_records(Some(bytes));
+        let topic = TopicProduceData::default()
+            .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(acks)
+            .with_timeout_ms(1_000)
+            .with_topic_data(vec![topic]);
+        (index, request)
     }
 }

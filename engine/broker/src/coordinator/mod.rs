@@ -37,7 +37,7 @@ pub trait Service: Send + Sync + 'static {
     fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings;
 
     /// The configuration of the machine.
-    fn config(settings: &BrokerSettings) -> <Self::Machine as Machine>::Config;
+    fn config<R: Runtime>(broker: &Broker<R>) -> <Self::Machine as Machine>::Config;
 
     /// Converts `error` for the front end.
     fn error(error: CoordinatorError) -> Self::Error;

@@ -133,11 +133,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
         request: impl FnOnce(Token) -> EventOf<S>,
     ) -> Result<ResponseOf<S>, S::Error> {
         let (sender, response) = oneshot::channel();
-        if let Some(config) = self
-            .broker
-            .upgrade()
-            .map(|broker| S::config(&broker.settings()))
-        {
+        if let Some(config) = self.broker.upgrade().map(|broker| S::config(&broker)) {
             let mut state = self.lock();
             state.machine().map_err(S::error)?.configure(config);
             state.tokens += 1;
@@ -208,7 +204,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
         if !matches!(state.phase, Phase::Loading) {
             return;
         }
-        let machine = loader.finish(S::config(&broker.settings()), self.now());
+        let machine = loader.finish(S::config(&broker), self.now());
         let first = S::on_load(&broker, &machine);
         state.phase = Phase::Ready(machine);
         if let Some(event) = first {

@@ -39,6 +39,17 @@ pub struct Config {
     /// How long a new member may wait in its first JoinGroup. It does not know its id yet, so it
     /// cannot send heartbeats, and a lost connection would go unnoticed.
     pub new_member_join_timeout_ms: u64,
+    /// All false, except in the simulator.
+    pub planted_bugs: PlantedBugs,
+}
+
+/// Defects that the simulator enables to test its checkers (`docs/planted-bugs.md`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PlantedBugs {
+    /// A heartbeat does not restart the session timeout.
+    pub heartbeat_keeps_deadline: bool,
+    /// The new member id of a restarted static member is not written to the log (KAFKA-10284).
+    pub replacement_unwritten: bool,
 }
 
 impl Default for Config {
@@ -60,6 +71,7 @@ impl Default for Config {
             offsets_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
+            planted_bugs: PlantedBugs::default(),
         }
     }
 }

@@ -181,6 +181,9 @@ impl Group {
             answer.leader = old_leader;
             answer.members.clear();
         }
+        if step.config.planted_bugs.replacement_unwritten {
+            return step.respond(token, Response::Join(answer));
+        }
         let value = self.value(|member| member.assignment.clone());
         let record = value.record(&self.id);
         self.appends += 1;

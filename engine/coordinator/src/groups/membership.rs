@@ -151,7 +151,9 @@ impl Group {
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        self.renew_session(step, &id);
+        if !step.config.planted_bugs.heartbeat_keeps_deadline {
+            self.renew_session(step, &id);
+        }
         match self.state {
             GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMember),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),

@@ -25,7 +25,7 @@ mod subscription;
 mod tests;
 mod timers;
 
-pub use config::Config;
+pub use config::{Config, PlantedBugs};
 pub use coordinator::Coordinator;
 pub use describe::{DescribedMember, Description, Listed};
 pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_broker::Broker;
 use highwater_broker::coordinator::{CoordinatorError, Service};
-use highwater_coordinator::groups::{Config, Coordinator, Event};
+use highwater_coordinator::groups::{Config, Coordinator, Event, PlantedBugs};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_runtime::Runtime;
@@ -26,7 +26,8 @@ impl Service for Groups {
         &settings.offsets_topic
     }
 
-    fn config(settings: &BrokerSettings) -> Config {
+    fn config<R: Runtime>(broker: &Broker<R>) -> Config {
+        let (settings, runtime) = (broker.settings(), broker.runtime());
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         Config {
             initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
@@ -35,6 +36,10 @@ impl Service for Groups {
             group_size_max: count(u64::from(settings.group_size_max)),
             metadata_bytes_max: count(settings.offset_metadata_bytes_max),
             offsets_retention_ms: settings.offsets_retention_ms,
+            planted_bugs: PlantedBugs {
+                heartbeat_keeps_deadline: runtime.planted_bug("bug.heartbeat-keeps-deadline"),
+                replacement_unwritten: runtime.planted_bug("bug.static-rejoin-unwritten"),
+            },
             ..Config::default()
         }
     }

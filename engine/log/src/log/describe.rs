@@ -79,6 +79,12 @@ impl<R: Runtime> Log<R> {
         self.segments.iter().map(|segment| segment.len).sum()
     }
 
+    /// The end offset of the segment that holds `offset`, beyond which one read does not go.
+    #[must_use]
+    pub fn segment_end(&self, offset: Offset) -> Offset {
+        self.segments[self.segment_at(offset)].end
+    }
+
     /// The segments, oldest first; the last one is active.
     pub fn segments(&self) -> impl Iterator<Item = SegmentInfo> {
         let active = self.last().no;

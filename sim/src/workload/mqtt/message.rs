@@ -123,7 +123,7 @@ pub(crate) fn kafka_headers(message: &Message, client_id: &str, timestamp: i64) 
             Some(rest) => format!("mqtt.escaped.{rest}"),
             None => name.clone(),
         };
-        (name, Bytes::from(value.clone()))
+        (name, Some(Bytes::from(value.clone())))
     });
     let number = |number: i64| Bytes::from(number.to_string());
     let text = |text: &Option<String>| text.clone().map(Bytes::from);
@@ -141,7 +141,7 @@ pub(crate) fn kafka_headers(message: &Message, client_id: &str, timestamp: i64) 
         ("mqtt.expiry", properties.expires.then(|| number(deadline))),
     ];
     let reserved = reserved.into_iter();
-    let reserved = reserved.filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    let reserved = reserved.filter_map(|(name, value)| Some((name.to_owned(), Some(value?))));
     user.chain(reserved).collect()
 }
 
@@ -161,7 +161,8 @@ pub(in crate::workload) fn address_record(
     }
     let topic = one_of(rng, &TOPICS);
     record.key = Some(Bytes::from_static(topic.as_bytes()));
-    let mut message = Message::new(topic, record.value.clone(), Origin::Kafka, 1);
+    let payload = record.value.clone().unwrap_or_default();
+    let mut message = Message::new(topic, payload, Origin::Kafka, 1);
     // Any key may be in any partition.
     message.place = place;
     if chance(rng, 500) {

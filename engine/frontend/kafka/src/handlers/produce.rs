@@ -176,7 +176,8 @@ impl<'a, R: Runtime> Produce<'a, R> {
                 .responses
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
-            return match partitions.any(|partition| partition.error_code != 0) {
+            let closes = !broker.runtime().planted_bug("bug.acks-zero-error-ignored");
+            return match closes && partitions.any(|partition| partition.error_code != 0) {
                 true => Reply::Close,
                 false => Reply::NoResponse,
             };

@@ -324,7 +324,9 @@ pub(crate) async fn create_partitions<R: Runtime>(
         .iter()
         .filter(|topic| names[&topic.name.0] == Occurrence::Once)
     {
-        let response = add_partitions(broker, topic, request.validate_only).await;
+        let validate_only =
+            request.validate_only && !broker.runtime().planted_bug("bug.validate-only-ignored");
+        let response = add_partitions(broker, topic, validate_only).await;
         results.push(partitions_result(&topic.name, response));
     }
     broker.await_propagation().await;

@@ -53,7 +53,8 @@ impl Service for Transactions {
         &settings.transactions.topic
     }
 
-    fn config(settings: &BrokerSettings) -> Config {
+    fn config<R: Runtime>(broker: &Broker<R>) -> Config {
+        let settings = broker.settings();
         Config {
             timeout_ms_max: settings.transactions.timeout_ms_max,
             id_expiration_ms: settings.transactions.id_expiration_ms,

@@ -34,7 +34,10 @@ pub(crate) async fn handle<R: Runtime>(
     let runtime = broker.runtime();
     let version = context.version();
     let asked = requested_partitions(&request, version);
-    let forgotten = forgotten_partitions(&request, version);
+    let forgotten = match runtime.planted_bug("bug.session-forgets-by-name") {
+        true => forgotten_partitions(&request, version.min(12)),
+        false => forgotten_partitions(&request, version),
+    };
     let at = (request.session_id, request.session_epoch);
     let begin = {
         let draw = runtime.draw("fetch-session");

@@ -37,8 +37,9 @@ impl<R: Runtime> Fetch<'_, R> {
             let left = deadline.saturating_sub(runtime.mono());
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
+            let is_early = is_early || bytes > 0 && runtime.planted_bug("bug.min-bytes-ignored");
             let is_due = bytes >= self.bytes_min || left.is_zero() || is_early;
-            if is_due || urgent || found.is_empty() {
+            if is_due || urgent || found.is_empty() || self.reads_older_segment(&found) {
                 if left.is_zero() {
                     self.redirect_if_lease_expired(&mut found);
                 }
@@ -64,6 +65,24 @@ impl<R: Runtime> Fetch<'_, R> {
             let _ = timeout(runtime, left, waiter.woken()).await;
             drop(parked);
         }
+    }
+
+    /// Whether a partition was read from a segment that ends before its readable records do. A read
+    /// covers one segment, so waiting would add nothing to it. As in Kafka, a lagging consumer
+    /// then gets its response at once, even below `min_bytes`.
+    fn reads_older_segment(&self, found: &[ReadResult]) -> bool {
+        let is_older = |(planned, found): (&FetchTarget<R>, &ReadResult)| {
+            let (Ok(partition), Some(Readable::Stored { offsets, .. }), 1..) =
+                (&planned.partition, &found.readable, found.len)
+            else {
+                return false;
+            };
+            let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
+            partition.with_log(|log| log.segment_end(from)) < self.isolation.limit(offsets)
+        };
+        let runtime = self.broker.runtime();
+        !runtime.planted_bug("bug.waits-at-segment-end")
+            && self.plan.iter().zip(found).any(is_older)
     }
 
     /// For 5 s after the lease expires, an empty long poll returns NOT_LEADER_OR_FOLLOWER if
@@ -147,7 +166,7 @@ impl<R: Runtime> Fetch<'_, R> {
         let Some(from) = Offset::from_wire(requested.fetch_offset) else {
             return ReadResult::failed(ResponseError::OffsetOutOfRange);
         };
-        match diverging(partition, requested, from) {
+        match diverging(self.broker.runtime(), partition, requested, from) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
                 let offsets = Some(partition.offsets());
@@ -253,6 +272,7 @@ impl<R: Runtime> Fetch<'_, R> {
 /// Returns the epoch and end offset at which the client's log diverges from this one, if it does.
 /// Requires the request's `last_fetched_epoch` (kafka rule 34).
 fn diverging<R: Runtime>(
+    runtime: &R,
     partition: &Partition<R>,
     asked: &FetchParams,
     from: Offset,
@@ -269,6 +289,8 @@ fn diverging<R: Runtime>(
             end,
         });
     };
-    let parts = end.epoch < last || end.end_offset < from;
+    let parts = end.epoch < last
+        || end.end_offset < from
+        || end.end_offset == from && runtime.planted_bug("bug.diverges-at-epoch-end");
     Ok(parts.then_some((end.epoch, end.end_offset)))
 }

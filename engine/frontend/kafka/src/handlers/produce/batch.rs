@@ -9,6 +9,7 @@ use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
+use highwater_record::{BatchBuilder, Flags, NewRecord, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_types::ProducerIdAndEpoch;
 
@@ -120,6 +121,9 @@ impl<R: Runtime> Shared<'_, R> {
                 .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
         }
         let mut decoded = decoded?;
+        if self.broker.runtime().planted_bug("bug.empty-value-as-null") {
+            store_empty_values_as_null(&mut decoded.batch);
+        }
         if topic.settings.cleanup_policy.compact {
             decoded.check_keys()?;
         }
@@ -172,6 +176,24 @@ impl<R: Runtime> Shared<'_, R> {
         }
         error.into()
     }
+}
+
+/// Planted bug: the stored format does not distinguish an empty value from a null value.
+fn store_empty_values_as_null(batch: &mut StagedBatch) {
+    if batch.frames().all(|frame| frame.value != Some(b"")) {
+        return;
+    }
+    let facts = batch.facts();
+    let mut builder = BatchBuilder::new(Flags(0), facts.attributes, facts.producer, batch.len());
+    for frame in batch.frames() {
+        builder.push(&NewRecord {
+            timestamp: frame.timestamp,
+            key: frame.key,
+            value: frame.value.filter(|value| !value.is_empty()),
+            headers: frame.headers,
+        });
+    }
+    *batch = builder.finish();
 }
 
 fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
