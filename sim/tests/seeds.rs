@@ -40,6 +40,9 @@ fn a_seed_is_deterministic_within_and_across_processes() {
 fn a_batch_of_seeds_passes_and_prints_a_summary() {
     let (code, printed) = sim(&["swarm", "--seeds", "20", "--first", "1", "--jobs", "2"]);
     assert_eq!(code, 0, "{printed}");
+    for part in ["\njudged: ", "\nexemptions used:"] {
+        assert!(printed.contains(part), "{printed}");
+    }
     let last = printed.lines().last().unwrap_or_default();
     assert!(last.starts_with("20 seeds, 0 failed, "), "{last}");
     for part in ["simulated hours", "faults: ", "simulated s per CPU s"] {
@@ -67,6 +70,16 @@ fn a_failure_report_has_the_property_and_the_replay_command() {
     for syntax in ["Some(", " { "] {
         assert!(!printed.contains(syntax), "{printed}");
     }
+}
+
+#[test]
+fn the_planted_bug_of_the_readme_is_found_by_its_seed() {
+    // If a change to the random draws breaks this, choose a new seed for README.md and
+    // docs/simulation.md, and update the output that they quote.
+    let (print, mutant) = (false, Mutant::named("truncates-to-high-watermark"));
+    let failure = run(1_000_000, Options { print, mutant }).failure;
+    let property = failure.map(|failure| failure.property).unwrap_or_default();
+    assert!(property.starts_with("ISR completeness"), "{property:?}");
 }
 
 fn json(args: &[&str]) -> (i32, Value) {

@@ -69,7 +69,7 @@ impl Lags {
                 let milestone = pending.unwrap_or(Milestone { epoch, end, at });
                 self.0.insert((place, node), milestone);
                 let lag = now - milestone.at;
-                if lag <= workload.plan.timeouts.lag_max || !can_shrink(workload, node, limit) {
+                if lag <= workload.plan.timeouts.lag_max / 2 || !can_shrink(workload, node, limit) {
                     continue;
                 }
                 workload.marks.add("workload.slow-follower-judged");
