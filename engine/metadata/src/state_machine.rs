@@ -9,7 +9,7 @@
 //! never served. After a leader change, a pending proposal may or may not be committed; its caller
 //! waits until the log shows which.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -64,6 +64,9 @@ pub(crate) struct Inner {
     queue: VecDeque<Proposal>,
     last_ticket: u64,
     applied: u64,
+    /// The index of the last commit that took a partition leadership from each broker, among those
+    /// that this process has applied.
+    pub deposed_at: BTreeMap<BrokerId, u64>,
     failure: Option<DiskError>,
     /// The brokers that are known to be alive, while this node leads.
     responsive: ResponsiveBrokers,
@@ -131,6 +134,7 @@ impl MetadataStateMachine {
             queue: VecDeque::new(),
             last_ticket: 0,
             applied: 0,
+            deposed_at: BTreeMap::new(),
             failure: None,
             responsive: BTreeSet::new(),
             incarnations: Vec::new(),
@@ -332,6 +336,20 @@ impl Proposal {
     }
 }
 
+/// The broker that loses a partition leadership when `record` is applied to `before`.
+fn deposed_by(record: &MetadataRecord, before: &MetadataState) -> Option<BrokerId> {
+    let MetadataRecord::PartitionChanged {
+        id,
+        partition,
+        state,
+    } = record
+    else {
+        return None;
+    };
+    let leader = before.partition_by_id((*id, *partition))?.leader;
+    leader.filter(|_| leader != state.leader)
+}
+
 impl Machine for MetadataStateMachine {
     fn apply(&self, entry: &Committed) -> Result<(), String> {
         let mut inner = self.lock();
@@ -347,8 +365,12 @@ impl Machine for MetadataStateMachine {
                 .ok_or_else(|| format!("commit {} was written by a newer version", entry.index))?
                 .into(),
         };
+        let inner = &mut *inner;
         let visible = Arc::make_mut(&mut inner.visible);
         for record in records.iter() {
+            if let Some(broker) = deposed_by(record, visible) {
+                inner.deposed_at.insert(broker, entry.index);
+            }
             visible
                 .apply(record)
                 .expect("committed records are consistent: every node applies the same log");

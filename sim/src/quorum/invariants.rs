@@ -262,7 +262,7 @@ mod tests {
                 let checked = invariants.check(from, to, &Message { term, content }, &exemptions);
                 checked.err().map(|failure| failure.property)
             };
-            (1..).zip(messages).find_map(check)
+            (1_u64..).zip(messages).find_map(check)
         })
     }
 

@@ -182,13 +182,17 @@ impl<R: Runtime> Broker<R> {
             return commit_rejection(error);
         }
         // A new controller may have fenced this broker already, so this one must not renew its
-        // lease. The controller's own lease does not depend on the response, except at shutdown.
-        let grants_lease = heartbeat.node != self.metadata.broker() || heartbeat.leaving;
-        if grants_lease && !self.metadata.is_still_controller().await {
+        // lease. The controller's own lease needs contact with a majority anyway.
+        let is_own = heartbeat.node == self.metadata.broker();
+        if (!is_own || heartbeat.leaving) && !self.metadata.is_still_controller().await {
             return Reply::Rejected(PeerRejection::NotController(None));
         }
+        // A broker that has not applied the loss of a leadership still acts as that leader. A
+        // controller whose disk is behind does not know what the other voters have committed.
+        let is_stale = heartbeat.published < self.metadata.deposed_at(heartbeat.node)
+            || is_own && !noted.stalled_for.is_zero();
         Reply::HeartbeatAck {
-            fenced: fenced || is_given_up,
+            fenced: fenced || is_given_up || is_stale,
             may_leave: heartbeat.leaving && !self.metadata.has_movable_leaders(heartbeat.node),
         }
     }

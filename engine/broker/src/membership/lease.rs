@@ -3,6 +3,9 @@
 //! The controller fences a broker after one session timeout without a heartbeat, so the lease lasts
 //! one session timeout from when the last acknowledged heartbeat was sent. After that this broker
 //! may have been deposed, whatever its metadata shows.
+//!
+//! An election or a reassignment deposes a leader without waiting for its lease. The lease is then
+//! not renewed until the broker has applied that change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -52,6 +55,7 @@ impl<R: Runtime> Broker<R> {
         } else {
             session
         };
+        self.set_own_lease_limit(None);
         self.set_lease(asked_at + lease);
     }
 
@@ -79,12 +83,29 @@ impl<R: Runtime> Broker<R> {
         let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
         let status = self.metadata.quorum().status();
         let received = status.majority_contact(self.metadata.broker(), now);
-        received.map_or(Duration::ZERO, |received| received + half)
+        let deadline = received.map_or(Duration::ZERO, |received| received + half);
+        let limit = self.cluster.own_lease_limit.lock();
+        let limit = *limit.expect("the lock is not poisoned");
+        limit.map_or(deadline, |limit| deadline.min(limit))
     }
 
     /// Replaces the lease that an earlier controller granted with this controller's own.
     pub(crate) fn extend_lease_as_controller(&self, now: Duration) {
+        self.set_own_lease_limit(None);
         self.set_lease(self.controller_lease_deadline(now));
+    }
+
+    /// Lets the controller's own lease expire although it hears from a majority, because no
+    /// heartbeat has renewed it since `renewed_at`. A stalled disk shows one heartbeat late.
+    pub(crate) fn limit_lease_as_controller(&self, renewed_at: Duration) {
+        let settings = self.settings();
+        let lease_ms = (settings.session_timeout_ms).saturating_sub(settings.heartbeat_interval_ms);
+        self.set_own_lease_limit(Some(renewed_at + Duration::from_millis(lease_ms)));
+    }
+
+    fn set_own_lease_limit(&self, time: Option<Duration>) {
+        let limit = self.cluster.own_lease_limit.lock();
+        *limit.expect("the lock is not poisoned") = time;
     }
 
     /// When the lease expires, as known at `now`.

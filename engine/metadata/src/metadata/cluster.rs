@@ -44,6 +44,14 @@ impl<R: Runtime> Metadata<R> {
         self.shared.state_machine.published()
     }
 
+    /// The index of the last commit that took a partition leadership from `broker`; 0 if there is
+    /// none, or if this node has it only as part of a snapshot.
+    #[must_use]
+    pub fn deposed_at(&self, broker: BrokerId) -> u64 {
+        let inner = self.shared.state_machine.lock();
+        inner.deposed_at.get(&broker).copied().unwrap_or(0)
+    }
+
     /// Signals that committed changes have been published on this broker, waking the callers of
     /// [`Metadata::next_event`].
     pub fn notify_published(&self) {

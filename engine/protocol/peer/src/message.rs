@@ -150,8 +150,8 @@ pub enum Reply {
     },
     /// Response to [`Call::Heartbeat`].
     HeartbeatAck {
-        /// The broker's lease is not renewed, because it is fenced or its disk is stalled on
-        /// metadata writes.
+        /// The broker's lease is not renewed, because it is fenced, its disk is stalled on metadata
+        /// writes, or it has not applied the loss of a leadership.
         fenced: bool,
         /// The broker is shutting down and no longer leads any partition that another replica could
         /// lead.
