@@ -41,8 +41,8 @@ pub(crate) struct Cluster<R: Runtime> {
     /// When the leadership lease expires. Until then no other broker leads this broker's
     /// partitions.
     pub(crate) lease_deadline: Mutex<Duration>,
-    /// The latest expiry of the controller's own lease, while its own heartbeats do not renew it.
-    pub(crate) own_lease_limit: Mutex<Option<Duration>>,
+    /// When the last heartbeat or registration that renewed the lease was sent.
+    pub(crate) lease_renewed_at: Mutex<Duration>,
     /// The leader epochs from which this broker resigned, by topic and partition.
     pub(crate) resigned: Mutex<BTreeMap<(TopicId, u32), LeaderEpoch>>,
     /// Set during a controlled shutdown.
@@ -73,7 +73,7 @@ impl<R: Runtime> Cluster<R> {
             peers,
             address,
             lease_deadline: Mutex::default(),
-            own_lease_limit: Mutex::default(),
+            lease_renewed_at: Mutex::default(),
             resigned: Mutex::default(),
             leaving: AtomicBool::new(false),
             lost_vote: AtomicBool::new(false),

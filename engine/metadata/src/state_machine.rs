@@ -66,7 +66,7 @@ pub(crate) struct Inner {
     applied: u64,
     /// The index of the last commit that took a partition leadership from each broker, among those
     /// that this process has applied.
-    pub deposed_at: BTreeMap<BrokerId, u64>,
+    deposed_at: BTreeMap<BrokerId, u64>,
     failure: Option<DiskError>,
     /// The brokers that are known to be alive, while this node leads.
     responsive: ResponsiveBrokers,
@@ -201,6 +201,13 @@ impl Inner {
             Some(Role::Follower { leader, .. }) => leader,
             None => None,
         }
+    }
+
+    /// See [`crate::Metadata::is_deposed_after`].
+    pub(crate) fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
+        let mut pending = self.queue.iter().flat_map(|one| one.records.iter());
+        self.deposed_at.get(&broker).is_some_and(|at| *at > index)
+            || pending.any(|record| deposed_by(record, &self.visible) == Some(broker))
     }
 
     /// The brokers that are known to be alive, while this node leads.

@@ -187,10 +187,8 @@ impl<R: Runtime> Broker<R> {
         if (!is_own || heartbeat.leaving) && !self.metadata.is_still_controller().await {
             return Reply::Rejected(PeerRejection::NotController(None));
         }
-        // A broker that has not applied the loss of a leadership still acts as that leader. A
-        // controller whose disk is behind does not know what the other voters have committed.
-        let is_stale = heartbeat.published < self.metadata.deposed_at(heartbeat.node)
-            || is_own && !noted.stalled_for.is_zero();
+        // A broker that has not applied the loss of a leadership still acts as that leader.
+        let is_stale = (self.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
         Reply::HeartbeatAck {
             fenced: fenced || is_given_up || is_stale,
             may_leave: heartbeat.leaving && !self.metadata.has_movable_leaders(heartbeat.node),

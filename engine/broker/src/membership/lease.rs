@@ -7,8 +7,8 @@
 //! An election or a reassignment deposes a leader without waiting for its lease. The lease is then
 //! not renewed until the broker has applied that change.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_metadata::PartitionState;
@@ -55,7 +55,7 @@ impl<R: Runtime> Broker<R> {
         } else {
             session
         };
-        self.set_own_lease_limit(None);
+        *self.lease_renewed_at() = asked_at;
         self.set_lease(asked_at + lease);
     }
 
@@ -78,34 +78,25 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// When the controller's own lease expires: half a session timeout after it last heard from a
-    /// majority, because a new controller gives its predecessor that long.
+    /// majority, because a new controller gives its predecessor that long. Like any other broker's
+    /// lease, it also expires if heartbeats do not renew it.
     fn controller_lease_deadline(&self, now: Duration) -> Duration {
-        let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
+        let session = Duration::from_millis(self.settings().session_timeout_ms);
         let status = self.metadata.quorum().status();
         let received = status.majority_contact(self.metadata.broker(), now);
-        let deadline = received.map_or(Duration::ZERO, |received| received + half);
-        let limit = self.cluster.own_lease_limit.lock();
-        let limit = *limit.expect("the lock is not poisoned");
-        limit.map_or(deadline, |limit| deadline.min(limit))
+        let deadline = received.map_or(Duration::ZERO, |received| received + session / 2);
+        deadline.min(*self.lease_renewed_at() + session)
     }
 
     /// Replaces the lease that an earlier controller granted with this controller's own.
     pub(crate) fn extend_lease_as_controller(&self, now: Duration) {
-        self.set_own_lease_limit(None);
+        *self.lease_renewed_at() = now;
         self.set_lease(self.controller_lease_deadline(now));
     }
 
-    /// Lets the controller's own lease expire although it hears from a majority, because no
-    /// heartbeat has renewed it since `renewed_at`. A stalled disk shows one heartbeat late.
-    pub(crate) fn limit_lease_as_controller(&self, renewed_at: Duration) {
-        let settings = self.settings();
-        let lease_ms = (settings.session_timeout_ms).saturating_sub(settings.heartbeat_interval_ms);
-        self.set_own_lease_limit(Some(renewed_at + Duration::from_millis(lease_ms)));
-    }
-
-    fn set_own_lease_limit(&self, time: Option<Duration>) {
-        let limit = self.cluster.own_lease_limit.lock();
-        *limit.expect("the lock is not poisoned") = time;
+    fn lease_renewed_at(&self) -> MutexGuard<'_, Duration> {
+        let at = self.cluster.lease_renewed_at.lock();
+        at.expect("the lock is not poisoned")
     }
 
     /// When the lease expires, as known at `now`.

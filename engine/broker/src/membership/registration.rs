@@ -369,7 +369,7 @@ impl<R: Runtime> Broker<R> {
     /// Sends heartbeats until the broker stops: periodically, and immediately after metadata has
     /// been applied locally or the controller has changed.
     pub(crate) async fn heartbeat(self: Arc<Self>) {
-        let (mut acted, mut renewed_at) = (0, self.runtime.mono());
+        let mut acted = 0;
         while !self.is_stopping() {
             if self.metadata.quorum().status().lost_entries {
                 self.rejoin().await;
@@ -378,17 +378,11 @@ impl<R: Runtime> Broker<R> {
             let (asked_at, controls) = (self.runtime.mono(), self.metadata.is_controller());
             let controller = self.metadata.controller();
             match self.send_heartbeat(acted).await {
-                Ok(Reply::HeartbeatAck { fenced: false, .. }) => {
-                    renewed_at = asked_at;
-                    match controls {
-                        // The controller's own lease replaces what an earlier controller granted.
-                        true => self.extend_lease_as_controller(asked_at),
-                        false => self.extend_lease(asked_at),
-                    }
+                // The controller's own lease replaces what an earlier controller granted.
+                Ok(Reply::HeartbeatAck { fenced: false, .. }) if controls => {
+                    self.extend_lease_as_controller(asked_at);
                 }
-                Ok(Reply::HeartbeatAck { .. }) | Err(_) if controls => {
-                    self.limit_lease_as_controller(renewed_at);
-                }
+                Ok(Reply::HeartbeatAck { fenced: false, .. }) => self.extend_lease(asked_at),
                 Ok(Reply::Rejected(PeerRejection::StaleIncarnation)) => {
                     // An operator removed this broker, or its registration was lost with an
                     // uncommitted entry.

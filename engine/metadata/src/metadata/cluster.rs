@@ -44,12 +44,13 @@ impl<R: Runtime> Metadata<R> {
         self.shared.state_machine.published()
     }
 
-    /// The index of the last commit that took a partition leadership from `broker`; 0 if there is
-    /// none, or if this node has it only as part of a snapshot.
+    /// Whether a commit after `index` takes a partition leadership from `broker`. Pending proposals
+    /// count, because the other voters may have committed them. Commits that this node has only as
+    /// part of a snapshot do not.
     #[must_use]
-    pub fn deposed_at(&self, broker: BrokerId) -> u64 {
+    pub fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
         let inner = self.shared.state_machine.lock();
-        inner.deposed_at.get(&broker).copied().unwrap_or(0)
+        inner.is_deposed_after(broker, index)
     }
 
     /// Signals that committed changes have been published on this broker, waking the callers of
