@@ -88,6 +88,7 @@ impl AcksZeroProducer {
         let count = records.len();
         let what = format!("{place}: {count} with acks=0, then one with acks=all, error {code}");
         workload.log(NAME, what);
+        let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
         let mut history = workload.history.borrow_mut();
         let mut all = history.sent[&place].iter();
         let last = all.rfind(|record| record.id() == value.as_bytes());
@@ -97,7 +98,7 @@ impl AcksZeroProducer {
         let offset_min = self.acked.insert(place, offset).unwrap_or(0);
         let has_led =
             before == leadership() && before.is_some_and(|(id, _)| id == u32::from(broker));
-        if has_led && history.is_fault_free(sent..exec::now()) {
+        if has_led && disturbed < Some(sent) {
             workload.marks.add("workload.acks-0-stored");
             let expected = records.into_iter().map(|record| (record, offset_min));
             history.clients.acks_zero.extend(expected);

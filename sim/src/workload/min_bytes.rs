@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_disk::{chance, stream};
+use highwater_types::Offset;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -187,10 +188,8 @@ impl MinBytesConsumer {
         } else {
             workload.marks.add("workload.min-bytes-awaited");
             // The previous response shows that the broker had recovered from earlier faults.
-            let undisturbed = previous.filter(|(since, _)| {
-                let history = workload.history.borrow();
-                history.faults.iter().all(|fault| fault.end < *since)
-            });
+            let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
+            let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
             match undisturbed {
                 Some(_) if elapsed > WAIT_MAX => Some("max_wait_ms: a fetch returns in time"),
                 Some((_, committed)) if end < committed => {
@@ -209,14 +208,30 @@ impl MinBytesConsumer {
         // The broker counts the whole first batch, but may leave out the records before the
         // position. A position can be inside a batch after a reset or after data loss.
         let is_at_batch = fetched.offset != self.reset_to;
-        // As in Kafka, a consumer of an older segment does not wait.
-        let is_at_end = fetched.end() >= fetched.high_watermark;
         let (workload, exemptions) = (&self.workload, &self.workload.exemptions);
         let is_injected = workload.plan.buggify.fire_permille > 0;
         is_at_batch
-            && is_at_end
             && fetched.bytes_max() < fetched.min_bytes
+            && self.is_in_last_segment(fetched)
             && !exemptions.excuses(Exemption::EarlyFetchInjected, is_injected)
             && !exemptions.excuses(Exemption::LogRolledBack, workload.may_lose(self.place))
+    }
+
+    /// Whether the broker still has the fetch offset in the segment of the last committed record.
+    /// As in Kafka, a fetch from an older segment does not wait.
+    fn is_in_last_segment(&self, fetched: &Fetched) -> bool {
+        let segment_end = || {
+            let catalog = self
+                .workload
+                .cluster
+                .node(fetched.broker)
+                .broker()?
+                .catalog();
+            let topic = catalog.named(&self.place.topic_name())?;
+            let partition = catalog.with_key((topic.id, self.place.partition as u32))?;
+            let offset = Offset::from_wire(fetched.offset)?;
+            partition.with_log(|log| (log.start() <= offset).then(|| log.segment_end(offset)))
+        };
+        segment_end().is_some_and(|end| end.wire() >= fetched.high_watermark)
     }
 }

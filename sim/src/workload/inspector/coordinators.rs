@@ -16,8 +16,10 @@ use crate::client::ClientError;
 use crate::exemption::Exemption;
 use crate::history::TopicPartition;
 use crate::workload::commits::{commit_request, committed};
+use crate::workload::deposed::excuses_coordinator;
 use crate::workload::route::Coordinator;
 use crate::workload::wire::{group, text, topic};
+use crate::world::OFFSETS_TOPIC;
 
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const CONCURRENT_TRANSACTIONS: i16 = 51;
@@ -90,14 +92,9 @@ impl Inspector {
                 .iter()
                 .any(|one| one.group_id == group(NAME));
             // A broker lists only the groups that it coordinates.
-            let holds = is_listed
-                || self.has_changed(
-                    self.workload
-                        .cluster
-                        .coordinator(crate::world::OFFSETS_TOPIC, NAME)
-                        != Some(broker),
-                )
-                || self.may_be_deleted();
+            let coordinator = self.workload.cluster.coordinator(OFFSETS_TOPIC, NAME);
+            let has_moved = self.workload.plan.brokers > 1 && coordinator != Some(broker);
+            let holds = is_listed || self.has_changed(has_moved) || self.may_be_deleted();
             self.expect(holds, || {
                 format!("ListGroups on broker {broker} omits the empty group {NAME}")
             });
@@ -140,7 +137,7 @@ impl Inspector {
             return Ok(());
         };
         let holds = !self.group.deleted.contains(&offset)
-            || crate::workload::deposed::excuses_coordinator(&self.workload, &self.route, NAME);
+            || excuses_coordinator(&self.workload, &self.route, NAME);
         self.expect(holds, || {
             format!("group {NAME} has the deleted offset {offset} for {place}")
         });

@@ -68,12 +68,12 @@ impl<R: Runtime> Fetch<'_, R> {
     }
 
     /// Whether a partition was read from a segment that ends before its readable records do. A read
-    /// covers one segment, so waiting would add nothing to it. As in Kafka, a lagging consumer
-    /// then gets its response at once, even below `min_bytes`.
+    /// from the log covers one segment, so waiting would add nothing to it. As in Kafka, a lagging
+    /// consumer then gets its response at once, even below `min_bytes`.
     fn reads_older_segment(&self, found: &[ReadResult]) -> bool {
         let is_older = |(planned, found): (&FetchTarget<R>, &ReadResult)| {
-            let (Ok(partition), Some(Readable::Stored { offsets, .. }), 1..) =
-                (&planned.partition, &found.readable, found.len)
+            let (Ok(partition), Some(offsets), 1..) =
+                (&planned.partition, &found.offsets, found.len)
             else {
                 return false;
             };
