@@ -42,7 +42,8 @@ pub enum Exemption {
     AmbiguousTopicId,
     /// A read of the recreated topic during the faults ended before an acknowledged record.
     LaggingRead,
-    /// A leader that replicated its log from the log start offset lacks a producer's state.
+    /// A leader lacks the state of a producer whose records were deleted, because it replicated its
+    /// log after that or lost its producer snapshots.
     ProducerForgotten,
     /// A partition that may have lost records lacks a producer's state or an acks=0 record, or
     /// reports that a consumer has diverged.

@@ -275,7 +275,7 @@ impl Inspector {
         {
             return Ok(());
         }
-        let may_forget = workload.plan.may_forget_producers(place);
+        let may_forget = workload.may_lack_producers(place);
         for (id, (epoch, sequence)) in acked.into_iter().flatten() {
             let listed = part
                 .active_producers

@@ -17,7 +17,7 @@ use crate::exemption::Exemption;
 use crate::history::clients::Expected;
 use crate::history::{Failure, History, Outcome, SentRecord, TopicPartition};
 use crate::workload::records::{ProducerSequence, encode};
-use crate::workload::{Phase, is_retriable};
+use crate::workload::{Phase, Workload, deposed, is_retriable};
 
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 
@@ -50,6 +50,17 @@ impl AckedEpochs {
         let producers = history.clients.sequences.entry(place).or_default();
         let largest = producers.entry(id).or_default();
         *largest = (*largest).max((epoch, next.sequence - 1));
+    }
+}
+
+impl Workload {
+    /// Whether the leader of `place` may lack the state of a producer whose records were deleted:
+    /// it replicated the log after that, or its producer snapshots were made unreadable along with
+    /// its checkpoint (docs/guarantees.md).
+    pub(in crate::workload) fn may_lack_producers(&self, place: TopicPartition) -> bool {
+        let has_lost_snapshots = !self.history.borrow().corrupt_checkpoints.is_empty();
+        self.plan.may_forget_producers(place)
+            || has_lost_snapshots && self.may_advance_log_start(place)
     }
 }
 
@@ -166,11 +177,13 @@ impl Producer {
             stamp.producer_epoch, stamp.producer_id
         );
         self.workload.log(&self.name, what.clone());
+        let (_, sent) = self.route.last_answered();
         let (workload, exemptions) = (&self.workload, &self.workload.exemptions);
         if code == INVALID_PRODUCER_EPOCH {
             workload.marks.add("workload.old-epoch-rejected");
         } else if !is_retriable(code)
             && !exemptions.excuses(Exemption::LogRolledBack, workload.may_lose(place))
+            && (code == NONE || !deposed::excuses_produce(workload, broker, place, sent))
         {
             let property =
                 "producer fencing: a batch of an old producer epoch gets INVALID_PRODUCER_EPOCH";
@@ -184,8 +197,7 @@ impl Producer {
     fn pick_fenced_epoch(&mut self) -> Option<(TopicPartition, ProducerSequence)> {
         let nth = self.rng.next_u64() as usize % self.queues.len();
         let (place, lane) = self.queues.iter().nth(nth)?;
-        let may_forget =
-            self.workload.plan.may_forget_producers(*place) || self.workload.may_lose(*place);
+        let may_forget = self.workload.may_lack_producers(*place) || self.workload.may_lose(*place);
         Some((*place, lane.epochs.fenced.filter(|_| !may_forget)?))
     }
 
