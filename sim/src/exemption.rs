@@ -63,6 +63,10 @@ pub enum Exemption {
     LateGroupRequest,
     /// A response was not compared with the broker's state, which changed during the request.
     StateChanged,
+    /// A will is missing or late, because a broker died, shut down or gave up on it.
+    WillLost,
+    /// An MQTT connection was closed during a fault, without a newer one for its client id.
+    ClosedDuringFault,
 }
 
 impl Exemption {
@@ -92,6 +96,8 @@ impl Exemption {
             Self::CoordinatorLoading => "coordinator-loading",
             Self::LateGroupRequest => "late-group-request",
             Self::StateChanged => "state-changed",
+            Self::WillLost => "will-lost",
+            Self::ClosedDuringFault => "closed-during-fault",
         }
     }
 }

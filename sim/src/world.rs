@@ -1,25 +1,25 @@
 //! The simulated cluster: its machines, and a global view of their state for faults and checkers.
 
 mod changes;
+mod health;
+mod storage;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_log::read_checkpoints;
 use highwater_metadata::state::{MetadataState, PartitionState};
-use highwater_runtime::Disk as _;
 use highwater_sim_disk::SimNet;
-use highwater_types::{BrokerId, LeaderEpoch, SegmentNo, TopicId};
+use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use self::changes::MetadataChanges;
-use crate::corruption::{self, Corruption, CorruptionTracker};
+use crate::corruption::CorruptionTracker;
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
 use crate::nemesis::{FaultCounts, Scope};
-use crate::node::{Node, SimBroker, Status};
+use crate::node::{Node, SimBroker};
 use crate::plan::{Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
 use crate::quorum::QuorumObserver;
 use crate::runtime::Marks;
@@ -277,19 +277,6 @@ impl SimCluster {
         status.is_some_and(|status| status.commit == status.last)
     }
 
-    /// Whether `node` knows all of `others` as voters. If not, it may need the vote of a failed
-    /// broker.
-    fn knows_voters(&self, node: u8, others: &[u8]) -> bool {
-        let broker = self.node(node).broker();
-        let members = broker.map(|broker| broker.metadata().quorum().status().members);
-        let members = members.unwrap_or_default();
-        let votes = |other: &u8| {
-            let mut members = members.iter();
-            members.any(|member| member.is_voter && member.id == id_of(*other))
-        };
-        others.iter().all(votes)
-    }
-
     /// Records that `node` is the leader of `place`.
     pub fn record_leader(&self, place: TopicPartition, node: u8) {
         let mut led = self.leader_history.borrow_mut();
@@ -342,132 +329,6 @@ impl SimCluster {
         !self.claimed.borrow().contains(&node)
     }
 
-    /// Whether `node` is healthy: up, registered with its current incarnation, and not fenced.
-    fn is_healthy(&self, node: u8, truth: &MetadataState) -> bool {
-        let machine = self.node(node);
-        let known = truth.broker(id_of(node));
-        machine.status() == Status::Up
-            && known.is_some_and(|known| {
-                !known.fenced && known.incarnation == machine.disk().incarnation()
-            })
-    }
-
-    /// Whether `node` is healthy and in the partition's ISR.
-    pub fn is_in_sync(&self, node: u8, place: TopicPartition) -> bool {
-        let state = self.partition(&place.topic_name(), place.partition);
-        let is_member = state.is_some_and(|state| state.in_sync.contains(&id_of(node)));
-        is_member
-            && self
-                .latest_metadata()
-                .is_some_and(|truth| self.is_healthy(node, &truth))
-    }
-
-    /// Whether the partition's ISR has a healthy member other than `node`. Such a replica has all
-    /// committed records, at least in its page cache.
-    pub fn has_other_healthy_replica(&self, node: u8, place: TopicPartition) -> bool {
-        let Some(truth) = self.latest_metadata() else {
-            return false;
-        };
-        let topic = truth.topic(&place.topic_name());
-        let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
-        state.is_some_and(|state| {
-            let others = state.in_sync.iter().map(|id| id.0 as u8);
-            let mut others = others.filter(|other| *other != node);
-            others.any(|other| self.is_healthy(other, &truth))
-        })
-    }
-
-    /// Whether `node` has a replica of `place`.
-    pub fn has_replica(&self, node: u8, place: TopicPartition) -> bool {
-        let state = self.partition(&place.topic_name(), place.partition);
-        state.is_some_and(|state| state.replicas.contains(&id_of(node)))
-    }
-
-    /// Whether a broker's disk was replaced and the others may not know it yet.
-    pub fn has_replaced_disk(&self) -> bool {
-        self.nodes.iter().any(Node::is_disk_replaced)
-    }
-
-    /// Whether the cluster tolerates losing the disk of `node`: all other brokers are healthy
-    /// voters and hold all its data.
-    pub fn may_lose_disk(&self, node: u8) -> bool {
-        let Some(truth) = self.latest_metadata() else {
-            return false;
-        };
-        let others = self.nodes.iter().map(Node::number);
-        let others: Vec<u8> = others.filter(|other| *other != node).collect();
-        let held = |state: &PartitionState| {
-            let mut in_sync = state.in_sync.iter().map(|id| id.0 as u8);
-            let is_here = state.replicas.contains(&id_of(node));
-            !is_here || in_sync.any(|other| other != node)
-        };
-        let is_whole = || {
-            let mut atlas = self.corruptions.borrow_mut();
-            !atlas.is_corrupt_elsewhere(node, None, |other| self.node(other).disk())
-        };
-        self.nodes.len() > 2
-            && is_whole()
-            && self.is_metadata_committed()
-            && !self.net.has_blocked_links()
-            && others
-                .iter()
-                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
-            && truth.topics().flat_map(|topic| &topic.partitions).all(held)
-    }
-
-    /// Whether the partition's leader is in `group` or is acting as the leader. A leader whose disk
-    /// failed is not: it resigns in favour of a replica that must remain available.
-    fn is_led_or_in(&self, group: &BTreeSet<u8>, topic: TopicId, index: usize) -> bool {
-        let truth = self.latest_metadata();
-        let state = truth.as_ref().and_then(|truth| truth.topic_by_id(topic));
-        let leader = state.and_then(|topic| topic.partitions.get(index)?.leader);
-        leader.is_some_and(|leader| {
-            let leader = leader.0 as u8;
-            let broker = self.node(leader).broker();
-            let partition =
-                broker.and_then(|broker| broker.catalog().with_key((topic, index as u32)).cloned());
-            group.contains(&leader) || partition.is_some_and(|partition| partition.is_leader())
-        })
-    }
-
-    /// Whether the other brokers can operate without `group`: they are a healthy majority without
-    /// corruption, and each partition keeps an ISR member and at least `min.insync.replicas`
-    /// replicas.
-    pub fn tolerates_loss_of(&self, group: &BTreeSet<u8>) -> bool {
-        let Some(truth) = self.latest_metadata() else {
-            return false;
-        };
-        let all = self.nodes.iter().map(Node::number);
-        let others: Vec<u8> = all.filter(|node| !group.contains(node)).collect();
-        let stays = |id: &&BrokerId| others.contains(&(id.0 as u8));
-        let goes_on = |state: &PartitionState, min_in_sync: u8| {
-            let (in_sync, replicas) = (state.in_sync.iter(), state.replicas.iter());
-            state.adding.is_empty()
-                && in_sync.filter(stays).count() > 0
-                && replicas.filter(stays).count() >= usize::from(min_in_sync)
-        };
-        let min_in_sync = |name: &str| {
-            let place = TopicPartition::named(name, 0);
-            place.map_or(self.default_min_in_sync, |place| {
-                self.min_in_sync[&place.topic]
-            })
-        };
-        self.is_metadata_committed()
-            && self.is_metadata_propagated()
-            && others.len() > group.len()
-            && !others.iter().any(|other| self.has_corruption(*other))
-            && others
-                .iter()
-                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
-            && truth.topics().all(|topic| {
-                let needed = min_in_sync(&topic.name);
-                let mut partitions = topic.partitions.iter().enumerate();
-                partitions.all(|(index, state)| {
-                    goes_on(state, needed) && self.is_led_or_in(group, topic.id, index)
-                })
-            })
-    }
-
     /// Marks the brokers in `group` as permanently failed.
     pub fn mark_permanently_down(&self, group: BTreeSet<u8>) {
         *self.gone.borrow_mut() = group;
@@ -476,109 +337,6 @@ impl SimCluster {
     /// Whether `node` has failed permanently.
     pub fn is_permanently_down(&self, node: u8) -> bool {
         self.gone.borrow().contains(&node)
-    }
-
-    /// Corrupts an old segment on the disk of `node`, whose process must be down, if another
-    /// replica has an intact copy. `turn` selects the segment. Returns whether a segment was
-    /// corrupted.
-    pub fn corrupt_segment(&self, node: u8, how: Corruption, turn: usize) -> bool {
-        let mut atlas = self.corruptions.borrow_mut();
-        let machine = self.node(node);
-        let disk = machine.disk().reboot();
-        let (Some(truth), Ok((checkpoints, _))) = (self.latest_metadata(), read_checkpoints(&disk))
-        else {
-            return false;
-        };
-        let all = self.synced.iter().cycle();
-        let mut all = all
-            .skip(turn % self.synced.len().max(1))
-            .take(self.synced.len());
-        let struck = all.find_map(|place| {
-            let dir = place.to_string();
-            let topic = truth.topic(&place.topic_name())?.id;
-            let synced = checkpoints.get(&(topic, place.partition as u32))?.segment;
-            let is_whole =
-                !atlas.is_corrupt_elsewhere(node, Some(&dir), |other| self.node(other).disk());
-            // Cancelling a reassignment removes the replicas that it added.
-            let state = truth.partition_by_id((topic, place.partition as u32))?;
-            let has_another = state.original_replica_count() > 1;
-            let may = is_whole && has_another && self.has_other_healthy_replica(node, *place);
-            may.then(|| atlas.corrupt_segment(node, &disk, &dir, synced, (how, turn)))?
-        });
-        let is_struck = struck.is_some();
-        struck.into_iter().for_each(|what| machine.log(what));
-        is_struck
-    }
-
-    /// Flips a bit after the checkpoint of every log on the disk of `node`, which must be powered
-    /// off.
-    pub fn corrupt_tails(&self, node: u8) {
-        let machine = self.node(node);
-        let disk = machine.disk().reboot();
-        let (Some(truth), Ok((checkpoints, _))) = (self.latest_metadata(), read_checkpoints(&disk))
-        else {
-            return;
-        };
-        for place in &self.synced {
-            let topic = truth.topic(&place.topic_name());
-            let key = topic.map(|topic| (topic.id, place.partition as u32));
-            let checkpoint = key.and_then(|key| checkpoints.get(&key));
-            let rotted =
-                checkpoint.and_then(|at| corruption::corrupt_tail(&disk, &place.to_string(), at));
-            rotted.into_iter().for_each(|what| machine.log(what));
-        }
-    }
-
-    /// Deletes the oldest segment of every multi-segment log on the disk of `node`, whose process
-    /// has exited. Does nothing unless [`SimCluster::may_lose_disk`] holds. Returns whether a
-    /// segment was deleted.
-    pub fn lose_log_heads(&self, node: u8) -> bool {
-        if !self.may_lose_disk(node) {
-            return false;
-        }
-        let mut is_lost = false;
-        let machine = self.node(node);
-        let disk = machine.disk().reboot();
-        for dir in self.synced.iter().map(TopicPartition::to_string) {
-            if let [oldest, _, ..] = corruption::segments(&disk, &dir)[..] {
-                let path = format!("{dir}/{oldest}.msg");
-                is_lost |= disk.lose_file(&path);
-                machine.log(format!("deleted {path}"));
-            }
-        }
-        is_lost
-    }
-
-    /// Swaps the directories of the first two partitions on the disk of `node`, under the same
-    /// conditions as [`SimCluster::lose_log_heads`]. Returns whether they were swapped.
-    pub fn swap_dirs(&self, node: u8) -> bool {
-        if !self.may_lose_disk(node) {
-            return false;
-        }
-        let machine = self.node(node);
-        let disk = machine.disk().reboot();
-        let dirs = self.synced.iter().map(TopicPartition::to_string);
-        let mut dirs = dirs.filter(|dir| disk.list(dir).is_ok());
-        if let (Some(one), Some(other)) = (dirs.next(), dirs.next()) {
-            let moves = [(&*one, "aside"), (&other, &one), ("aside", &other)];
-            if moves.iter().all(|(from, to)| disk.rename(from, to).is_ok()) {
-                machine.log(format!("swapped the directories {one} and {other}"));
-                return true;
-            }
-        }
-        false
-    }
-
-    /// The first corrupt, unrepaired segment in `dir` on `node`.
-    pub fn first_corrupt_segment(&self, node: u8, dir: &str) -> Option<SegmentNo> {
-        let mut atlas = self.corruptions.borrow_mut();
-        atlas.first_corrupt_segment(node, dir, |other| self.node(other).disk())
-    }
-
-    /// Whether `node` has a corrupt, unrepaired segment.
-    pub fn has_corruption(&self, node: u8) -> bool {
-        let mut dirs = self.synced.iter().map(TopicPartition::to_string);
-        dirs.any(|dir| self.first_corrupt_segment(node, &dir).is_some())
     }
 
     /// Activates a message fault. See [`MessageFaults::add`].

@@ -13,7 +13,7 @@ use crate::history::{Failure, SentRecord};
 /// Checks every record of the final logs against the produced records.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     // A request that the network duplicates is an attempt whose response the producer never sees.
-    let has_duplicates = evidence.plan.duplicates(ApiKey::Produce);
+    let has_duplicates = evidence.plan.duplicates_requests(ApiKey::Produce);
     for (place, log) in &evidence.final_state.logs {
         let sent = evidence
             .history

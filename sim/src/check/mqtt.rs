@@ -19,8 +19,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for connection in 0..history.mqtt.connections.len() {
         let first_live = delivery::check(history, connection)?;
         retained::check(history, connection, &first_live)?;
-        takeover::check(history, connection)?;
-        wills::check(history, connection)?;
+        takeover::check(history, evidence.exemptions, connection)?;
+        wills::check(history, evidence.exemptions, connection)?;
     }
     Ok(())
 }

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use highwater_sim_disk::{chance, stream};
-use kafka_protocol::messages::ApiKey;
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::draw_target;
@@ -163,15 +162,6 @@ impl Plan {
                 return false;
             };
             matches!(fault, Fault::Suspend { .. })
-        })
-    }
-
-    /// Whether the network may deliver a client's request of the kind `api` twice.
-    pub fn duplicates(&self, api: ApiKey) -> bool {
-        self.steps.iter().any(|step| {
-            matches!(&step.action, Action::Messages(rule)
-                if rule.fault == MessageFault::Duplicate
-                    && rule.kind == MessageKind::Request(api as i16))
         })
     }
 

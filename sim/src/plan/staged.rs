@@ -19,8 +19,11 @@ const FIRST: TopicPartition = TopicPartition {
     partition: 0,
 };
 
+/// Adds one kind of staged fault to a plan.
+type Add = fn(&mut Plan, &mut ChaCha8Rng);
+
 /// Each kind of staged fault: its random stream, and the share of cluster seeds in permille.
-const STAGED: [(&str, u32, fn(&mut Plan, &mut ChaCha8Rng)); 4] = [
+const STAGED: [(&str, u32, Add); 4] = [
     ("staged.unclean", 120, Plan::add_unclean_election),
     ("staged.outage", 150, Plan::add_outages),
     ("staged.lossy-leader", 80, Plan::add_lossy_leader),

@@ -75,7 +75,7 @@ async fn delete_records(
     let called = route.call_leader(place, 2, &request).await;
     if to < 0 {
         workload.observe_logs();
-        let may_repeat = workload.plan.duplicates(ApiKey::DeleteRecords);
+        let may_repeat = workload.plan.duplicates_requests(ApiKey::DeleteRecords);
         let late_count = u32::from(called.is_err()) + u32::from(may_repeat);
         (workload.retention.borrow_mut()).on_request_end(place, late_count);
     }

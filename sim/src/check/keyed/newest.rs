@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Committed;
 use crate::check::CheckInput;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 
 /// Checks the final content of every replica of `place`.
@@ -36,7 +37,9 @@ pub fn check(
             let record = &history.records[*index];
             record.key == *key && record.offset != Some(*offset)
         };
-        if evidence.plan.may_forget_producers(place) && content.records.iter().any(is_unordered) {
+        let is_forgotten =
+            evidence.plan.may_forget_producers(place) && content.records.iter().any(is_unordered);
+        if (evidence.exemptions).excuses(Exemption::ProducerForgotten, is_forgotten) {
             continue;
         }
         let [found, expected] = [&found, &expected].map(|table| {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
 
+use crate::exemption::{Exemption, Exemptions};
 use crate::history::mqtt::{Connection, End};
 use crate::history::{Failure, History};
 
@@ -14,7 +15,7 @@ use crate::history::{Failure, History};
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Checks connection `index` against the others with its client id.
-pub fn check(history: &History, index: usize) -> Result<(), Failure> {
+pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result<(), Failure> {
     let connection = &history.mqtt.connections[index];
     for (other, newer) in history.mqtt.rivals(index) {
         if took_over_at(history, connection, newer).is_some_and(|at| at < connection.served) {
@@ -34,6 +35,8 @@ pub fn check(history: &History, index: usize) -> Result<(), Failure> {
     if !history.is_fault_free(connection.opened..ended) {
         let is_alone = history.mqtt.rivals(index).next().is_none();
         if !(is_taken_over && is_alone) {
+            let is_unexplained = successors(history, index).next().is_none();
+            exemptions.excuses(Exemption::ClosedDuringFault, is_unexplained);
             return Ok(());
         }
     }

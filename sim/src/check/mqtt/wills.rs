@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::ReasonCode;
 
 use super::{is_exact, takeover};
+use crate::exemption::{Exemption, Exemptions};
 use crate::history::mqtt::End;
 use crate::history::{Failure, History, RECOVERY_TIME};
 use crate::workload::Workload;
@@ -18,7 +19,7 @@ const GIVES_UP: [&str; 2] = ["mqtt.isolated", "writer.failed"];
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Checks when the will of connection `index` was published, if at all.
-pub fn check(history: &History, index: usize) -> Result<(), Failure> {
+pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result<(), Failure> {
     let connection = &history.mqtt.connections[index];
     let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
         return Ok(());
@@ -33,7 +34,7 @@ pub fn check(history: &History, index: usize) -> Result<(), Failure> {
     if published.is_some_and(|published| published < connection.served) {
         return fail("no early will: a will is not published while its connection is served");
     }
-    if published.is_some_and(|published| is_late(history, index, published))
+    if published.is_some_and(|published| is_late(history, exemptions, index, published))
         && is_exact(history, will.place)
     {
         return fail("will before takeover: the old will is committed before the new CONNACK");
@@ -59,7 +60,7 @@ pub fn check(history: &History, index: usize) -> Result<(), Failure> {
 }
 
 /// Whether a successor of connection `index` was accepted before the will was `published`.
-fn is_late(history: &History, index: usize, published: Duration) -> bool {
+fn is_late(history: &History, exemptions: &Exemptions, index: usize, published: Duration) -> bool {
     let connection = &history.mqtt.connections[index];
     let rivals = history.mqtt.rivals(index);
     let accepted =
@@ -70,7 +71,10 @@ fn is_late(history: &History, index: usize, published: Duration) -> bool {
     let mut deaths = history.deaths.iter().chain(&history.power_losses);
     let window = connection.opened..published + RECOVERY_TIME;
     accepted.min().is_some_and(|accepted| accepted < published)
-        && !deaths.any(|death| window.contains(death))
+        && !exemptions.excuses(
+            Exemption::WillLost,
+            deaths.any(|death| window.contains(death)),
+        )
 }
 
 /// Checks that the will of every connection that ended without a normal DISCONNECT is committed.
@@ -79,26 +83,32 @@ fn is_late(history: &History, index: usize, published: Duration) -> bool {
 /// # Errors
 /// A liveness failure that names the will.
 pub fn check_published(workload: &Workload) -> Result<(), Failure> {
-    if GIVES_UP.iter().any(|mark| workload.marks.count(mark) > 0) {
-        return Ok(());
-    }
+    let has_given_up = GIVES_UP.iter().any(|mark| workload.marks.count(mark) > 0);
     let history = workload.history.borrow();
+    let mut excused_count = 0;
     for connection in &history.mqtt.connections {
         let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
             continue;
         };
         let node = workload.cluster.node(connection.node);
-        let is_due = connection.accepted.is_some()
+        let is_missing = connection.accepted.is_some()
             && connection.end.is_some()
             && !connection.sent_disconnect
-            && node.is_serving(connection.incarnation)
-            && is_exact(&history, will.place);
-        if is_due && will.committed.is_none() {
+            && will.committed.is_none();
+        let is_excused = has_given_up
+            || !node.is_serving(connection.incarnation)
+            || !is_exact(&history, will.place);
+        excused_count += u32::from(is_missing && is_excused);
+        if is_missing && !is_excused {
             return Err(Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",
                 format!("{will}, connection ended with {:?}", connection.end),
             ));
         }
+    }
+    // The caller repeats this check until it passes, so count only now.
+    for _ in 0..excused_count {
+        workload.exemptions.excuses(Exemption::WillLost, true);
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use super::{Interrupted, RETRY_BACKOFF};
 use crate::client::ClientError;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::keyed::{KeyedRecord, ProducerEpoch};
 use crate::history::{Failure, TopicPartition};
 use crate::timeline::ProduceResult;
@@ -237,7 +238,13 @@ impl KeyedProducer {
         if crate::workload::deposed::excuses_produce(workload, broker, place, sent) {
             return false;
         }
-        if !workload.may_lose(place) && !workload.plan.may_forget_producers(place) {
+        let (exemptions, may_forget) = (
+            &workload.exemptions,
+            workload.plan.may_forget_producers(place),
+        );
+        if !exemptions.excuses(Exemption::LogRolledBack, workload.may_lose(place))
+            && !exemptions.excuses(Exemption::ProducerForgotten, may_forget)
+        {
             let record = workload
                 .history
                 .borrow()

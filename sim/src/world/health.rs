@@ -1,0 +1,151 @@
+//! Which brokers and replicas are healthy, and which further faults the cluster therefore tolerates.
+
+use std::collections::BTreeSet;
+
+use highwater_metadata::state::{MetadataState, PartitionState};
+use highwater_types::{BrokerId, TopicId};
+
+use super::{SimCluster, id_of};
+use crate::history::TopicPartition;
+use crate::node::{Node, Status};
+
+impl SimCluster {
+    /// Whether `node` knows all of `others` as voters. If not, it may need the vote of a failed
+    /// broker.
+    fn knows_voters(&self, node: u8, others: &[u8]) -> bool {
+        let broker = self.node(node).broker();
+        let members = broker.map(|broker| broker.metadata().quorum().status().members);
+        let members = members.unwrap_or_default();
+        let votes = |other: &u8| {
+            let mut members = members.iter();
+            members.any(|member| member.is_voter && member.id == id_of(*other))
+        };
+        others.iter().all(votes)
+    }
+
+    /// Whether `node` is healthy: up, registered with its current incarnation, and not fenced.
+    fn is_healthy(&self, node: u8, truth: &MetadataState) -> bool {
+        let machine = self.node(node);
+        let known = truth.broker(id_of(node));
+        machine.status() == Status::Up
+            && known.is_some_and(|known| {
+                !known.fenced && known.incarnation == machine.disk().incarnation()
+            })
+    }
+
+    /// Whether `node` is healthy and in the partition's ISR.
+    pub fn is_in_sync(&self, node: u8, place: TopicPartition) -> bool {
+        let state = self.partition(&place.topic_name(), place.partition);
+        let is_member = state.is_some_and(|state| state.in_sync.contains(&id_of(node)));
+        is_member
+            && self
+                .latest_metadata()
+                .is_some_and(|truth| self.is_healthy(node, &truth))
+    }
+
+    /// Whether the partition's ISR has a healthy member other than `node`. Such a replica has all
+    /// committed records, at least in its page cache.
+    pub fn has_other_healthy_replica(&self, node: u8, place: TopicPartition) -> bool {
+        let Some(truth) = self.latest_metadata() else {
+            return false;
+        };
+        let topic = truth.topic(&place.topic_name());
+        let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
+        state.is_some_and(|state| {
+            let others = state.in_sync.iter().map(|id| id.0 as u8);
+            let mut others = others.filter(|other| *other != node);
+            others.any(|other| self.is_healthy(other, &truth))
+        })
+    }
+
+    /// Whether `node` has a replica of `place`.
+    pub fn has_replica(&self, node: u8, place: TopicPartition) -> bool {
+        let state = self.partition(&place.topic_name(), place.partition);
+        state.is_some_and(|state| state.replicas.contains(&id_of(node)))
+    }
+
+    /// Whether a broker's disk was replaced and the others may not know it yet.
+    pub fn has_replaced_disk(&self) -> bool {
+        self.nodes.iter().any(Node::is_disk_replaced)
+    }
+
+    /// Whether the cluster tolerates losing the disk of `node`: all other brokers are healthy
+    /// voters and hold all its data.
+    pub fn may_lose_disk(&self, node: u8) -> bool {
+        let Some(truth) = self.latest_metadata() else {
+            return false;
+        };
+        let others = self.nodes.iter().map(Node::number);
+        let others: Vec<u8> = others.filter(|other| *other != node).collect();
+        let held = |state: &PartitionState| {
+            let mut in_sync = state.in_sync.iter().map(|id| id.0 as u8);
+            let is_here = state.replicas.contains(&id_of(node));
+            !is_here || in_sync.any(|other| other != node)
+        };
+        let is_whole = || {
+            let mut atlas = self.corruptions.borrow_mut();
+            !atlas.is_corrupt_elsewhere(node, None, |other| self.node(other).disk())
+        };
+        self.nodes.len() > 2
+            && is_whole()
+            && self.is_metadata_committed()
+            && !self.net.has_blocked_links()
+            && others
+                .iter()
+                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
+            && truth.topics().flat_map(|topic| &topic.partitions).all(held)
+    }
+
+    /// Whether the partition's leader is in `group` or is acting as the leader. A leader whose disk
+    /// failed is not: it resigns in favour of a replica that must remain available.
+    fn is_led_or_in(&self, group: &BTreeSet<u8>, topic: TopicId, index: usize) -> bool {
+        let truth = self.latest_metadata();
+        let state = truth.as_ref().and_then(|truth| truth.topic_by_id(topic));
+        let leader = state.and_then(|topic| topic.partitions.get(index)?.leader);
+        leader.is_some_and(|leader| {
+            let leader = leader.0 as u8;
+            let broker = self.node(leader).broker();
+            let partition =
+                broker.and_then(|broker| broker.catalog().with_key((topic, index as u32)).cloned());
+            group.contains(&leader) || partition.is_some_and(|partition| partition.is_leader())
+        })
+    }
+
+    /// Whether the other brokers can operate without `group`: they are a healthy majority without
+    /// corruption, and each partition keeps an ISR member and at least `min.insync.replicas`
+    /// replicas.
+    pub fn tolerates_loss_of(&self, group: &BTreeSet<u8>) -> bool {
+        let Some(truth) = self.latest_metadata() else {
+            return false;
+        };
+        let all = self.nodes.iter().map(Node::number);
+        let others: Vec<u8> = all.filter(|node| !group.contains(node)).collect();
+        let stays = |id: &&BrokerId| others.contains(&(id.0 as u8));
+        let goes_on = |state: &PartitionState, min_in_sync: u8| {
+            let (in_sync, replicas) = (state.in_sync.iter(), state.replicas.iter());
+            state.adding.is_empty()
+                && in_sync.filter(stays).count() > 0
+                && replicas.filter(stays).count() >= usize::from(min_in_sync)
+        };
+        let min_in_sync = |name: &str| {
+            let place = TopicPartition::named(name, 0);
+            place.map_or(self.default_min_in_sync, |place| {
+                self.min_in_sync[&place.topic]
+            })
+        };
+        self.is_metadata_committed()
+            && self.is_metadata_propagated()
+            && others.len() > group.len()
+            && !others.iter().any(|other| self.has_corruption(*other))
+            && others
+                .iter()
+                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
+            && truth.topics().all(|topic| {
+                let needed = min_in_sync(&topic.name);
+                let mut partitions = topic.partitions.iter().enumerate();
+                partitions.all(|(index, state)| {
+                    goes_on(state, needed) && self.is_led_or_in(group, topic.id, index)
+                })
+            })
+    }
+}
