@@ -190,6 +190,9 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             } else if let Some(heard_at) = heard_at {
                 let last = self.last_contact.entry(from).or_default();
                 *last = heard_at.clamp(*last, now);
+                if standing.is_leader {
+                    self.confirmations.record_ack(from, heard_at, now);
+                }
             }
         }
         self.held.extend(batch.proposals);
@@ -290,8 +293,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         self.publish_status();
         let led_term = status.is_leader.then_some(status.term);
         let voters = &self.consensus.members().voters;
-        self.confirmations
-            .complete(self.me, led_term, voters, &self.last_contact);
+        self.confirmations.complete(self.me, led_term, voters);
         if self.writes.is_all_durable() {
             self.report_started(Ok(()));
         }

@@ -17,6 +17,8 @@ pub(super) struct Confirmations {
     waiting: Vec<Confirmation>,
     /// The lowest timestamp for the next heartbeat, in microseconds.
     stamp_us_min: u64,
+    /// The timestamp of the latest heartbeat that each node has acknowledged.
+    acked: BTreeMap<BrokerId, Duration>,
 }
 
 struct Confirmation {
@@ -41,15 +43,18 @@ impl Confirmations {
         now_us.max(self.stamp_us_min)
     }
 
+    /// Records at `now` that `node` has acknowledged the heartbeat with the timestamp `stamp`.
+    pub fn record_ack(&mut self, node: BrokerId, stamp: Duration, now: Duration) {
+        // A timestamp that was never sent must not confirm later requests.
+        let stamp = stamp.min(Duration::from_micros(self.stamp_us(now)));
+        let last = self.acked.entry(node).or_default();
+        *last = stamp.max(*last);
+    }
+
     /// Completes the requests that a majority of `voters` has confirmed, and fails those for any
-    /// term but `led_term`. `acked` has the timestamp of each node's last acknowledged heartbeat.
-    pub fn complete(
-        &mut self,
-        me: BrokerId,
-        led_term: Option<u64>,
-        voters: &[BrokerId],
-        acked: &BTreeMap<BrokerId, Duration>,
-    ) {
+    /// term but `led_term`.
+    pub fn complete(&mut self, me: BrokerId, led_term: Option<u64>, voters: &[BrokerId]) {
+        let acked = &self.acked;
         self.waiting
             .retain(|one| Some(one.term) == led_term && !one.reply.is_canceled());
         let is_confirmed = |one: &mut Confirmation| {
@@ -70,8 +75,9 @@ mod tests {
     const VOTERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
     const NOW: Duration = Duration::from_secs(7);
 
-    fn acked_by(node: u32, stamp_us: u64) -> BTreeMap<BrokerId, Duration> {
-        BTreeMap::from([(BrokerId(node), Duration::from_micros(stamp_us))])
+    fn ack(all: &mut Confirmations, node: u32, stamp_us: u64, led_term: Option<u64>) {
+        all.record_ack(BrokerId(node), Duration::from_micros(stamp_us), NOW);
+        all.complete(VOTERS[0], led_term, &VOTERS);
     }
 
     #[test]
@@ -82,11 +88,11 @@ mod tests {
         all.add(5, NOW, reply);
         let later = all.stamp_us(NOW);
 
-        all.complete(VOTERS[0], Some(5), &VOTERS, &acked_by(2, earlier));
+        ack(&mut all, 2, earlier, Some(5));
         assert_eq!(confirmed.try_recv(), Ok(None));
-        all.complete(VOTERS[0], Some(5), &VOTERS, &acked_by(4, later));
+        ack(&mut all, 4, later, Some(5));
         assert_eq!(confirmed.try_recv(), Ok(None), "node 4 is a learner");
-        all.complete(VOTERS[0], Some(5), &VOTERS, &acked_by(2, later));
+        ack(&mut all, 2, later, Some(5));
         assert_eq!(confirmed.try_recv(), Ok(Some(())));
     }
 
@@ -96,8 +102,8 @@ mod tests {
             let mut all = Confirmations::default();
             let (reply, mut confirmed) = oneshot::channel();
             all.add(5, NOW, reply);
-            let acked = acked_by(2, all.stamp_us(NOW));
-            all.complete(VOTERS[0], led_term, &VOTERS, &acked);
+            let later = all.stamp_us(NOW);
+            ack(&mut all, 2, later, led_term);
             assert!(confirmed.try_recv().is_err());
         }
     }
