@@ -100,7 +100,7 @@ pub(super) async fn churn(workload: Rc<Workload>) {
     }
 }
 
-/// Creates or deletes a topic on each new controller. If the previous controller still believes that
+/// Creates or deletes a topic on each new controller. If the previous one still believes that
 /// it leads, asks that one to undo the change, which its stale state shows as already done.
 pub(super) async fn across_failovers(workload: Rc<Workload>) {
     const TOPIC: &str = "failover";

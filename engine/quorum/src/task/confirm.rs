@@ -1,4 +1,4 @@
-//! Confirms that this node is still the leader with a round of heartbeats, as Raft's ReadIndex does.
+//! Confirms that this node is still the leader with a round of heartbeats, like Raft's ReadIndex.
 //!
 //! A lease cannot prove that: the monotonic clock stops while a machine is suspended, so a leader
 //! that resumes has a valid lease although it may have been replaced long ago.
