@@ -16,7 +16,8 @@ use crate::{doctor, hunt, replay, shrink, swarm};
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 success, 1 a property was violated, 2 usage error, 3 a seed is not deterministic,
-5 an expected coverage event never occurred in a large batch or in a scenario.
+5 an expected coverage event never occurred in a large batch or in a scenario, or a large batch
+judged less than 90 % of its records.
 
 The guide is docs/simulation.md.";
 
@@ -141,8 +142,9 @@ enum Command {
     },
     /// Check that the simulator catches each planted bug.
     ///
-    /// Enables one bug at a time and runs its scenario until a schedule fails. That schedule
-    /// must pass without the bug. The table shows how many seeds (schedules) were needed.
+    /// Enables one bug at a time and runs its scenario, or the random seeds of CI if it has
+    /// none, until a run fails. That run must pass without the bug. The table shows how many
+    /// seeds (schedules) were needed.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

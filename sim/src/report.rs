@@ -128,6 +128,9 @@ impl Totals {
              ({judged} judged, {exempt} exempt, {deleted} deleted)",
             self.judged.percent()
         );
+        if judged + exempt == 0 {
+            text = "judged: no records".to_owned();
+        }
         if self.judges_too_few() {
             text += &format!("; a batch of this size requires {JUDGED_PERCENT_MIN} %");
         }

@@ -112,7 +112,9 @@ pub(super) fn partition_in(text: &str) -> Option<&str> {
         let Some((topic, index)) = word.rsplit_once('-') else {
             return false;
         };
-        let is_other = topic.starts_with("__") || topic == TopicPartition::RECREATED.topic_name();
+        let is_other = topic.starts_with("__")
+            || topic == TopicPartition::RECREATED.topic_name()
+            || text.contains(&format!("partition {word}"));
         index.parse::<u32>().is_ok() && (is_other || TopicPartition::parse(word).is_some())
     })
 }
