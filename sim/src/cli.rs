@@ -49,6 +49,9 @@ enum Command {
         /// Skip the seeds that have neither transactions nor compacted topics.
         #[arg(long)]
         keyed: bool,
+        /// List how often each coverage event occurred.
+        #[arg(long)]
+        coverage: bool,
         /// The first seed [default: 1, or 1000000 with --cluster].
         #[arg(long, value_name = "SEED")]
         first: Option<u64>,
@@ -90,8 +93,8 @@ enum Command {
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
-  ./simulate shrink --seed 1000007 -o small.toml
-  ./simulate run small.toml"
+  ./simulate shrink --seed 1000000 --mutant ack-before-replicas -o small.toml
+  ./simulate run small.toml --mutant ack-before-replicas"
     )]
     Shrink {
         #[command(flatten)]
@@ -102,7 +105,7 @@ enum Command {
         /// The CPU time to spend, in seconds.
         #[arg(long, value_name = "TIME", default_value = "120", value_parser = replay::parse_time)]
         budget: Duration,
-        /// Print the result as JSON.
+        /// Print the result as JSON; `-o json` does the same.
         #[arg(long)]
         json: bool,
     },
@@ -262,6 +265,7 @@ fn execute(command: Command) -> Result<u8, String> {
             cluster,
             mqtt,
             keyed,
+            coverage,
             first,
             jobs,
             bug,
@@ -278,6 +282,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 seeds,
                 only_mqtt: mqtt,
                 only_keyed: keyed,
+                lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,
             };
@@ -305,6 +310,8 @@ fn execute(command: Command) -> Result<u8, String> {
             json,
         } => {
             let (origin, plan) = run.load()?;
+            let json = json || output.as_deref() == Some("json");
+            let output = output.filter(|path| path != "json");
             let path = output.unwrap_or_else(|| format!("shrunk-{}.toml", plan.seed));
             let format = if json { Format::Json } else { Format::Text };
             shrink::shrink(&origin, &plan, &path, budget, format).map(|()| 0)

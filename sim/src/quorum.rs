@@ -123,6 +123,18 @@ pub async fn run(workload: Rc<Workload>) {
         if workload.first_violation().is_some() {
             continue;
         }
+        let term = message.term;
+        let event = match message.content {
+            Content::VoteRequest => Some(format!("asks node {to} for its vote in term {term}")),
+            Content::VoteGranted => Some(format!("votes for node {to} in term {term}")),
+            _ if message.is_from_leader() && term > observer.leader_term.get() => {
+                Some(format!("is the leader of term {term}"))
+            }
+            _ => None,
+        };
+        if let Some(event) = event {
+            workload.log("quorum", format!("node {from} {event}"));
+        }
         let node = cluster.node(from);
         let sender = Sender {
             node: from,
@@ -142,7 +154,7 @@ pub async fn run(workload: Rc<Workload>) {
             workload.fail(failure);
         }
         if message.is_from_leader() {
-            let term = observer.leader_term.get().max(message.term);
+            let term = observer.leader_term.get().max(term);
             observer.leader_term.set(term);
         }
         match message.content {

@@ -85,8 +85,7 @@ impl Outcome {
         start.map(|(at, _)| *at)
     }
 
-    /// When the violation was detected, or else when the run ended. Unlike `virtual_time`, it is
-    /// also known after a panic.
+    /// When the violation was detected, or else when the run ended.
     pub fn last_event(&self) -> Duration {
         self.log.last().map_or(Duration::ZERO, |(at, _)| *at)
     }
@@ -174,13 +173,14 @@ fn watch(
 
 /// The outcome of a run that panicked or hung.
 fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
+    let log = trace.events();
     Outcome {
         seed,
         failure: Some(failure),
-        virtual_time: Duration::ZERO,
+        virtual_time: log.last().map_or(Duration::ZERO, |(at, _)| *at),
         hash: trace.hash(),
         events: trace.count(),
-        log: trace.events(),
+        log,
         fault_counts: FaultCounts::new(),
         faults_without_effect: 0,
         exemptions: BTreeMap::new(),

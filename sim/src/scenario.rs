@@ -16,7 +16,7 @@ use std::time::Duration;
 use highwater_sim_disk::Tear;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
-use crate::plan::{ExtraClient, Plan, ProducerPlan, TopicPlan};
+use crate::plan::{ExtraClient, Plan, ProducerPlan, Target, TopicPlan};
 use crate::workload::CODECS;
 
 pub use document::{Document, Key, Value};
@@ -101,6 +101,7 @@ impl Scenario {
                 "the step at {at:?} would never run: safety = {safety:?} ends first"
             ));
         }
+        validate(&mut plan)?;
         let expect = file.table("expect")?;
         if let Some(expect) = &expect {
             plan.unavailability_max = expect.time("max_unavailable")?;
@@ -146,6 +147,34 @@ impl Scenario {
     }
 }
 
+/// Rejects a plan that names brokers or partitions that it does not have. Its faults would never be
+/// injected, and it would pass without testing anything.
+fn validate(plan: &mut Plan) -> Result<(), String> {
+    let (brokers, places): (u8, Vec<TopicPartition>) = (plan.brokers, plan.partitions().collect());
+    if let Some((_, topic)) = plan.all_topics().find(|(_, one)| one.replicas > brokers) {
+        let replicas = topic.replicas;
+        return Err(format!("replicas = {replicas}: expected 1 to {brokers}"));
+    }
+    for target in plan.targets_mut() {
+        match *target {
+            Target::Node(node) if !(1..=brokers).contains(&node) => {
+                return Err(format!(
+                    "there is no broker {node}: expected 1 to {brokers}"
+                ));
+            }
+            Target::Leader(place) | Target::OldLeader(place) | Target::Follower(place)
+                if !places.contains(&place) =>
+            {
+                let all: Vec<String> = places.iter().map(ToString::to_string).collect();
+                let all = all.join(", ");
+                return Err(format!("{target}: expected one of the partitions {all}"));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// Adds the topic of a `[[topic]]` table that has a `name`, for the clients that use `t0`.
 fn add_named_topic(
     plan: &mut Plan,
@@ -179,12 +208,12 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
             let idempotent = client.flag("idempotent")?.unwrap_or(true);
             let acks = client.text("acks")?;
             let acks_all = match acks.as_deref() {
-                None | Some("all") => true,
-                Some("leader") if !idempotent => false,
-                Some("leader") => {
+                None | Some("all" | "-1") => true,
+                Some("leader" | "1") if !idempotent => false,
+                Some("leader" | "1") => {
                     return Err("an idempotent producer requires acks = \"all\"".to_owned());
                 }
-                Some(other) => return Err(format!("acks = {other:?}: expected all or leader")),
+                Some(other) => return Err(format!("acks = {other:?}: expected \"all\" or 1")),
             };
             let pause_max = client.time("pause")?.unwrap_or(Duration::from_millis(60));
             let codec = client.text("codec")?.unwrap_or_else(|| "none".to_owned());
@@ -265,6 +294,17 @@ mod tests {
         let text = "title = \"a\"\n[[at]]\nt = \"1s\"\ndo = \"kil\"\nnode = 1";
         let error = Scenario::parse(text).expect_err("kil is not a fault");
         assert!(error.contains("\"kill\""), "{error}");
+    }
+
+    #[test]
+    fn a_broker_or_partition_that_does_not_exist_is_rejected() {
+        let kill =
+            |node| format!("title = \"a\"\n[[at]]\nt = \"1s\"\ndo = \"kill\"\nnode = {node}");
+        for node in ["0", "4", "\"leader(t0-1)\"", "\"follower(t1-0)\""] {
+            assert!(Scenario::parse(&kill(node)).is_err(), "{node}");
+        }
+        assert!(Scenario::parse(&kill("3")).is_ok());
+        assert!(Scenario::parse("title = \"a\"\ncluster = { replicas = 4 }").is_err());
     }
 
     #[test]

@@ -238,7 +238,7 @@ impl std::fmt::Display for Size {
             counted(self.brokers, "broker"),
             counted(self.partitions, "partition"),
             counted(self.clients, "client"),
-            counted(self.keys, "key"),
+            counted(self.keys, "setting"),
         )
     }
 }

@@ -37,6 +37,8 @@ pub struct Batch {
     pub only_mqtt: bool,
     /// Whether to skip the seeds that have no keyed workload.
     pub only_keyed: bool,
+    /// Whether to print the counts of the coverage events.
+    pub lists_coverage: bool,
     /// Number of parallel runs.
     pub jobs: u64,
     /// A planted bug.
@@ -76,11 +78,12 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
     json["failures"] = failures.values().cloned().collect();
     json["not_deterministic"] = json!(differences);
     output.finish(&json);
-    let marks = totals.marks.iter().map(|(k, n)| format!("{k} {n}"));
-    output.text(&format!(
-        "coverage events: {}",
-        marks.collect::<Vec<_>>().join(", ")
-    ));
+    if batch.lists_coverage {
+        output.text("coverage events:");
+        for (event, count) in &totals.marks {
+            output.text(&format!("  {event:<44} {count:>9}"));
+        }
+    }
     if !unhit.is_empty() {
         output.text(&format!(
             "missing coverage events, required in a batch of this size: {}",

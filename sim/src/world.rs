@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, PartitionState};
+use highwater_partition::Partition;
 use highwater_sim_disk::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
@@ -22,7 +23,7 @@ use crate::nemesis::{FaultCounts, Scope};
 use crate::node::{Node, SimBroker};
 use crate::plan::{Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
 use crate::quorum::QuorumObserver;
-use crate::runtime::Marks;
+use crate::runtime::{Marks, SimRuntime};
 use crate::trace::Trace;
 
 /// The machine number of the clients. Brokers have lower numbers.
@@ -219,19 +220,25 @@ impl SimCluster {
 
     /// The log start offset of `place` on broker `node`, if it is up.
     pub fn log_start(&self, node: u8, place: TopicPartition) -> Option<i64> {
-        Some(self.offsets(node, place)?.start.wire())
+        Some(self.replica(node, place)?.offsets().start.wire())
     }
 
     /// The high watermark of `place` on broker `node`, if it is up.
     pub fn high_watermark(&self, node: u8, place: TopicPartition) -> Option<i64> {
-        Some(self.offsets(node, place)?.high_watermark.wire())
+        Some(self.replica(node, place)?.offsets().high_watermark.wire())
     }
 
-    fn offsets(&self, node: u8, place: TopicPartition) -> Option<highwater_partition::Offsets> {
+    /// Whether broker `node` believes that it leads `place`.
+    pub fn acts_as_leader(&self, node: u8, place: TopicPartition) -> bool {
+        self.replica(node, place).is_some_and(|one| one.is_leader())
+    }
+
+    fn replica(&self, node: u8, place: TopicPartition) -> Option<Arc<Partition<SimRuntime>>> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
-        let partition = catalog.with_key((topic.id, place.partition as u32))?;
-        Some(partition.offsets())
+        catalog
+            .with_key((topic.id, place.partition as u32))
+            .cloned()
     }
 
     /// The newest leader epoch of `place` that broker `node` knows, if it is up.

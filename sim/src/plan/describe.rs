@@ -307,6 +307,10 @@ impl MessageKind {
 impl fmt::Display for MessageKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let noun = match self {
+            Self::Peer(_) if self.name() == "fetch" => return f.write_str("replica fetch request"),
+            Self::Peer(_) if self.name() == "fetched" => {
+                return f.write_str("replica fetch response");
+            }
             Self::Peer(_) => "peer message",
             Self::Request(_) => "request",
             Self::Response(_) => "response",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_disk::Tear;
 
-use super::Fault;
+use super::{Fault, Plan};
 use crate::history::TopicPartition;
 
 /// A scheduled cluster fault.
@@ -208,7 +208,42 @@ pub enum MessageFault {
     Duplicate,
 }
 
+impl Plan {
+    /// Every broker that a fault or an MQTT client names.
+    pub fn targets_mut(&mut self) -> impl Iterator<Item = &mut Target> {
+        let clients = self.mqtt.iter_mut().flat_map(|mqtt| &mut mqtt.clients);
+        let of_faults = self.steps.iter_mut();
+        let of_faults = of_faults.flat_map(|step| step.action.targets_mut());
+        of_faults.chain(clients.filter_map(|client| client.node.as_mut()))
+    }
+}
+
 impl Action {
+    fn targets_mut(&mut self) -> Vec<&mut Target> {
+        match self {
+            Self::Isolate {
+                target,
+                from: Peers::One(peer),
+                ..
+            }
+            | Self::SlowLinks {
+                target,
+                from: Peers::One(peer),
+                ..
+            } => vec![target, peer],
+            Self::Machine { target, .. }
+            | Self::Isolate { target, .. }
+            | Self::Bridge { target, .. }
+            | Self::SlowLinks { target, .. }
+            | Self::Hang { target, .. }
+            | Self::ColdStart { target, .. }
+            | Self::Blackout { target, .. } => vec![target],
+            Self::Split { group, .. } => group.iter_mut().collect(),
+            Self::Messages(rule) => rule.from.iter_mut().collect(),
+            Self::CrashVoters { .. } | Self::Roll { .. } | Self::Outage { .. } => Vec::new(),
+        }
+    }
+
     /// The fault's name in reports.
     pub fn kind(&self) -> &'static str {
         match self {

@@ -10,7 +10,9 @@ use crate::history::TopicPartition;
 use crate::trace::{Event, PLAN, VIOLATION};
 
 /// The kinds of sources other than clients.
-const SOURCES: [&str; 6] = ["fault", "network", "broker", "metadata", "mark", "disk"];
+const SOURCES: [&str; 7] = [
+    "fault", "network", "broker", "metadata", "quorum", "mark", "disk",
+];
 
 /// A trace event in plain text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +60,7 @@ impl Entry {
     }
 
     /// Whether `word` is the source, the source without its number, or a whole word of the text. The
-    /// [`SOURCES`] are not searched for in the text.
+    /// [`SOURCES`] are not searched for in the text. A partition also matches the changes of its topic.
     pub fn matches(&self, word: &str) -> bool {
         if SOURCES.contains(&word) {
             return self.kind() == word;
@@ -67,7 +69,18 @@ impl Entry {
             !self.text[..at].ends_with(char::is_alphanumeric)
                 && !self.text[at + word.len()..].starts_with(char::is_alphanumeric)
         };
-        self.source == word || self.kind() == word || self.text.match_indices(word).any(is_whole)
+        let topic = partition_in(word).and_then(|name| Some(name.rsplit_once('-')?.0));
+        self.source == word
+            || self.kind() == word
+            || self.text.match_indices(word).any(is_whole)
+            || topic.is_some() && topic == self.changed_topic()
+    }
+
+    /// The topic that this log line of a broker reports as created, deleted or changed.
+    pub fn changed_topic(&self) -> Option<&str> {
+        let text = self.text.strip_prefix("INFO ")?;
+        let text = text.strip_prefix("settings of ").unwrap_or(text);
+        text.strip_prefix("topic ")?.split(' ').next()
     }
 
     /// The source without its number.

@@ -108,7 +108,7 @@ fn value(name: &str, text: &str) -> Rewrite {
     Some((rewritten, text.len() - inner.len() + len))
 }
 
-/// Lists the fields of a struct that are not empty.
+/// Lists the fields of a struct that are not empty. A record's null key or value is listed too.
 fn fields(name: &str, parts: &[&str]) -> String {
     let pairs = parts
         .iter()
@@ -118,10 +118,11 @@ fn fields(name: &str, parts: &[&str]) -> String {
         let topic = topic.parse().map_or(topic.replace('"', ""), topic_name);
         return format!("{topic}-{partition}");
     }
-    let shown = pairs
-        .iter()
-        .filter(|(_, value)| value != "none" && value != "[]");
-    let shown = shown.map(|(key, value)| format!("{} {value}", key.replace('_', " ")));
+    let shown = pairs.iter().filter_map(|(key, value)| match &**value {
+        "none" if ["key", "value"].contains(key) => Some(format!("{key} null")),
+        "none" | "[]" => None,
+        _ => Some(format!("{} {value}", key.replace('_', " "))),
+    });
     format!("{} ({})", words(name), shown.collect::<Vec<_>>().join(", "))
 }
 

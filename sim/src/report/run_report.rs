@@ -135,26 +135,24 @@ impl<'a> RunReport<'a> {
         let partition = partition_in(&failure.detail);
         let started = self.outcome.clients_started().unwrap_or_default();
         let log = self.outcome.log.iter().filter(|(at, _)| *at >= started);
-        let is_change =
-            |entry: &Entry| ["fault", "broker", "disk", "metadata", "run"].contains(&entry.kind());
+        let is_change = |entry: &Entry| {
+            ["fault", "broker", "disk", "metadata", "quorum", "run"].contains(&entry.kind())
+        };
         let is_relevant = |entry: &Entry| match (partition, entry.kind()) {
-            (_, "mark") => false,
+            (_, "mark") | (Some(_), "quorum") => false,
+            _ if entry.text.starts_with("DEBUG") => false,
             (None, _) | (_, "fault" | "network") => true,
             (Some(name), _) => {
-                let topic = name.rsplit_once('-').map(|(topic, _)| topic);
-                let changed = entry.text.strip_prefix("INFO topic ");
-                let is_elsewhere = partition_in(&entry.text).is_some()
-                    || changed.is_some_and(|rest| rest.split(' ').next() != topic);
-                entry.matches(name) || is_change(entry) && !is_elsewhere
+                let is_elsewhere = partition_in(&entry.text).or(entry.changed_topic());
+                entry.matches(name) || is_change(entry) && is_elsewhere.is_none()
             }
         };
         // Retries until a timeout would hide how a liveness violation began.
         let last_fault = self.faults().last().map_or(started, |fault| fault.at);
         let mut seen = BTreeSet::new();
         let is_new = |entry: &Entry| {
-            !failure.liveness
-                || entry.at < last_fault
-                || seen.insert((entry.source.clone(), entry.text.clone()))
+            let is_retry = entry.kind() == "disk" || failure.liveness && entry.at >= last_fault;
+            !is_retry || seen.insert((entry.source.clone(), entry.text.clone()))
         };
         let entries = log.filter_map(Entry::of).filter(is_relevant);
         let entries = entries.filter(is_new).enumerate();
@@ -165,12 +163,22 @@ impl<'a> RunReport<'a> {
             all[split.saturating_sub(before)..all.len().min(split + after)].to_vec()
         };
         let mut shown = match failure.since {
-            // The cause follows the broken promise.
-            Some(_) => window(&changes, REQUESTS_SHOWN, CHANGES_SHOWN),
+            // The cause lies between the broken promise and its detection.
+            Some(_) => {
+                let last =
+                    |all: &[(usize, Entry)], count| all[all.len().saturating_sub(count)..].to_vec();
+                let after = window(&changes, REQUESTS_SHOWN, CHANGES_SHOWN);
+                let detection = [
+                    last(&changes, CHANGES_SHOWN / 2),
+                    last(&requests, REQUESTS_SHOWN),
+                ];
+                [after, detection.concat()].concat()
+            }
             None => window(&changes, CHANGES_SHOWN, 0),
         };
         shown.extend(window(&requests, REQUESTS_SHOWN, 0));
         shown.sort_by_key(|(nth, _)| *nth);
+        shown.dedup_by_key(|(nth, _)| *nth);
         shown.into_iter().map(|(_, entry)| entry).collect()
     }
 
@@ -197,16 +205,12 @@ impl<'a> RunReport<'a> {
         let partition = partition_in(&failure.detail);
         let moment = self.moment(failure);
         let of = partition.map_or(String::new(), |name| format!(" of {name}"));
-        let when = if failure.since.is_some() {
-            "around"
-        } else {
-            "before"
+        let (when, and) = match failure.since {
+            Some(_) => ("around", " and before the violation"),
+            None => ("before", ""),
         };
-        write!(
-            f,
-            "\n\nSelected events{of} {when} {:.3} s:",
-            moment.as_secs_f64()
-        )?;
+        let at = moment.as_secs_f64();
+        write!(f, "\n\nSelected events{of} {when} {at:.3} s{and}:")?;
         for entry in self.around(failure) {
             write!(f, "\n{entry}")?;
         }

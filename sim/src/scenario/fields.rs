@@ -1,6 +1,7 @@
 //! Typed access to a TOML table of a scenario file, with rejection of unknown keys.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -149,15 +150,21 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Formats the error for an unknown `name`, suggesting the closest known one.
+/// Formats the error for an unknown `name`, with a known one that it may be a misspelling of, or
+/// else with all known ones.
 pub(super) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
     let nearest = known
         .iter()
         .min_by_key(|known| (distance(name, known), known.len().abs_diff(name.len())));
-    let nearest = nearest.map_or(String::new(), |nearest| {
-        format!("; did you mean {nearest:?}?")
-    });
-    format!("{name:?} in {place} is unknown{nearest}")
+    let is_close = |known: &&&str| 2 * distance(name, known) <= name.len();
+    let hint = match nearest.filter(is_close) {
+        Some(nearest) => format!("did you mean {nearest:?}?"),
+        None => {
+            let known: BTreeSet<&str> = known.iter().copied().collect();
+            format!("expected one of {}", Vec::from_iter(known).join(", "))
+        }
+    };
+    format!("{name:?} in {place} is unknown; {hint}")
 }
 
 /// The Levenshtein distance between two strings.

@@ -373,24 +373,22 @@ pub(super) fn parse_target(text: &str) -> Result<Target, String> {
     if let Ok(number) = text.parse() {
         return Ok(Target::Node(number));
     }
-    let known = [
-        "leader",
-        "old-leader",
-        "follower",
-        "controller",
-        "transaction-coordinator",
-        "group-coordinator",
-    ];
+    let not_a_broker = || {
+        format!(
+            "{text:?} is not a broker: expected a number, controller, transaction-coordinator, \
+             group-coordinator, leader(t0-0), old-leader(t0-0) or follower(t0-0)"
+        )
+    };
     let role = text.strip_suffix(')').and_then(|text| text.split_once('('));
     let Some((role, partition)) = role else {
-        return Err(unknown("a broker", text, &known));
+        return Err(not_a_broker());
     };
     let place = parse_partition(partition)?;
     match role {
         "leader" => Ok(Target::Leader(place)),
         "old-leader" => Ok(Target::OldLeader(place)),
         "follower" => Ok(Target::Follower(place)),
-        other => Err(unknown("a broker", other, &known)),
+        _ => Err(not_a_broker()),
     }
 }
 

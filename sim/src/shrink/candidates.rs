@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::history::{MQTT_TOPIC, TopicPartition};
-use crate::plan::{Action, Peers, Plan, Target, TopicPlan};
+use crate::plan::{Plan, Target, TopicPlan};
 
 /// How long the safety phase continues after the violation, which another schedule may delay.
 const CUT_MARGIN: Duration = Duration::from_millis(500);
@@ -171,13 +171,7 @@ fn topics(plan: &mut Plan) -> impl Iterator<Item = &mut TopicPlan> {
 /// Points every target whose broker or partition no longer exists at one that does.
 fn retargeted(mut plan: Plan) -> Plan {
     let (brokers, places): (u8, Vec<TopicPartition>) = (plan.brokers, plan.partitions().collect());
-    let clients = plan.mqtt.iter_mut().flat_map(|mqtt| &mut mqtt.clients);
-    let of_clients = clients.filter_map(|client| client.node.as_mut());
-    let of_faults = plan
-        .steps
-        .iter_mut()
-        .flat_map(|step| targets(&mut step.action));
-    for target in of_faults.chain(of_clients) {
+    for target in plan.targets_mut() {
         match target {
             Target::Node(node) if *node > brokers => *node = (*node - 1) % brokers + 1,
             Target::Leader(place) | Target::OldLeader(place) | Target::Follower(place)
@@ -190,31 +184,6 @@ fn retargeted(mut plan: Plan) -> Plan {
         }
     }
     plan
-}
-
-fn targets(action: &mut Action) -> Vec<&mut Target> {
-    match action {
-        Action::Isolate {
-            target,
-            from: Peers::One(peer),
-            ..
-        }
-        | Action::SlowLinks {
-            target,
-            from: Peers::One(peer),
-            ..
-        } => vec![target, peer],
-        Action::Machine { target, .. }
-        | Action::Isolate { target, .. }
-        | Action::Bridge { target, .. }
-        | Action::SlowLinks { target, .. }
-        | Action::Hang { target, .. }
-        | Action::ColdStart { target, .. }
-        | Action::Blackout { target, .. } => vec![target],
-        Action::Split { group, .. } => group.iter_mut().collect(),
-        Action::Messages(rule) => rule.from.iter_mut().collect(),
-        Action::CrashVoters { .. } | Action::Roll { .. } | Action::Outage { .. } => Vec::new(),
-    }
 }
 
 #[cfg(test)]

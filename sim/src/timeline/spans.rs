@@ -163,7 +163,7 @@ pub(super) struct Truncation {
 impl Truncation {
     fn span(&self) -> Span {
         let verb = match self.is_at_recovery {
-            true => "log recovered",
+            true => "after restart",
             false => "truncated",
         };
         let label = format!("{verb} {} → {}", self.old_end, self.new_end);

@@ -171,7 +171,7 @@ pub(super) async fn apply(
             .push(request);
     }
     let code = code?;
-    let what = format!("{change:?} {name}, error {code}");
+    let what = format!("{change:?}Topics for topic \"{name}\", error {code}");
     workload.log("admin", what.clone());
     if is_done {
         let (broker, _) = route.last_answered();
@@ -179,10 +179,11 @@ pub(super) async fn apply(
             let property = "topic linearizability: CreateTopics and DeleteTopics respond from the \
                             current metadata";
             let is = match change {
-                TopicChange::Create => "did not exist",
+                TopicChange::Create => "was absent",
                 TopicChange::Delete => "existed",
             };
-            let what = format!("broker {broker}: {what}, but the topic {is} all the time");
+            let what =
+                format!("broker {broker}: {what}, but the topic {is} during the whole request");
             workload.fail(Failure::safety(property, what).since(began));
         }
     } else if !is_retriable(code) {

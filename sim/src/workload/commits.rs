@@ -77,13 +77,16 @@ async fn commit(
             "OffsetCommit response omits the partition".to_owned(),
         ));
     };
-    workload.log("commits", format!("{place} := {offset}, error {code}"));
+    workload.log(
+        "commits",
+        format!("{place}: commit of offset {offset}, error {code}"),
+    );
     route.on_coordinator_error(GROUP, code);
     if code == 0 {
         let mut history = workload.history.borrow_mut();
         history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
     } else if !is_retriable(code) {
-        let what = format!("{place} := {offset}, error {code}");
+        let what = format!("{place}: commit of offset {offset}, error {code}");
         workload.fail(Failure::safety(
             "error codes: OffsetCommit returns only expected errors",
             what,

@@ -359,7 +359,7 @@ impl Consumer {
         // A restarted follower also has a lower high watermark until it hears from its leader.
         let world = &self.workload.cluster;
         let leads = world.leads(cursor.source, &place.topic_name(), place.partition);
-        let is_leader = leads || cursor.read_replica.is_none();
+        let is_leader = leads || world.acts_as_leader(cursor.source, place);
         let has_decreased = durable && is_leader && high_watermark < cursor.high_watermark;
         let exemptions = &self.workload.exemptions;
         if has_decreased && !exemptions.excuses(Exemption::FetchWithoutEpoch, !is_fenced) {

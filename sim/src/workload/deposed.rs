@@ -183,6 +183,9 @@ async fn probe(
     } else if let Some(place) = TopicPartition::named(topic, partition as u32) {
         let (broker, code, _) = list_offset(route, place, FAR_FUTURE).await?;
         let (_, sent) = route.last_answered();
+        route.log(format!(
+            "{place}: ListOffsets on deposed leader {broker}, error {code}"
+        ));
         if code != 0 {
             workload.marks.add("workload.deposed-leader-rejected");
         } else if let Standing::Expired(at) = standing(workload, broker, (topic, partition), sent) {

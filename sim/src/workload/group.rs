@@ -153,8 +153,10 @@ impl Member {
         let synced = self.call(3, &request).await?;
         let code = synced.error_code;
         let text = String::from_utf8_lossy(&synced.assignment).into_owned();
-        self.workload
-            .log(&self.name, format!("synced {text:?}, error {code}"));
+        self.workload.log(
+            &self.name,
+            format!("SyncGroup in generation {generation}, error {code}"),
+        );
         if code != 0 {
             self.on_error("SyncGroup", code);
             return Ok(None);
@@ -238,7 +240,10 @@ impl Member {
         let left_out =
             || ClientError::Malformed("OffsetCommit response omits the partition".to_owned());
         let code = part.ok_or_else(left_out)?.error_code;
-        let what = format!("{place} := {offset} in {}, error {code}", share.generation);
+        let what = format!(
+            "{place}: commit of offset {offset} in generation {}, error {code}",
+            share.generation
+        );
         self.workload.log(&self.name, what.clone());
         {
             let mut history = self.workload.history.borrow_mut();

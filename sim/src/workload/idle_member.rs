@@ -73,6 +73,7 @@ impl IdleMember {
             let code = self.heartbeat(generation).await?;
             let is_healthy = exec::now() - renewed < GAP_MAX && self.coordinator_epochs() == epochs;
             if [UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS].contains(&code) {
+                (self.workload).log(NAME, format!("heartbeat rejected, error {code}"));
                 self.on_place_lost(code, is_healthy, joined);
             }
             // A loading coordinator accepts any heartbeat, so after a gap only a new generation

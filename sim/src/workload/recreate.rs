@@ -165,7 +165,10 @@ async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<()
     let left_out = || ClientError::Malformed("Produce response omits the topic".to_owned());
     let part = part.ok_or_else(left_out)?;
     let (code, offset) = (part.error_code, part.base_offset);
-    workload.log("rprod", format!("record {number}, error {code}"));
+    workload.log(
+        "rprod",
+        format!("{place}: produced record {number}, error {code}"),
+    );
     route.on_partition_error(place, code);
     if code == 0 {
         if let Some(topic) = unambiguous(workload, before, written_by(workload, broker)) {
@@ -196,7 +199,10 @@ async fn verify(workload: &Workload, route: &mut Router) {
             None
         });
         if let Some(read) = &read {
-            workload.log("again", format!("holds {} records", read.values.len()));
+            workload.log(
+                "again",
+                format!("{TOPIC}-0: read {} records", read.values.len()),
+            );
             let recreated = workload.recreated.borrow();
             if let Some(failure) = recreated.foreign_record(read) {
                 return workload.fail(failure);

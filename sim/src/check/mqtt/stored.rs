@@ -45,7 +45,9 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 }
                 false => continue,
             };
-            return Err(Failure::safety(property, message.to_string()));
+            let sent = message.sent;
+            let what = format!("message {message} was published at {sent:.3?} and is missing");
+            return Err(Failure::safety(property, what).since(sent));
         }
     }
     Ok(())

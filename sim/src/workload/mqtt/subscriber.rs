@@ -229,7 +229,10 @@ impl Subscriber {
             ));
         };
         let (qos, retain, id) = (publish.qos, publish.retain, publish.packet_id);
-        cx.log(format!("receives {message}: {qos:?}, retain {retain}"));
+        let qos_level = qos.level();
+        cx.log(format!(
+            "receives {message} with QoS {qos_level}, retain {retain}"
+        ));
         cx.workload.marks.add(match message.origin {
             Origin::Kafka => "workload.mqtt-kafka-record-received",
             Origin::Publish(_) => "workload.mqtt-publish-received",

@@ -108,7 +108,12 @@ impl Producer {
             &self.name,
             format!("{place}: batch of {count} from record {index} rejected, error {code}"),
         );
-        let place_of = || format!("{}, {place}, record {index}, error {code}", self.name);
+        let place_of = || {
+            let name = &self.name;
+            format!(
+                "{place}: broker {broker} rejected the batch of {name} that starts with record {index}: error {code}"
+            )
+        };
         if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
             if at > 0 {
                 // Kafka returns this error too, but librdkafka may duplicate records after it.
