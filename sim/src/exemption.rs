@@ -23,6 +23,9 @@ pub enum Exemption {
     /// The log start offset advanced after a DeleteRecords request with offset -1 that got no
     /// response.
     UnansweredDeleteRecords,
+    /// Records were deleted under `retention.ms`, and their timestamps are unknown: no client has
+    /// seen them, or compaction may have removed the newest.
+    DeletedAgeUnknown,
     /// A record is stored although its producer was told that it was not written, and the network
     /// duplicated Produce requests.
     DuplicatedProduce,
@@ -45,8 +48,8 @@ pub enum Exemption {
     /// A leader lacks the state of a producer whose records were deleted, because it replicated its
     /// log after that or lost its producer snapshots.
     ProducerForgotten,
-    /// A partition that may have lost records lacks a producer's state or an acks=0 record, or
-    /// reports that a consumer has diverged.
+    /// A partition that may have lost records lacks a producer's state, a transaction marker or an
+    /// acks=0 record, or reports that a consumer has diverged.
     LogRolledBack,
     /// A consumer saw the log start offset decrease, after a crash or a failed DeleteRecords.
     LogStartReverted,
@@ -79,6 +82,7 @@ impl Exemption {
             Self::UnverifiableLog => "unverifiable-log",
             Self::FailedFsyncInIsr => "failed-fsync-in-isr",
             Self::UnansweredDeleteRecords => "unanswered-delete-records",
+            Self::DeletedAgeUnknown => "deleted-age-unknown",
             Self::DuplicatedProduce => "duplicated-produce",
             Self::UnrepairableSegment => "unrepairable-segment",
             Self::LossyPartitionSkipped => "lossy-partition-skipped",

@@ -14,6 +14,7 @@ mod write;
 use std::time::Duration;
 
 use highwater_sim_disk::Tear;
+use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
 use crate::plan::{ExtraClient, Plan, ProducerPlan, Target, TopicPlan};
@@ -147,13 +148,22 @@ impl Scenario {
     }
 }
 
-/// Rejects a plan that names brokers or partitions that it does not have. Its faults would never be
-/// injected, and it would pass without testing anything.
+/// Rejects a plan that would pass without testing anything, because it names brokers or partitions
+/// that it does not have, and one that no broker could pass.
 fn validate(plan: &mut Plan) -> Result<(), String> {
     let (brokers, places): (u8, Vec<TopicPartition>) = (plan.brokers, plan.partitions().collect());
     if let Some((_, topic)) = plan.all_topics().find(|(_, one)| one.replicas > brokers) {
         let replicas = topic.replicas;
         return Err(format!("replicas = {replicas}: expected 1 to {brokers}"));
+    }
+    let is_idempotent = plan.producers.iter().all(|one| one.idempotent)
+        && !plan.measures_latency
+        && !plan.clients.extra.contains(&ExtraClient::AcksZero);
+    if plan.duplicates_requests(ApiKey::Produce) && !is_idempotent {
+        let why = "a duplicated Produce request is stored twice unless its producer is idempotent";
+        return Err(format!(
+            "{why}: remove the other producers and the latency client"
+        ));
     }
     for target in plan.targets_mut() {
         match *target {

@@ -21,7 +21,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         by_id.get(sent.id()).copied()
     };
     let is_excused = |record: &Expected| {
-        let may_lose = evidence.may_lose(record.place);
+        let sent = &history.sent[&record.place][record.index];
+        let may_lose = (history.losses.of_record(record.place, None, sent.timestamp)).is_some();
         (evidence.exemptions).excuses(Exemption::LogRolledBack, may_lose)
     };
     for record @ Expected { place, sent, .. } in &history.clients.fenced {

@@ -8,6 +8,7 @@ use highwater_sim_disk::PendingFailures;
 
 use super::FaultCounts;
 use crate::exec;
+use crate::history::RECOVERY_TIME;
 use crate::node::{Node, Status};
 use crate::world::SimCluster;
 
@@ -39,6 +40,8 @@ struct State {
     failed_operations: BTreeMap<u8, u64>,
     /// The controller at the last look.
     controller: Option<u8>,
+    /// When the controller last changed or was missing.
+    controller_changed_at: Option<Duration>,
     injected_count: u64,
     effective: FaultCounts,
     /// The faults that wait for a disk operation, by machine and kind, each with the number of
@@ -59,7 +62,7 @@ impl FaultActivity {
 
     /// The last time at which a scope that `matters` was disturbed, or `None` if none ever was. It
     /// is in the future while a lost or delayed message may still have an effect. Processes that
-    /// are not up and changes of the controller count as disturbances too.
+    /// are not up count as disturbances too, and so does a change of the controller after a fault.
     pub fn last_active(
         &self,
         world: &SimCluster,
@@ -71,6 +74,13 @@ impl FaultActivity {
         let active = active.map(|(scope, _)| (*scope, exec::now()));
         let ended = state.last_active.iter().map(|(scope, at)| (*scope, *at));
         let all = active.chain(ended).chain(world.message_faults_until());
+        let all: Vec<(Scope, Duration)> = all.collect();
+        let is_caused = |at: &Duration| all.iter().any(|(_, fault)| *at <= *fault + RECOVERY_TIME);
+        let election = state.controller_changed_at.filter(is_caused);
+        let all = all
+            .iter()
+            .copied()
+            .chain(election.map(|at| (Scope::Cluster, at)));
         all.filter(|(scope, _)| matters(*scope))
             .map(|(_, at)| at)
             .max()
@@ -90,7 +100,7 @@ impl FaultActivity {
         let controller = world.controller();
         let before = std::mem::replace(&mut state.controller, controller);
         if before.is_some() && before != controller || controller.is_none() {
-            state.last_active.insert(Scope::Cluster, now);
+            state.controller_changed_at = Some(now);
         }
     }
 

@@ -76,6 +76,7 @@ impl Plan {
         if self.duplicates_requests(ApiKey::Produce) {
             // A broker cannot deduplicate the batches of a producer that is not idempotent.
             self.clients.extra.remove(&ExtraClient::AcksZero);
+            self.measures_latency = false;
         }
         if chance(rng, 400) {
             self.fetch_version = pick(rng, 13, 18) as i16;

@@ -174,6 +174,26 @@ impl Plan {
         !self.steps.iter().any(harms)
     }
 
+    /// Bounds of how far any wall clock is behind and ahead of virtual time, in milliseconds.
+    pub fn clock_errors_ms(&self) -> (i64, i64) {
+        let of_steps = self.steps.iter().filter_map(|step| match &step.action {
+            Action::Machine { fault, .. } => Some(fault),
+            _ => None,
+        });
+        let faults = of_steps.chain(self.sequential_faults.iter().map(|one| &one.fault));
+        let jumps = faults.filter_map(|fault| match fault {
+            Fault::ClockStep { by_ms } => Some(*by_ms),
+            _ => None,
+        });
+        let bound = |sign: i64| {
+            let offsets = self.clocks.iter().map(|clock| sign * clock.offset_ms);
+            let jump = jumps.clone().map(|by_ms| sign * by_ms).fold(0, i64::max);
+            // Drift adds less than 100 ms in a run.
+            offsets.max().unwrap_or(0) + jump + 100
+        };
+        (bound(-1), bound(1))
+    }
+
     /// Whether the plan makes a wall clock jump.
     pub fn steps_clocks(&self) -> bool {
         self.steps.iter().any(|step| {

@@ -9,9 +9,6 @@ use crate::exemption::Exemption;
 use crate::history::{EPOCH_MS, Failure, Outcome, TopicPartition};
 use crate::workload::Workload;
 
-/// A bound of the drift of a broker's clock over a whole run, in milliseconds.
-const DRIFT_MS_MAX: i64 = 100;
-
 /// What may be deleted from each partition.
 #[derive(Default)]
 pub struct Retention(BTreeMap<TopicPartition, Deletable>);
@@ -117,13 +114,19 @@ impl Deletable {
         let Some(retention_ms) = topic.retention_ms else {
             return size.or(Some(format!("deletion was requested up to offset {from}")));
         };
-        let offsets = workload.plan.clocks.iter().map(|clock| clock.offset_ms);
         let now_ms = EPOCH_MS + exec::now().as_millis() as i64;
-        let latest_clock_ms = now_ms + offsets.max().unwrap_or(0) + DRIFT_MS_MAX;
-        let (timestamp, offset) = newest_record(workload, place, from..start)?;
-        (timestamp + retention_ms as i64 > latest_clock_ms).then(|| {
-            let (age, size) = (now_ms - timestamp, size.map(|size| format!(", and {size}")));
-            let size = size.unwrap_or_default();
+        let (behind_ms, ahead_ms) = workload.plan.clock_errors_ms();
+        let is_young = |timestamp: i64| timestamp + retention_ms as i64 > now_ms + ahead_ms;
+        let size = size.map_or(String::new(), |size| format!(", and {size}"));
+        let Some((timestamp, offset)) = newest_record(workload, place, from..start) else {
+            let is_any_old = !is_young(EPOCH_MS - behind_ms);
+            let is_excused =
+                (workload.exemptions).excuses(Exemption::DeletedAgeUnknown, is_any_old);
+            let why = format!("the run is younger than retention.ms={retention_ms}{size}");
+            return (!is_excused).then_some(why);
+        };
+        is_young(timestamp).then(|| {
+            let age = now_ms - timestamp;
             format!("offset {offset} is {age} ms old with retention.ms={retention_ms}{size}")
         })
     }
@@ -158,7 +161,15 @@ fn newest_record(
     });
     let keyed = history.keyed.records.iter();
     let keyed = keyed.filter(|record| record.place == place);
+    let read = history
+        .read
+        .get(&place)
+        .filter(|_| !history.losses.any(place));
+    let read = read
+        .into_iter()
+        .flat_map(|read| read.range(offsets.clone()));
     let all = (sent.map(|sent| (sent.timestamp, sent.offset)))
+        .chain(read.map(|(offset, record)| (record.timestamp, Some(*offset))))
         .chain(keyed.map(|record| (at(record.created), record.offset)));
     // Compaction may have removed the newest records of a segment before it expired.
     let is_compacted = workload.plan.topic(place).compaction.is_some();

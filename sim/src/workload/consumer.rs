@@ -24,6 +24,7 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
+use crate::plan::Target;
 
 pub(super) use request::{fetch_request, fetch_topic};
 
@@ -123,10 +124,13 @@ impl Consumer {
         }
     }
 
-    /// Whether all acknowledged records of `place` were read, or may legitimately be lost.
+    /// Whether all acknowledged records of `place` were read, except those that a fault has lost.
     fn has_read(&self, place: TopicPartition) -> bool {
-        self.workload.may_lose(place)
-            || self.cursors[&place].next >= acknowledged_end(&self.workload, place)
+        let (world, next) = (&self.workload.cluster, self.cursors[&place].next);
+        let leader = world.resolve(Target::Leader(place));
+        let end = leader.and_then(|leader| world.high_watermark(leader, place));
+        next >= acknowledged_end(&self.workload, place)
+            || self.workload.may_lose(place) && end.is_some_and(|end| next >= end)
     }
 
     /// Fetches each partition from its leader or preferred read replica. Returns whether there was

@@ -7,8 +7,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use highwater_sim_disk::stream;
-use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
 
 use super::consumer::{FetchPosition, fetch_request};
@@ -17,12 +18,16 @@ use super::single::{Acks, SingleProducer};
 use super::{Phase, Workload};
 use crate::client::ClientError;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
+use crate::world::id_of;
 
 const NAME: &str = "latency";
 
 /// This client's producer number, above those of the plan's producers.
 const PRODUCER: u16 = 998;
+
+const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 const FETCH_VERSION: i16 = 11;
 
@@ -43,6 +48,8 @@ struct LatencyProbe {
     sent_count: u64,
     /// When the last successful write was sent.
     last_success: Option<Duration>,
+    /// The partition epoch at that time.
+    epoch: Option<u32>,
 }
 
 /// One write, and the Fetch that waited for it.
@@ -51,6 +58,10 @@ struct Measurement {
     produce: Duration,
     /// From the acknowledgement to the Fetch response; `None` if either failed.
     fetch: Option<Duration>,
+    /// The broker that both requests were sent to.
+    broker: u8,
+    /// What went wrong with one of them.
+    error: Option<String>,
 }
 
 /// Measures one partition until the faults end.
@@ -64,6 +75,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
         workload,
         sent_count: 0,
         last_success: None,
+        epoch: None,
     };
     while probe.workload.phase.get() == Phase::Faults {
         if let Err(failure) = probe.round().await {
@@ -88,9 +100,20 @@ impl LatencyProbe {
             let what = format!("{place}: no write for {RECOVERY_LIMIT:?} after the last fault");
             return Err(Failure::liveness(property, what).since(last_fault));
         }
-        let is_stable = before == state()
-            && before.is_some_and(|state| state.in_sync.len() == state.replicas.len());
-        let Some(measured) = measured.filter(|_| is_stable && previous_success > last_fault) else {
+        let previous_epoch = self.epoch;
+        if self.last_success != previous_success {
+            self.epoch = before.as_ref().map(|state| state.partition_epoch);
+        }
+        let is_stable = |measured: &Measurement| {
+            let before = before.as_ref().filter(|_| before == state());
+            before.is_some_and(|state| {
+                state.in_sync.len() == state.replicas.len()
+                    && state.leader == Some(id_of(measured.broker))
+                    && Some(state.partition_epoch) == previous_epoch
+            })
+        };
+        let Some(measured) = measured.filter(|one| is_stable(one) && previous_success > last_fault)
+        else {
             return Ok(());
         };
         if last_fault.is_some_and(|at| measured.sent < at + SETTLE_TIME) {
@@ -109,7 +132,12 @@ impl LatencyProbe {
         let property = "fetch latency: a commit promptly completes a parked Fetch";
         let what = "the response to a parked Fetch after the commit";
         let took = measured.fetch.unwrap_or_default();
-        check(property, what, took, limit / 2)
+        check(property, what, took, limit / 2)?;
+        measured.error.map_or(Ok(()), |error| {
+            let property = "availability: a healthy partition serves every request";
+            let what = format!("{place}: {error} without a fault");
+            Err(Failure::liveness(property, what).since(measured.sent))
+        })
     }
 
     /// Parks a Fetch on the leader and writes one record. Returns `None` if the leader is unknown.
@@ -129,23 +157,32 @@ impl LatencyProbe {
         let acked = exec::now();
         let (produce, mut fetch) = (acked - sent, None);
         let took = produce.as_millis();
-        match code {
+        let error = match code {
             Ok(0) => {
                 self.last_success = Some(sent);
                 let response =
                     (self.consumer).receive::<FetchRequest>(broker, FETCH_VERSION, correlation);
-                fetch = response.await.ok().map(|_| exec::now() - acked);
+                let response = response.await;
+                fetch = response.is_ok().then(|| exec::now() - acked);
                 let delay = (exec::now() - acked).as_millis();
                 let what = format!("{place}: acked after {took} ms, fetched {delay} ms later");
                 self.workload.log(NAME, what);
+                match response {
+                    Ok(response) => self.fetch_error(&response),
+                    Err(error) => Some(format!("the parked Fetch failed ({error})")),
+                }
             }
             Ok(code) => {
                 self.consumer.on_partition_error(place, code);
                 let what = format!("{place}: error {code} after {took} ms");
                 self.workload.log(NAME, what);
+                Some(format!("Produce returned error {code}"))
             }
-            Err(error) => self.workload.log_error(NAME, &error),
-        }
+            Err(error) => {
+                self.workload.log_error(NAME, &error);
+                Some(format!("Produce failed ({error})"))
+            }
+        };
         if fetch.is_none() {
             self.consumer.disconnect(broker);
         }
@@ -153,7 +190,23 @@ impl LatencyProbe {
             sent,
             produce,
             fetch,
+            broker,
+            error,
         })
+    }
+
+    /// What is wrong with the `response` to the parked Fetch, if it has no records.
+    fn fetch_error(&self, response: &FetchResponse) -> Option<String> {
+        let mut parts = (response.responses.iter()).flat_map(|topic| &topic.partitions);
+        let part = parts.next();
+        let code = part.map_or(response.error_code, |part| part.error_code);
+        let is_empty = part.is_none_or(|part| part.records.as_ref().is_none_or(Bytes::is_empty));
+        let (workload, is_deleted) = (&self.workload, code == OFFSET_OUT_OF_RANGE);
+        let may_be_early = code == 0 && workload.plan.buggify.fire_permille > 0;
+        let is_wrong = is_empty
+            && !(is_deleted && workload.may_advance_log_start(self.place))
+            && !(workload.exemptions).excuses(Exemption::EarlyFetchInjected, may_be_early);
+        is_wrong.then(|| format!("the parked Fetch returned no records (error {code})"))
     }
 
     /// Sends a Fetch at the leader's high watermark. Returns the broker and the correlation id.

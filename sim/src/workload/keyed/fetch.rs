@@ -9,6 +9,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 
 use crate::client::ClientError;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::keyed::Fetched;
 use crate::history::{Failure, ReadRecord, TopicPartition};
 use crate::workload::consumer::{FetchPosition, fetch_request};
@@ -173,7 +174,11 @@ fn identify(
         let is_ordered = records.last().is_none_or(|(last, _)| *last < read.offset);
         let property = if !is_ordered || read.offset >= limit {
             "read_committed ordering: records are delivered in order, below the last stable offset"
-        } else if !history.may_be_committed(index) && !may_lose {
+        } else if !history.may_be_committed(index)
+            && !workload
+                .exemptions
+                .excuses(Exemption::LogRolledBack, may_lose)
+        {
             "isolation: read_committed delivers no record of an open or aborted transaction"
         } else {
             records.push((read.offset, index));

@@ -32,6 +32,8 @@ pub(super) struct AckedEpochs {
     next: Option<ProducerSequence>,
     /// The same for an older epoch of the same producer id, which is therefore fenced.
     fenced: Option<ProducerSequence>,
+    /// The timestamp of the last acknowledged batch that fences it.
+    fenced_at_ms: i64,
 }
 
 impl AckedEpochs {
@@ -46,6 +48,9 @@ impl AckedEpochs {
         let before = self.next.replace(next);
         if before.is_some_and(|before| before.producer_id == id && before.producer_epoch < epoch) {
             self.fenced = before;
+        }
+        if self.fenced.is_some_and(|fenced| fenced.producer_id == id) {
+            self.fenced_at_ms = history.sent[&place][batch.index].timestamp;
         }
         let producers = history.clients.sequences.entry(place).or_default();
         let largest = producers.entry(id).or_default();
@@ -164,6 +169,7 @@ impl Producer {
         };
         let broker = self.route.leader(place).await?.broker;
         let (index, record) = self.record_late_batch(place);
+        let fenced_at_ms = self.queues[&place].epochs.fenced_at_ms;
         let part = (place, index, encode(&[record], stamp, Compression::None));
         let request = produce_request(&[part], true, self.timeout_ms());
         let request: ProduceRequest = self.workload.with_topic_ids(self.plan.version, request);
@@ -182,7 +188,10 @@ impl Producer {
         if code == INVALID_PRODUCER_EPOCH {
             workload.marks.add("workload.old-epoch-rejected");
         } else if !is_retriable(code)
-            && !exemptions.excuses(Exemption::LogRolledBack, workload.may_lose(place))
+            && !exemptions.excuses(
+                Exemption::LogRolledBack,
+                workload.may_lose_since(place, fenced_at_ms),
+            )
             && (code == NONE || !deposed::excuses_produce(workload, broker, place, sent))
         {
             let property =
@@ -197,7 +206,10 @@ impl Producer {
     fn pick_fenced_epoch(&mut self) -> Option<(TopicPartition, ProducerSequence)> {
         let nth = self.rng.next_u64() as usize % self.queues.len();
         let (place, lane) = self.queues.iter().nth(nth)?;
-        let may_forget = self.workload.may_lack_producers(*place) || self.workload.may_lose(*place);
+        let may_forget = self.workload.may_lack_producers(*place)
+            || self
+                .workload
+                .may_lose_since(*place, lane.epochs.fenced_at_ms);
         Some((*place, lane.epochs.fenced.filter(|_| !may_forget)?))
     }
 
