@@ -32,6 +32,8 @@ pub enum Exemption {
     /// A replica is left out of the final comparison: no other replica still has the records of its
     /// corrupt segment.
     UnrepairableSegment,
+    /// A single node is restarted, because read errors made it give up on a segment.
+    RestartAfterReadErrors,
     /// A partition is left out of the final checks for MQTT, transactions or compaction, because it
     /// may have lost records.
     LossyPartitionSkipped,
@@ -85,6 +87,7 @@ impl Exemption {
             Self::DeletedAgeUnknown => "deleted-age-unknown",
             Self::DuplicatedProduce => "duplicated-produce",
             Self::UnrepairableSegment => "unrepairable-segment",
+            Self::RestartAfterReadErrors => "restart-after-read-errors",
             Self::LossyPartitionSkipped => "lossy-partition-skipped",
             Self::WithinLease => "within-lease",
             Self::QuorumDiskLost => "quorum-disk-lost",

@@ -247,6 +247,9 @@ pub async fn heal(workload: &Workload) -> Result<(), Failure> {
             return Err(Failure::liveness(property, what));
         }
     }
+    if workload.cluster.is_single_node() {
+        disk::restart_after_read_errors(workload, workload.cluster.node(1)).await;
+    }
     if workload.plan.minority_fails {
         minority::fail_permanently(workload).await;
     }

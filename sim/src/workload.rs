@@ -232,8 +232,11 @@ impl Workload {
             // not know.
             return;
         }
-        // A Produce response carries no leader epoch. The broker's current epoch is an upper bound.
-        if let Some(epoch) = self.cluster.epoch_at(node, place) {
+        // A Produce response carries no leader epoch. If the broker has become a follower since, its
+        // current epoch is another leader's.
+        if self.cluster.acts_as_leader(node, place)
+            && let Some(epoch) = self.cluster.epoch_at(node, place)
+        {
             self.history
                 .borrow_mut()
                 .record_committed(place, epoch.0, end);

@@ -4,9 +4,12 @@
 use std::time::Duration;
 
 use super::activity::PendingCount;
-use super::{await_metadata_commit, lose_power, restart, stop, wait, while_down};
+use super::{
+    START_LIMIT, await_metadata_commit, inject, lose_power, restart, stop, wait, while_down,
+};
 use crate::corruption::{self, Corruption, Files};
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::node::{Node, Status};
 use crate::plan::Fault;
@@ -126,6 +129,22 @@ async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[Str
     node.kill();
     node.replace_disk();
     restart(workload, node);
+}
+
+/// Restarts a single node that has given up on a segment after repeated read errors, as its
+/// operator would. That is outside the fault model (docs/guarantees.md).
+pub(super) async fn restart_after_read_errors(workload: &Workload, node: &Node) {
+    let has_given_up = node.broker().is_some_and(|broker| {
+        let catalog = broker.catalog();
+        let mut partitions = catalog.partitions();
+        partitions.any(|one| one.with_log(|log| log.segments().any(|segment| segment.broken)))
+    });
+    let applies = has_given_up && node.disk().counts().reads_failed > 0;
+    if (workload.exemptions).excuses(Exemption::RestartAfterReadErrors, applies) {
+        let down = Duration::ZERO;
+        inject(workload, node, &Fault::Stop { down }).await;
+        node.wait_until_up(START_LIMIT).await;
+    }
 }
 
 /// Injects a `fault` that makes the disk fail, slow down or fill up while the process runs. Returns

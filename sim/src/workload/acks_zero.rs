@@ -4,7 +4,6 @@
 //! requests with one that has a response. If the broker responded to an acks=0 request, the
 //! correlation ids do not match. If the connection is still open, the records were appended.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,8 +30,6 @@ struct AcksZeroProducer {
     producer: SingleProducer,
     rng: ChaCha8Rng,
     sent: u64,
-    /// The offset of the last acknowledged record in each partition.
-    acked: BTreeMap<TopicPartition, i64>,
 }
 
 /// Produces until the faults end.
@@ -43,7 +40,6 @@ pub(super) async fn run(workload: Rc<Workload>) {
         rng: stream(workload.plan.seed, NAME),
         workload,
         sent: 0,
-        acked: BTreeMap::new(),
     };
     while client.workload.phase.get() == Phase::Faults {
         let place = places[client.rng.next_u64() as usize % places.len()];
@@ -73,6 +69,7 @@ impl AcksZeroProducer {
         };
         let broker = self.producer.route().leader(place).await?.broker;
         let (sent, before) = (exec::now(), leadership());
+        let offset_min = workload.cluster.high_watermark(broker, place).unwrap_or(0);
         let mut records = Vec::new();
         for _ in 0..1 + self.rng.next_u64() % 3 {
             let value = self.next_value();
@@ -92,10 +89,9 @@ impl AcksZeroProducer {
         let mut history = workload.history.borrow_mut();
         let mut all = history.sent[&place].iter();
         let last = all.rfind(|record| record.id() == value.as_bytes());
-        let Some(offset) = last.and_then(|record| record.offset) else {
+        if last.is_none_or(|record| record.offset.is_none()) {
             return Ok(());
-        };
-        let offset_min = self.acked.insert(place, offset).unwrap_or(0);
+        }
         let has_led =
             before == leadership() && before.is_some_and(|(id, _)| id == u32::from(broker));
         if has_led && disturbed < Some(sent) {

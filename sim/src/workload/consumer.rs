@@ -377,7 +377,8 @@ impl Consumer {
             ));
         }
         cursor.high_watermark = high_watermark;
-        if let (true, Ok(epoch)) = (is_fenced, u32::try_from(cursor.epoch)) {
+        // A follower may have a high watermark of an earlier epoch.
+        if let (true, Ok(epoch)) = (is_fenced && is_leader, u32::try_from(cursor.epoch)) {
             let mut history = self.workload.history.borrow_mut();
             history.record_committed(place, epoch, high_watermark);
         }

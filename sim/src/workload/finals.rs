@@ -62,7 +62,7 @@ pub(super) async fn read(workload: &Rc<Workload>) -> Result<FinalState, Failure>
         };
         workload.log_error("reader", &error);
         if exec::now() - began > LIMIT {
-            let what = format!("after {LIMIT:?} without faults: {error:?}");
+            let what = format!("after {LIMIT:?} without faults: {error}");
             return Err(Failure::liveness(
                 "availability: all data is readable after the faults end",
                 what,
