@@ -40,7 +40,7 @@ fn a_seed_is_deterministic_within_and_across_processes() {
 fn a_batch_of_seeds_passes_and_prints_a_summary() {
     let (code, printed) = sim(&["swarm", "--seeds", "20", "--first", "1", "--jobs", "2"]);
     assert_eq!(code, 0, "{printed}");
-    for part in ["\njudged: ", "\nexemptions used:"] {
+    for part in ["judged: ", "\nexemptions used:"] {
         assert!(printed.contains(part), "{printed}");
     }
     let last = printed.lines().last().unwrap_or_default();

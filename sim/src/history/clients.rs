@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{ReadRecord, SentRecord, TopicPartition};
+use super::{EPOCH_MS, Outcome, ReadRecord, SentRecord, TopicPartition};
 
 /// A record whose presence or absence in the final log is known without an acknowledgement.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +32,25 @@ pub struct ClientsHistory {
 }
 
 impl SentRecord {
+    /// A record with only a value, which a producer without idempotence sends once, `at` that time
+    /// and with acks=all.
+    pub fn single(producer: u16, number: u64, value: Bytes, at: Duration) -> Self {
+        Self {
+            producer,
+            idempotent: false,
+            acks_all: true,
+            number,
+            key: None,
+            value: Some(value),
+            timestamp: EPOCH_MS + at.as_millis() as i64,
+            headers: Vec::new(),
+            outcome: Outcome::Unknown,
+            offset: None,
+            abandoned: false,
+            possible_writes: 1,
+        }
+    }
+
     /// The bytes that are unique to this record within the run: its value or, if that is null or
     /// empty, its key.
     pub fn id(&self) -> &[u8] {

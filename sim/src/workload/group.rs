@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     SyncGroupRequest,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -113,7 +113,7 @@ impl Member {
 
     async fn join(&mut self) -> Result<Option<JoinGroupResponse>, ClientError> {
         let request = join_request(GROUP, &self.id, SESSION);
-        let joined = self.call(5, &request).await?;
+        let joined = self.route.call_group(GROUP, 5, &request).await?;
         let (code, generation) = (joined.error_code, joined.generation_id);
         self.workload.log(
             &self.name,
@@ -150,7 +150,7 @@ impl Member {
             .with_generation_id(generation)
             .with_member_id(self.id.clone())
             .with_assignments(members.map(|(at, one)| share(at, &one.member_id)).collect());
-        let synced = self.call(3, &request).await?;
+        let synced = self.route.call_group(GROUP, 3, &request).await?;
         let code = synced.error_code;
         let text = String::from_utf8_lossy(&synced.assignment).into_owned();
         self.workload.log(
@@ -198,7 +198,7 @@ impl Member {
             .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
             .with_generation_id(share.generation)
             .with_member_id(self.id.clone());
-        let code = self.call(3, &request).await?.error_code;
+        let code = self.route.call_group(GROUP, 3, &request).await?.error_code;
         if code != 0 {
             self.on_error("Heartbeat", code);
         }
@@ -232,7 +232,7 @@ impl Member {
         let request = commit_request(GROUP, place, offset)
             .with_generation_id_or_member_epoch(share.generation)
             .with_member_id(self.id.clone());
-        let response = self.call(7, &request).await?;
+        let response = self.route.call_group(GROUP, 7, &request).await?;
         let part = response
             .topics
             .first()
@@ -278,20 +278,10 @@ impl Member {
             .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
             .with_members(vec![member]);
         self.id = StrBytes::default();
-        let code = self.call(3, &request).await?.error_code;
+        let code = self.route.call_group(GROUP, 3, &request).await?.error_code;
         self.workload.log(&self.name, format!("left, error {code}"));
         self.pause(1_000).await;
         Ok(())
-    }
-
-    /// Sends `request` to the coordinator, in the version `usual` or the newest one.
-    async fn call<R: Request>(
-        &mut self,
-        usual: i16,
-        request: &R,
-    ) -> Result<R::Response, ClientError> {
-        let version = self.route.version::<R>(usual);
-        self.route.call_coordinator(GROUP, version, request).await
     }
 
     fn on_error(&mut self, what: &str, code: i16) {

@@ -1,6 +1,6 @@
 //! An idle group member, which only sends heartbeats and must keep its place.
 //!
-//! It is alone in its group, so nobody else causes a rebalance. The check does not need a run
+//! It is alone in its group, so no other member causes a rebalance. The check needs no run
 //! without faults: it applies as long as the same coordinator gets each heartbeat in time.
 
 use std::rc::Rc;

@@ -24,7 +24,7 @@ use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::{Failure, Outcome, SentRecord, TopicChange, TopicPartition};
+use crate::history::{Failure, SentRecord, TopicChange, TopicPartition};
 
 /// The topic's name.
 const TOPIC: &str = "again";
@@ -130,20 +130,7 @@ pub(super) async fn produce(workload: Rc<Workload>) {
 
 async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<(), ClientError> {
     let value = format!("record {number}");
-    let record = SentRecord {
-        producer: 0,
-        idempotent: false,
-        acks_all: true,
-        number,
-        key: None,
-        value: Some(value.clone().into()),
-        timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-        headers: Vec::new(),
-        outcome: Outcome::Unknown,
-        offset: None,
-        abandoned: false,
-        possible_writes: 1,
-    };
+    let record = SentRecord::single(0, number, value.clone().into(), exec::now());
     let bytes = encode(&[record], ProducerSequence::NONE, Compression::None);
     let data = PartitionProduceData::default()
         .with_index(0)

@@ -387,6 +387,17 @@ impl Router {
             .await
     }
 
+    /// Like [`Router::call_coordinator`], in the version `usual` or the newest one.
+    pub async fn call_group<R: Request>(
+        &mut self,
+        group: &'static str,
+        usual: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let version = self.version::<R>(usual);
+        self.call_coordinator(group, version, request).await
+    }
+
     /// Sends `request` to the coordinator `to` and returns the response.
     ///
     /// # Errors

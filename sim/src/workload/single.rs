@@ -13,7 +13,7 @@ use super::records::{ProducerSequence, encode};
 use super::route::Router;
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::{Outcome, SentRecord, TopicPartition};
+use crate::history::{SentRecord, TopicPartition};
 use crate::timeline::ProduceResult;
 
 /// The `acks` setting of a Produce request.
@@ -117,18 +117,8 @@ impl SingleProducer {
         value: impl Into<Bytes>,
     ) -> (usize, ProduceRequest) {
         let record = SentRecord {
-            producer: self.producer,
-            idempotent: false,
             acks_all: acks == -1,
-            number: self.sent,
-            key: None,
-            value: Some(value.into()),
-            timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
-            headers: Vec::new(),
-            outcome: Outcome::Unknown,
-            offset: None,
-            abandoned: false,
-            possible_writes: 1,
+            ..SentRecord::single(self.producer, self.sent, value.into(), exec::now())
         };
         self.sent += 1;
         let one = std::slice::from_ref(&record);

@@ -15,7 +15,7 @@ use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::clients::Expected;
-use crate::history::{Failure, History, Outcome, SentRecord, TopicPartition};
+use crate::history::{Failure, History, SentRecord, TopicPartition};
 use crate::workload::records::{ProducerSequence, encode};
 use crate::workload::{Phase, Workload, deposed, is_retriable};
 
@@ -217,20 +217,8 @@ impl Producer {
     fn record_late_batch(&self, place: TopicPartition) -> (usize, SentRecord) {
         let mut history = self.workload.history.borrow_mut();
         let (number, sent) = (history.clients.fenced.len() as u64, exec::now());
-        let record = SentRecord {
-            producer: LATE_BATCHES + self.number,
-            idempotent: false,
-            acks_all: true,
-            number,
-            key: None,
-            value: Some(format!("late.{number}").into()),
-            timestamp: 1_767_225_600_000 + sent.as_millis() as i64,
-            headers: Vec::new(),
-            outcome: Outcome::Unknown,
-            offset: None,
-            abandoned: false,
-            possible_writes: 1,
-        };
+        let value = format!("late.{number}").into();
+        let record = SentRecord::single(LATE_BATCHES + self.number, number, value, sent);
         let index = history.send(place, record.clone());
         history.clients.fenced.push(Expected { place, index, sent });
         (index, record)

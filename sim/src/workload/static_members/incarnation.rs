@@ -8,7 +8,7 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 
 use super::GROUP;
 use crate::client::ClientError;
@@ -89,7 +89,7 @@ impl Incarnation {
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance_id())
             .with_assignments(assignments);
-        let synced = self.call(3, &request).await?;
+        let synced = self.route.call_group(GROUP, 3, &request).await?;
         Ok((self.on_result(synced.error_code), synced.assignment))
     }
 
@@ -100,7 +100,7 @@ impl Incarnation {
             .with_generation_id(generation)
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance_id());
-        let code = self.call(3, &request).await?.error_code;
+        let code = self.route.call_group(GROUP, 3, &request).await?.error_code;
         Ok(self.on_result(code))
     }
 
@@ -110,19 +110,10 @@ impl Incarnation {
             .with_generation_id_or_member_epoch(generation)
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance_id());
-        let response = self.call(7, &request).await?;
+        let response = self.route.call_group(GROUP, 7, &request).await?;
         let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
         let omitted = || ClientError::Malformed("OffsetCommit omits the partition".to_owned());
         Ok(self.on_result(parts.next().ok_or_else(omitted)?.error_code))
-    }
-
-    async fn call<R: Request>(
-        &mut self,
-        usual: i16,
-        request: &R,
-    ) -> Result<R::Response, ClientError> {
-        let version = self.route.version::<R>(usual);
-        self.route.call_coordinator(GROUP, version, request).await
     }
 
     fn on_result(&mut self, code: i16) -> i16 {
