@@ -273,12 +273,6 @@ impl Workload {
         self.plan.topic(place).durability
     }
 
-    /// Whether all acknowledged or consumed records of `place` must survive, given the faults so
-    /// far.
-    pub fn is_durable(&self, place: TopicPartition) -> bool {
-        !self.may_lose(place)
-    }
-
     /// Whether a fault so far may legitimately have lost acknowledged records of `place`. A client
     /// may keep state from before a loss, so this stays true after the partition has recovered.
     pub fn may_lose(&self, place: TopicPartition) -> bool {

@@ -29,8 +29,9 @@ struct Milestone {
 #[derive(Default)]
 pub struct Lags(BTreeMap<(TopicPartition, u8), Milestone>);
 
-/// How long a follower may lag while it is in the ISR: the leader looks every 250 ms, may be made to
-/// process a response 500 ms late, and the quorum must commit the change.
+/// How long a follower may lag while it is in the ISR: `replica.lag.time.max.ms`, plus 250 ms until
+/// the leader's next periodic check, 500 ms for an injected delay of the previous AlterIsr
+/// response, and the time to commit the change.
 pub fn lag_limit(plan: &Plan) -> Duration {
     plan.timeouts.lag_max + Duration::from_millis(750) + plan.commit_time_max()
 }

@@ -350,7 +350,7 @@ impl Consumer {
         high_watermark: i64,
         records: bytes::Bytes,
     ) -> Result<(), ClientError> {
-        let durable = self.workload.is_durable(place);
+        let durable = !self.workload.may_lose(place);
         let cursor = self
             .cursors
             .get_mut(&place)

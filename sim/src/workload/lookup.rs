@@ -60,7 +60,7 @@ async fn round(
         }
         return Ok(());
     }
-    if !workload.is_durable(place) {
+    if workload.may_lose(place) {
         return Ok(());
     }
     // Ignore records that have been deleted since.

@@ -56,7 +56,7 @@ impl Consumer {
         // A consumer reads only committed records, which every later leader has unless they were
         // lost.
         let differs = last.is_some_and(|last| epoch < last || epoch == last && end < next);
-        let may_diverge = differs && !self.workload.is_durable(place);
+        let may_diverge = differs && self.workload.may_lose(place);
         if !(self.workload.exemptions).excuses(Exemption::LogRolledBack, may_diverge) {
             let property = "truncation detection: Fetch reports divergence only after data loss";
             self.workload.fail(Failure::safety(property, what));

@@ -35,7 +35,7 @@ impl Consumer {
         let what = format!("{name}, {place}: offset {}, log start {start}", cursor.next);
         self.workload.log(name, format!("out of range: {what}"));
         self.workload.marks.add("workload.consumer-out-of-range");
-        if !self.workload.is_durable(place) {
+        if self.workload.may_lose(place) {
             // A fault may have lost records that this consumer has read: restart from the log
             // start.
             *cursor = Cursor::default();
@@ -68,7 +68,7 @@ impl Consumer {
         drop(history);
         let may_revert = died || was_not_written;
         if start < before
-            && self.workload.is_durable(place)
+            && !self.workload.may_lose(place)
             && !(self.workload.exemptions).excuses(Exemption::LogStartReverted, may_revert)
         {
             self.workload.fail(Failure::safety(
