@@ -28,7 +28,8 @@ pub(crate) fn put_opt(out: &mut BytesMut, text: Option<&str>) {
     }
 }
 
-pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+/// Writes `bytes` with their length.
+pub fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_u32(u32::try_from(bytes.len()).expect("a request is shorter than 2^31 bytes"));
     out.put_slice(bytes);
 }
@@ -42,12 +43,12 @@ pub(crate) fn put_varint(out: &mut BytesMut, mut value: u32) {
     out.put_u8(value as u8);
 }
 
-/// The remaining input.
-pub(crate) struct Input(pub(crate) Bytes);
+/// The remaining input. Every method fails with [`RecordError::Corrupt`] if the input is too short.
+pub struct Input(pub Bytes);
 
 impl Input {
     /// Checks that `bytes` start with the record type or version `expected`, and returns the rest.
-    pub(crate) fn after(expected: u16, bytes: &Bytes) -> Result<Self, RecordError> {
+    pub fn after(expected: u16, bytes: &Bytes) -> Result<Self, RecordError> {
         let mut input = Self(bytes.clone());
         match input.u16()? {
             found if found == expected => Ok(input),
@@ -80,27 +81,38 @@ impl Input {
         Ok(Arc::from(text))
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, RecordError> {
+    /// Reads one byte.
+    pub fn u8(&mut self) -> Result<u8, RecordError> {
         self.0.try_get_u8().map_err(|_| RecordError::Corrupt)
     }
 
-    pub(crate) fn u16(&mut self) -> Result<u16, RecordError> {
+    /// Reads a `u16`.
+    pub fn u16(&mut self) -> Result<u16, RecordError> {
         self.0.try_get_u16().map_err(|_| RecordError::Corrupt)
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, RecordError> {
+    /// Reads a `u32`.
+    pub fn u32(&mut self) -> Result<u32, RecordError> {
         self.0.try_get_u32().map_err(|_| RecordError::Corrupt)
     }
 
-    pub(crate) fn i32(&mut self) -> Result<i32, RecordError> {
+    /// Reads a `u64`.
+    pub fn u64(&mut self) -> Result<u64, RecordError> {
+        self.0.try_get_u64().map_err(|_| RecordError::Corrupt)
+    }
+
+    /// Reads an `i32`.
+    pub fn i32(&mut self) -> Result<i32, RecordError> {
         self.0.try_get_i32().map_err(|_| RecordError::Corrupt)
     }
 
-    pub(crate) fn i64(&mut self) -> Result<i64, RecordError> {
+    /// Reads an `i64`.
+    pub fn i64(&mut self) -> Result<i64, RecordError> {
         self.0.try_get_i64().map_err(|_| RecordError::Corrupt)
     }
 
-    pub(crate) fn id(&mut self) -> Result<[u8; 16], RecordError> {
+    /// Reads a topic id.
+    pub fn id(&mut self) -> Result<[u8; 16], RecordError> {
         let mut id = [0; 16];
         self.0
             .try_copy_to_slice(&mut id)
@@ -128,12 +140,14 @@ impl Input {
         self.text(usize::from(len)).map(Some)
     }
 
-    pub(crate) fn bytes(&mut self) -> Result<Bytes, RecordError> {
+    /// Reads a copy of what [`put_bytes`] wrote.
+    pub fn bytes(&mut self) -> Result<Bytes, RecordError> {
         let len = self.u32()? as usize;
         self.take(len)
     }
 
-    pub(crate) fn end(&self) -> Result<(), RecordError> {
+    /// Checks that no input is left.
+    pub fn end(&self) -> Result<(), RecordError> {
         if self.0.is_empty() {
             Ok(())
         } else {

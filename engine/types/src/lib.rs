@@ -4,6 +4,7 @@ mod compaction;
 mod fetch_result;
 mod ids;
 mod isr_change;
+mod mqtt_session;
 mod offset;
 mod replica;
 mod sealed;
@@ -15,6 +16,10 @@ pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };
 pub use isr_change::IsrChange;
+pub use mqtt_session::{
+    AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
+    SessionResponse, SessionWill,
+};
 pub use offset::{Offset, Position};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};

@@ -13,6 +13,7 @@ mod append;
 mod controller;
 mod read;
 mod router;
+mod sequence;
 mod writer;
 
 use highwater_partition::Partition;
@@ -27,7 +28,9 @@ pub use controller::{ProducerIdError, create_topics, next_producer_id};
 pub use read::{ReadFailure, Records, read_local};
 pub(crate) use read::{handle_committed_end, handle_read};
 pub use router::Router;
-pub use writer::{DeliveryFailed, PartitionWriter, Receipt};
+pub use sequence::encode_batch;
+pub(crate) use sequence::handle_next_sequence;
+pub use writer::{Completer, DeliveryFailed, PartitionWriter, Receipt};
 
 use crate::Broker;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_log::AbortedTransaction;
 use highwater_partition::{
-    DelayedFetch, Isolation, OffsetError, Partition, PartitionKey, ReadBudget, Readable,
+    DelayedFetch, EpochFence, Isolation, OffsetError, Partition, PartitionKey, ReadBudget, Readable,
 };
 use highwater_protocol_peer::{Call, Reply};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
@@ -22,12 +22,12 @@ use super::{Router, unavailable};
 use crate::Broker;
 
 /// How long the leader may take to respond, on top of the time that it may wait for records.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a leader waits for its log end offset to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-const NO_REPLICA: &str = "this broker has no open replica of the partition";
+pub(super) const NO_REPLICA: &str = "this broker has no open replica of the partition";
 
 /// Consecutive committed batches whose CRCs are verified. The bytes may be a view of a segment
 /// file: copy what is kept across an await.
@@ -98,7 +98,9 @@ impl Records {
             .find(|(frame, _)| frame.offset == offset)
     }
 
-    fn frames_with_bytes(&self) -> impl Iterator<Item = (FrameView<'_>, &[u8])> {
+    /// All application records of the batches, also those before the requested offset, each with its
+    /// stored bytes.
+    pub fn frames_with_bytes(&self) -> impl Iterator<Item = (FrameView<'_>, &[u8])> {
         let mut rest = &self.bytes[..];
         let all = std::iter::from_fn(move || {
             let frame = FrameView::decode(rest, Position(0)).ok()??;
@@ -285,21 +287,32 @@ pub(crate) async fn handle_committed_end<R: Runtime>(
     if broker.lease_expired() {
         return unavailable("another broker may lead the partition");
     }
+    match await_committed_end(broker, &replica, None).await {
+        Ok(end) => Reply::Offsets(vec![end]),
+        Err(rejection) => rejection,
+    }
+}
+
+/// Waits until the current log end offset of `replica`, a leader in the epoch `fence`, is
+/// committed. Returns that offset, or the last stable offset if that is lower.
+pub(super) async fn await_committed_end<R: Runtime>(
+    broker: &Broker<R>,
+    replica: &Arc<Partition<R>>,
+    mut fence: EpochFence,
+) -> Result<Offset, Reply> {
     let deadline = broker.runtime.mono() + COMMIT_TIMEOUT;
     let mut first = None;
     while broker.runtime.mono() < deadline {
         // The fence ensures that the end offset is committed in the epoch in which it was read.
-        let (offsets, epoch) = match replica.watermarks(first.map(|(_, epoch)| epoch)) {
-            Ok(watermarks) => watermarks,
-            Err(error) => return unavailable(error),
-        };
-        let (end, _) = *first.get_or_insert((offsets.end, epoch));
+        let (offsets, epoch) = replica.watermarks(fence).map_err(unavailable)?;
+        fence = Some(epoch);
+        let end = *first.get_or_insert(offsets.end);
         if offsets.high_watermark >= end {
-            return Reply::Offsets(vec![end.min(offsets.last_stable)]);
+            return Ok(end.min(offsets.last_stable));
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);
         timeout(&broker.runtime, LEADER_CHECK_INTERVAL, fetch.woken()).await;
     }
-    unavailable("the log end offset was not committed in time")
+    Err(unavailable("the log end offset was not committed in time"))
 }

@@ -15,19 +15,18 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use bytes::Bytes;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_record::{BatchBuilder, CrcSeed, Flags, Producer, StagedBatch};
+use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Runtime, warn};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId};
 
 use super::append::append_and_commit;
 use super::router::LEADER_CHECK_INTERVAL;
-use super::{Router, next_producer_id, unavailable};
+use super::{Router, encode_batch, next_producer_id, unavailable};
 use receipt::Outcome;
-pub use receipt::{DeliveryFailed, Receipt};
+pub use receipt::{Completer, DeliveryFailed, Receipt};
 
 /// The leader detects duplicates of a producer's last five batches (kafka rule 73).
 const IN_FLIGHT_MAX: usize = 5;
@@ -363,12 +362,7 @@ fn send_to<R: Runtime>(
         return Box::pin(append_and_commit(&router.broker, partition, batch));
     }
     router.broker.runtime.mark("writer.forwarded");
-    batch.assign(
-        CrcSeed::new(partition.0, partition.1),
-        Offset::ZERO,
-        LeaderEpoch(0),
-    );
-    let batch = Bytes::copy_from_slice(batch.bytes());
+    let batch = encode_batch(partition, batch);
     let response = router.call(leader, Call::Append { partition, batch }, REQUEST_TIMEOUT);
     Box::pin(async move { response.await.unwrap_or_else(unavailable) })
 }

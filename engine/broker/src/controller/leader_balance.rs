@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_metadata::state::{BrokerStatus, Election};
+use highwater_metadata::state::{SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 
@@ -54,6 +54,7 @@ impl<R: Runtime> Broker<R> {
         for topic in state.topics().filter(|topic| topic.internal) {
             let wanted = match &*topic.name {
                 TRANSACTIONS_TOPIC => settings.transactions.topic.replication,
+                SESSIONS_TOPIC => settings.mqtt_sessions_topic.replication,
                 _ => settings.offsets_topic.replication,
             };
             let wanted = live.len().min(wanted as usize);

@@ -178,7 +178,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
     }
 
     /// Passes the machine an event that has no response. Ignored unless the machine is loaded.
-    pub(super) fn event(self: &Arc<Self>, event: EventOf<S>) {
+    pub fn event(self: &Arc<Self>, event: EventOf<S>) {
         self.run(&mut self.lock(), event);
     }
 

@@ -78,6 +78,7 @@ impl<R: Runtime> Broker<R> {
                 | Call::Append { .. }
                 | Call::Read { .. }
                 | Call::CommittedEnd(_)
+                | Call::NextSequence { .. }
                 | Call::Mqtt(_)
                 | Call::Transaction(_)
         );
@@ -130,6 +131,10 @@ impl<R: Runtime> Broker<R> {
             Call::CommittedEnd(partition) => {
                 Box::pin(access::handle_committed_end(self, partition)).await
             }
+            Call::NextSequence {
+                partition,
+                producer,
+            } => Box::pin(access::handle_next_sequence(self, partition, producer)).await,
             Call::Fetch(fetch) => self.handle_follower_fetch(from, &fetch).await,
             Call::Sealed(reports) => self.handle_sealed_reports(from, reports).await,
             Call::Segment(fetch) => self.handle_segment_fetch(fetch).await,

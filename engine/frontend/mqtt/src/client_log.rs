@@ -50,7 +50,7 @@ impl<R: Runtime> ClientLog<R> {
         );
     }
 
-    /// Logs that a request is rejected because the broker lacks a feature.
+    /// Logs that a request is rejected because the broker lacks a feature or has reached a limit.
     pub(crate) fn unsupported(&self, peer: SocketAddr, client_id: &str, why: &'static str) {
         self.log(
             Cause::MissingFeature(why),

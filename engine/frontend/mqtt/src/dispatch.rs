@@ -32,6 +32,8 @@ pub(crate) enum Reader {
 pub(crate) struct Dispatched {
     /// The offset of the first record that was not handled, if the call stopped early.
     pub(crate) stopped_at: Option<Offset>,
+    /// How many of the records were queued.
+    pub(crate) message_count: u32,
     pub(crate) dropped_headers: u64,
 }
 
@@ -66,7 +68,11 @@ pub(crate) fn dispatch<'a>(
             let session = &*of_session[0].1.session;
             let subscriptions = of_session.iter().map(|(_, it)| &***it).filter(|it| {
                 let is_own = || message.fields.client_id == Some(session.client_id.as_bytes());
-                frame.offset >= it.starts.of(partition) && !(it.options.no_local && is_own())
+                let starts = match it.options.qos.min(message.qos()) {
+                    QoS::AtMostOnce => &it.qos0_starts,
+                    _ => &it.starts,
+                };
+                frame.offset >= starts.of(partition) && !(it.options.no_local && is_own())
             });
             if subscriptions.clone().next().is_none() {
                 continue;
@@ -85,18 +91,20 @@ pub(crate) fn dispatch<'a>(
             set.push(frame.offset, &message);
         }
     }
-    let dropped_headers = set.dropped_headers;
+    let (message_count, dropped_headers) = (set.next_index(), set.dropped_headers);
     if !receivers.is_empty() {
         let set = set.finish(memory);
         for session in receivers {
             let queue = &mut *session.queue.borrow_mut();
-            let queued = QueuedSet::new(&set, std::mem::take(&mut queue.staged), memory);
-            queue.push(partition, queued.expect("a receiver has a delivery"));
+            let queued =
+                QueuedSet::new((partition, &set), std::mem::take(&mut queue.staged), memory);
+            queue.push(queued.expect("a receiver has a delivery"));
             session.wake();
         }
     }
     Dispatched {
         stopped_at,
+        message_count,
         dropped_headers,
     }
 }

@@ -1,8 +1,9 @@
 //! The state that all MQTT connections of a broker share, and its background tasks.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use highwater_broker::access::Router;
@@ -18,18 +19,20 @@ use highwater_types::{Offset, TopicId};
 use crate::client_log::ClientLog;
 use crate::registry::ClientRegistry;
 use crate::retained::RetainedStore;
+use crate::share::ShareDispatchers;
+use crate::store::SessionStore;
 use crate::takeover::{self, MissedClaims};
 use crate::{MESSAGES_TOPIC, MqttStats, topics};
 
 /// How often the background tasks run, once an MQTT topic exists.
 const TICK: Duration = Duration::from_millis(250);
 
-/// A broker whose lease has been expired for this long closes its connections, so that their
-/// clients move to other brokers. The lease alone would drop every client during a controller
-/// election.
+/// A broker that has had no lease for this long closes its connections, so that their clients move
+/// to other brokers, and before the session coordinators count them as lost. The lease alone would
+/// drop every client during a controller election.
 const ISOLATION_GRACE: Duration = Duration::from_secs(8);
 
-/// How long a clean shutdown waits for the wills.
+/// How long a clean shutdown waits for the sessions and wills.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves MQTT on top of a [`Broker`]. Shared by all cores, each of which has a [`crate::Hub`].
@@ -39,13 +42,17 @@ pub struct MqttFrontend<R: Runtime> {
     pub(crate) registry: ClientRegistry,
     pub(crate) missed_claims: MissedClaims,
     pub(crate) retained: RetainedStore<R>,
+    pub(crate) store: SessionStore<R>,
+    pub(crate) shares: ShareDispatchers,
     pub(crate) stats: MqttStats,
     /// Counts the changes of the catalog, so that hubs need not lock it for every publish.
     metadata_version: AtomicU64,
     /// Wakes the background task after a change of the catalog.
     metadata_changed: Arc<ReadySet>,
     has_background_tasks: AtomicBool,
-    lease_expired_since: Mutex<Option<Duration>>,
+    /// When the background task last found the lease valid; `None` until it runs, and on a single
+    /// node.
+    lease_seen_at: Mutex<Option<Duration>>,
     is_draining: AtomicBool,
     pub(crate) client_log: ClientLog<R>,
     isolated_log: LogLimiter,
@@ -60,6 +67,8 @@ impl<R: Runtime> MqttFrontend<R> {
             settings: broker.settings().mqtt,
             registry: ClientRegistry::new(broker.metadata().broker()),
             client_log: ClientLog::new(broker.runtime().clone()),
+            store: SessionStore::new(&broker),
+            shares: ShareDispatchers::default(),
             broker,
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::default(),
@@ -67,7 +76,7 @@ impl<R: Runtime> MqttFrontend<R> {
             metadata_version: AtomicU64::new(0),
             metadata_changed: ReadySet::new(),
             has_background_tasks: AtomicBool::new(false),
-            lease_expired_since: Mutex::new(None),
+            lease_seen_at: Mutex::new(None),
             is_draining: AtomicBool::new(false),
             isolated_log: LogLimiter::default(),
             deleted_log: LogLimiter::default(),
@@ -80,7 +89,8 @@ impl<R: Runtime> MqttFrontend<R> {
         &self.stats
     }
 
-    /// Disconnects all clients and waits a few seconds at most for their wills. Call it before
+    /// Disconnects all clients and waits a few seconds at most for their sessions and wills.
+    /// Call it before
     /// [`Broker::stop`], while the hubs are running.
     pub async fn drain(&self) {
         self.is_draining.store(true, Ordering::SeqCst);
@@ -103,11 +113,12 @@ impl<R: Runtime> MqttFrontend<R> {
 
     /// Whether this broker has been cut off from the cluster for longer than the grace period.
     pub(crate) fn is_isolated(&self) -> bool {
-        let since = *self
-            .lease_expired_since
-            .lock()
-            .expect("the lock is not poisoned");
-        since.is_some_and(|since| self.broker.runtime().mono() >= since + ISOLATION_GRACE)
+        self.lease_seen_at()
+            .is_some_and(|at| self.broker.runtime().mono() >= at + ISOLATION_GRACE)
+    }
+
+    fn lease_seen_at(&self) -> MutexGuard<'_, Option<Duration>> {
+        self.lease_seen_at.lock().expect("the lock is not poisoned")
     }
 
     /// Starts the background tasks on the calling core, unless another core has.
@@ -129,7 +140,7 @@ impl<R: Runtime> MqttFrontend<R> {
                 return;
             }
         }
-        // These two wait for other brokers, so each has a task of its own.
+        // These wait for other brokers, so each has a task of its own.
         self.repeat("mqtt missed claims", &router, async |frontend, router| {
             frontend
                 .missed_claims
@@ -139,6 +150,15 @@ impl<R: Runtime> MqttFrontend<R> {
         self.repeat("mqtt retention limit", &router, async |frontend, router| {
             frontend.retained.refresh_retention_limits(router).await;
         });
+        let mut suspects = BTreeMap::new();
+        self.repeat("mqtt lost brokers", &router, async move |frontend, _| {
+            frontend.store.end_lost_connections(&mut suspects).await;
+        });
+        runtime.spawn(
+            "mqtt share groups",
+            ShareDispatchers::run(Arc::clone(&self), Rc::clone(&router)),
+        );
+        *self.lease_seen_at() = (!broker.is_alone()).then(|| runtime.mono());
         while !broker.is_stopping() {
             drop(self.metadata_changed.take());
             self.retained.apply_leadership(&self, &router);
@@ -153,6 +173,12 @@ impl<R: Runtime> MqttFrontend<R> {
                 }
                 self.registry.close_all(ReasonCode::SERVER_BUSY);
             }
+            // After the check above, which so also sees a pause of this process that has ended.
+            if !broker.lease_expired()
+                && let Some(at) = &mut *self.lease_seen_at()
+            {
+                *at = runtime.mono();
+            }
             timeout(runtime, TICK, self.metadata_changed.notified()).await;
         }
     }
@@ -162,7 +188,7 @@ impl<R: Runtime> MqttFrontend<R> {
         self: &Arc<Self>,
         name: &'static str,
         router: &Rc<Router<R>>,
-        job: impl AsyncFn(&Self, &Router<R>) + 'static,
+        mut job: impl AsyncFnMut(&Self, &Router<R>) + 'static,
     ) {
         let (frontend, router) = (Arc::clone(self), Rc::clone(router));
         self.broker.runtime().spawn(name, async move {
@@ -176,6 +202,7 @@ impl<R: Runtime> MqttFrontend<R> {
 
 impl<R: Runtime> Frontend for MqttFrontend<R> {
     fn leadership_changed(&self) {
+        self.store.coordinators.apply_leadership_changes();
         self.metadata_version.fetch_add(1, Ordering::AcqRel);
         self.metadata_changed.notify((TopicId::NONE, 0));
     }
@@ -184,11 +211,7 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
     fn topic_deleted(&self, _topic: TopicId) {}
 
     fn lease_changed(&self, is_expired: bool) {
-        let mut since = self
-            .lease_expired_since
-            .lock()
-            .expect("the lock is not poisoned");
-        *since = is_expired.then(|| since.unwrap_or(self.broker.runtime().mono()));
+        self.store.coordinators.set_lease_expired(is_expired);
     }
 
     /// An idle connection holds no buffer.
@@ -197,6 +220,8 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
     fn close(&self) {
         self.is_draining.store(true, Ordering::SeqCst);
         self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+        self.store.coordinators.close();
+        self.shares.close();
         self.metadata_changed.notify((TopicId::NONE, 0));
     }
 
@@ -212,6 +237,13 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
                 }
                 MqttCall::Retained(query) => self.retained.handle_query(&query).await,
                 MqttCall::CopiedOffsets(topic) => self.retained.handle_copied_offsets(topic),
+                MqttCall::Session { client_id, request } => {
+                    self.store.handle_request(&client_id, *request).await
+                }
+                MqttCall::ListSessions { partition, after } => {
+                    self.store.handle_list(partition, &after)
+                }
+                MqttCall::Share(call) => ShareDispatchers::handle(&self, &call).await,
             }
         }))
     }

@@ -8,14 +8,17 @@ use std::task::Waker;
 use std::time::Duration;
 
 use highwater_broker::access::{Receipt, Router};
+use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::{Listener, Runtime};
 use highwater_types::Offset;
 
+use crate::catch_up::CatchUp;
 use crate::memory::DeliveryMemory;
+use crate::offsets::StartOffsets;
 use crate::publisher::{Blocked, Publisher};
 use crate::semaphore::Semaphore;
-use crate::session::{Session, StartOffsets, Subscription};
+use crate::session::{Session, Subscription};
 use crate::tailer::Tailer;
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
@@ -40,6 +43,7 @@ pub struct Hub<R: Runtime> {
     pub(crate) router: Rc<Router<R>>,
     pub(crate) trie: RefCell<SubscriptionTrie<Rc<Subscription>>>,
     pub(crate) tailer: Tailer,
+    pub(crate) catch_up: CatchUp,
     pub(crate) memory: DeliveryMemory,
     pub(crate) catch_up_reads: Semaphore,
     pub(crate) retained_reads: Semaphore,
@@ -62,6 +66,7 @@ impl<R: Runtime> Hub<R> {
             router,
             trie: RefCell::default(),
             tailer: Tailer::default(),
+            catch_up: CatchUp::default(),
             memory: DeliveryMemory::default(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
@@ -100,6 +105,11 @@ impl<R: Runtime> Hub<R> {
         publisher.publish((&self.frontend, &self.router), client_id, publish)
     }
 
+    /// See [`Publisher::partition`].
+    pub(crate) fn partition(&self, topic: &str) -> Result<PartitionKey, Blocked> {
+        self.publisher.borrow_mut().partition(&self.frontend, topic)
+    }
+
     /// Waits until publishing is worth another try. Returns `false` if it is not.
     pub(crate) async fn unblock(&self, blocked: Blocked) -> bool {
         match blocked {
@@ -125,13 +135,17 @@ impl<R: Runtime> Hub<R> {
         session
     }
 
-    /// Removes `session` with its subscriptions and queued messages. Idempotent.
+    /// Stops the messages to `session` and drops those that are queued. The session keeps its
+    /// subscriptions for its last snapshot. Idempotent.
     pub(crate) fn remove_session(&self, session: &Session) {
-        self.sessions.borrow_mut().remove(&session.id);
-        for filter in session.subscriptions.take().keys() {
+        if self.sessions.borrow_mut().remove(&session.id).is_none() {
+            return;
+        }
+        for filter in session.subscriptions.borrow().keys() {
             self.trie.borrow_mut().remove(filter, session.id);
         }
-        session.queue.take();
+        session.memberships.borrow().iter().for_each(|it| it.stop());
+        session.queue.borrow_mut().release();
     }
 
     /// Asks every connection that has a subscription to close.
@@ -155,12 +169,10 @@ impl<R: Runtime> Hub<R> {
                     None => break,
                 }
             }
-            match partitions.first() {
-                Some(&(topic, _)) if offsets.len() == partitions.len() => {
-                    return Some(StartOffsets { topic, offsets });
-                }
-                _ => runtime.sleep(RETRY_BACKOFF).await,
+            if !partitions.is_empty() && offsets.len() == partitions.len() {
+                return Some(partitions.into_iter().zip(offsets).collect());
             }
+            runtime.sleep(RETRY_BACKOFF).await;
         }
         None
     }
@@ -176,24 +188,16 @@ impl<R: Runtime> Hub<R> {
         if is_first {
             self.tailer.retain(&[]);
         }
-        for (index, start) in (0..).zip(&mut starts.offsets) {
-            let partition = (starts.topic, index);
+        for (partition, start) in starts.iter() {
             // Earlier subscriptions read a partition that is new to this core from its start.
-            self.tailer.follow(
-                self,
-                partition,
-                if is_first { *start } else { Offset::ZERO },
-            );
-            *start = (*start).max(self.tailer.position(partition).unwrap_or(*start));
+            self.tailer
+                .follow(self, partition, if is_first { start } else { Offset::ZERO });
         }
-        let added = (starts.offsets.len() as u32..)
-            .map_while(|at| self.tailer.position((starts.topic, at)));
-        let added: Vec<Offset> = added.collect();
-        starts.offsets.extend(added);
+        starts.raise(self.tailer.positions());
         Rc::new(starts)
     }
 
-    /// Runs the periodic checks for as long as there are sessions.
+    /// Runs the periodic checks for as long as there are sessions or cached records.
     async fn run_checks(self: Rc<Self>) {
         loop {
             self.runtime().sleep(CHECK_INTERVAL).await;
@@ -208,7 +212,8 @@ impl<R: Runtime> Hub<R> {
             if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
                 self.release_memory();
             }
-            if self.sessions.borrow().is_empty() {
+            let has_no_caches = self.catch_up.release_idle(self.runtime().mono());
+            if has_no_caches && self.sessions.borrow().is_empty() {
                 return self.is_checking.set(false);
             }
         }

@@ -12,14 +12,18 @@
 //! | `frontend` | the state that all cores share, and the broker's background tasks |
 //! | `hub` | the state of one core: its sessions, subscriptions, writers and tailers |
 //! | `connection` | one task per client: CONNECT, inbound packets, outbound packets |
-//! | `session`, `queue` | a client's subscriptions and the messages that wait for it |
+//! | `session`, `queue`, `references` | a client's subscriptions and the messages that wait for it |
 //! | `publisher`, `mapping` | PUBLISH to record, and record to PUBLISH |
 //! | `tailer`, `dispatch`, `trie` | follow the log and match records against subscriptions |
+//! | `catch_up` | the reads of slow and returning sessions, with the topic index |
+//! | `store` | stored sessions and wills: their coordinators, format and administration |
+//! | `share` | shared subscriptions: their dispatchers and members |
 //! | `retained` | the copy of retained messages, its index and its queries |
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
 //!
-//! The user's view is in `docs/mqtt.md`, the design in ADR 21.
+//! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
 
+mod catch_up;
 mod client_log;
 mod connection;
 mod dispatch;
@@ -28,13 +32,17 @@ mod hub;
 mod mapping;
 mod memory;
 mod message_set;
+mod offsets;
 mod publisher;
 mod queue;
+mod references;
 mod registry;
 mod retained;
 mod semaphore;
 mod session;
+mod share;
 mod stats;
+mod store;
 mod tailer;
 mod takeover;
 mod topics;
@@ -43,4 +51,5 @@ mod trie;
 pub use frontend::MqttFrontend;
 pub use hub::Hub;
 pub use stats::MqttStats;
+pub use store::admin::{CoordinatorUnavailable, SessionDescription};
 pub use topics::MESSAGES_TOPIC;

@@ -7,9 +7,11 @@ use highwater_record::{FrameView, Headers, HeadersBuilder, MqttFields};
 /// A user property `mqtt.X` is stored as `mqtt.escaped.X`, so that it cannot forge a field.
 const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
 
-/// Whether only the broker may publish to `name`.
+/// Whether only the broker may publish to `name`. A mosquitto bridge reports its state under `$SYS`.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    name.starts_with('$') && matches!(name.split('/').next(), Some("$SYS" | "$share"))
+    name.starts_with('$')
+        && matches!(name.split('/').next(), Some("$SYS" | "$share"))
+        && !topic::matches("$SYS/broker/connection/+/state", name)
 }
 
 /// Returns the MQTT fields of `publish`, received at `now_ms`, and writes its user properties to
@@ -123,7 +125,7 @@ pub(crate) fn encode_properties<'a>(
     out
 }
 
-/// A PUBLISH that outlives the packet that it came in: a will.
+/// A PUBLISH that outlives the packet that it came in.
 #[derive(Debug)]
 pub(crate) struct OwnedPublish {
     pub(crate) topic: Box<str>,
@@ -134,6 +136,16 @@ pub(crate) struct OwnedPublish {
 }
 
 impl OwnedPublish {
+    pub(crate) fn new(publish: &Publish<'_>) -> Self {
+        Self {
+            topic: publish.topic.into(),
+            properties: publish.properties.as_bytes().into(),
+            payload: publish.payload.into(),
+            qos: publish.qos,
+            retain: publish.retain,
+        }
+    }
+
     pub(crate) fn as_publish(&self) -> Publish<'_> {
         Publish {
             dup: false,

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use highwater_broker::access::{PartitionWriter, Receipt, Router};
+use highwater_metadata::settings::MqttSettings;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::Publish;
-use highwater_record::{Flags, HeadersBuilder, MqttFields, NewRecord, partition_for_key};
+use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord};
 use highwater_runtime::Runtime;
 
 use crate::{MqttFrontend, mapping, topics};
@@ -13,8 +14,9 @@ use crate::{MqttFrontend, mapping, topics};
 /// A core's writers for `mqtt.messages`.
 #[derive(Default)]
 pub(crate) struct Publisher {
-    /// By partition. A writer is started by its first record.
-    writers: Vec<(PartitionKey, Option<PartitionWriter>)>,
+    partitions: Vec<PartitionKey>,
+    /// One for each of `partitions`, started by its first record.
+    writers: Vec<Option<PartitionWriter>>,
     /// The [`MqttFrontend::metadata_version`] that `writers` reflects.
     metadata_version: Option<u64>,
     headers: HeadersBuilder,
@@ -22,7 +24,7 @@ pub(crate) struct Publisher {
 
 /// Why a message was not taken. The caller waits, then publishes it again.
 pub(crate) enum Blocked {
-    /// Too many bytes are uncommitted; wait for this batch.
+    /// Too many bytes are uncommitted, or the message must not overtake this batch; wait for it.
     Backpressure(Receipt),
     /// `mqtt.messages` was deleted; create it.
     NoTopic,
@@ -39,46 +41,42 @@ impl Publisher {
         client_id: &str,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
-        self.refresh(frontend);
-        let key = publish.topic.as_bytes();
-        let partition = match self.writers.len() {
-            0 => return Err(Blocked::NoTopic),
-            1 => 0,
-            count => partition_for_key(key, count),
-        };
-        let (partition, writer) = &mut self.writers[partition as usize];
-        let writer = writer.get_or_insert_with(|| {
-            PartitionWriter::new(router, *partition, Flags(Flags::ORIGIN_MQTT))
+        let at = self.route(frontend, publish.topic)?;
+        let writer = self.writers[at].get_or_insert_with(|| {
+            PartitionWriter::new(router, self.partitions[at], Flags(Flags::ORIGIN_MQTT))
         });
         if let Some(oldest) = writer.backpressure() {
             return Err(Blocked::Backpressure(oldest));
         }
-        let timestamp = frontend.broker.runtime().wall_ms();
-        // Planted bug: Kafka consumers do not get the header `mqtt.client-id`.
-        let hides_id = frontend
-            .broker
-            .runtime()
-            .planted_bug("bug.client-id-header-missing");
-        let fields = MqttFields {
-            client_id: Some(client_id.as_bytes()),
-            is_client_id_hidden: hides_id || !frontend.settings.client_id_header,
-            ..mapping::to_record(publish, timestamp, &mut self.headers)
+        let (runtime, settings) = (frontend.broker.runtime(), &frontend.settings);
+        let encoder = RecordEncoder {
+            runtime,
+            settings,
+            client_id,
         };
-        // Planted bug: the user properties are dropped.
-        if frontend
-            .broker
-            .runtime()
-            .planted_bug("bug.user-properties-dropped")
-        {
-            self.headers.start(&[]);
-        }
-        let record = NewRecord {
-            timestamp,
-            key: Some(key),
-            value: Some(publish.payload),
-            headers: self.headers.finish(),
-        };
-        Ok(writer.push(|batch| batch.push_mqtt(&record, &fields)))
+        Ok(writer.push(|batch| encoder.push(publish, runtime.wall_ms(), &mut self.headers, batch)))
+    }
+
+    /// The partition that a publish to `topic` goes to.
+    ///
+    /// # Errors
+    /// [`Blocked::NoTopic`].
+    pub(crate) fn partition<R: Runtime>(
+        &mut self,
+        frontend: &MqttFrontend<R>,
+        topic: &str,
+    ) -> Result<PartitionKey, Blocked> {
+        self.route(frontend, topic).map(|at| self.partitions[at])
+    }
+
+    #[inline]
+    fn route<R: Runtime>(
+        &mut self,
+        frontend: &MqttFrontend<R>,
+        topic: &str,
+    ) -> Result<usize, Blocked> {
+        self.refresh(frontend);
+        topics::route(&self.partitions, topic).ok_or(Blocked::NoTopic)
     }
 
     /// Follows added partitions and a deleted or re-created topic.
@@ -90,10 +88,48 @@ impl Publisher {
             return;
         }
         let partitions = topics::message_partitions(&frontend.broker);
-        if self.writers.first().map(|(key, _)| key) != partitions.first() {
+        if self.partitions.first() != partitions.first() {
             self.writers.clear();
         }
-        let added = partitions.into_iter().skip(self.writers.len());
-        self.writers.extend(added.map(|key| (key, None)));
+        self.writers.resize_with(partitions.len(), || None);
+        self.partitions = partitions;
+    }
+}
+
+/// Turns the publishes of one client into records.
+pub(crate) struct RecordEncoder<'a, R> {
+    pub(crate) runtime: &'a R,
+    pub(crate) settings: &'a MqttSettings,
+    pub(crate) client_id: &'a str,
+}
+
+impl<R: Runtime> RecordEncoder<'_, R> {
+    /// Adds `publish`, received at the wall-clock time `timestamp`, to `batch`.
+    #[inline]
+    pub(crate) fn push(
+        &self,
+        publish: &Publish<'_>,
+        timestamp: i64,
+        headers: &mut HeadersBuilder,
+        batch: &mut BatchBuilder,
+    ) {
+        // Planted bug: Kafka consumers do not get the header `mqtt.client-id`.
+        let hides_id = self.runtime.planted_bug("bug.client-id-header-missing");
+        let fields = MqttFields {
+            client_id: Some(self.client_id.as_bytes()),
+            is_client_id_hidden: hides_id || !self.settings.client_id_header,
+            ..mapping::to_record(publish, timestamp, headers)
+        };
+        // Planted bug: the user properties are dropped.
+        if self.runtime.planted_bug("bug.user-properties-dropped") {
+            headers.start(&[]);
+        }
+        let record = NewRecord {
+            timestamp,
+            key: Some(publish.topic.as_bytes()),
+            value: Some(publish.payload),
+            headers: headers.finish(),
+        };
+        batch.push_mqtt(&record, &fields);
     }
 }

@@ -9,7 +9,9 @@ use highwater_types::Offset;
 
 use crate::memory::{DeliveryMemory, Reservation};
 use crate::message_set::MessageSet;
-use crate::session::{StartOffsets, Subscription};
+use crate::offsets::StartOffsets;
+use crate::references::{Reference, References};
+use crate::session::Subscription;
 use crate::trie::filter_cost;
 
 /// How one message of a set is sent to one session.
@@ -33,6 +35,8 @@ pub(crate) struct Deliveries {
 /// A message set with the deliveries that were not sent yet, at least one.
 #[derive(Debug)]
 pub(crate) struct QueuedSet {
+    /// The partition of the messages, unless a [`Reference`] says otherwise.
+    pub(crate) partition: PartitionKey,
     pub(crate) set: Rc<MessageSet>,
     pub(crate) deliveries: Deliveries,
     reservation: Reservation,
@@ -50,15 +54,26 @@ impl QueuedSet {
         next.expect("a queued set has a delivery").index
     }
 
+    fn next_offset(&self) -> Offset {
+        self.set.entry(self.next_index()).offset
+    }
+
+    /// The topic name of the message before the next one.
+    fn last_sent_topic(&self) -> Option<&str> {
+        let sent = self.next_index().checked_sub(1)?;
+        Some(self.set.publish(self.set.entry(sent)).topic)
+    }
+
     /// Returns `None` if there are no deliveries.
     pub(crate) fn new(
-        set: &Rc<MessageSet>,
+        (partition, set): (PartitionKey, &Rc<MessageSet>),
         deliveries: Deliveries,
         memory: &DeliveryMemory,
     ) -> Option<Self> {
         let len = deliveries.list.capacity() * size_of::<Delivery>()
             + deliveries.subscription_ids.capacity() * size_of::<u32>();
         (!deliveries.list.is_empty()).then(|| Self {
+            partition,
             set: Rc::clone(set),
             deliveries,
             reservation: memory.reserve(len),
@@ -77,6 +92,18 @@ pub(crate) struct RetainedScan {
     pub(crate) starts: Rc<StartOffsets>,
 }
 
+impl RetainedScan {
+    /// Whether the scan's filter was not unsubscribed.
+    pub(crate) fn is_subscribed(
+        &self,
+        subscriptions: &BTreeMap<Box<str>, Rc<Subscription>>,
+    ) -> bool {
+        // A replacement shares the start offsets; a subscription after an UNSUBSCRIBE does not.
+        let current = subscriptions.get(self.filter.as_str());
+        current.is_some_and(|it| Rc::ptr_eq(&it.starts, &self.subscription.starts))
+    }
+}
+
 /// One page of the retained messages for a subscription.
 pub(crate) struct Page {
     /// `None` if the page has no message.
@@ -85,15 +112,18 @@ pub(crate) struct Page {
     pub(crate) next: Option<String>,
 }
 
-/// The messages that wait for one connection. Retained messages come before live ones.
+/// The messages that wait for one connection: references first, then retained messages, then live
+/// ones.
 #[derive(Default)]
 pub(crate) struct DeliveryQueue {
+    /// `None` while there are none.
+    references: Option<Box<References>>,
     /// The subscriptions that still get retained messages, in the order of their SUBSCRIBE.
     scans: VecDeque<RetainedScan>,
     scan_cost: usize,
     /// The current page of the first scan, with its [`Page::next`].
     page: Option<Box<(QueuedSet, Option<String>)>>,
-    live: VecDeque<(PartitionKey, QueuedSet)>,
+    live: VecDeque<QueuedSet>,
     /// The size of the sets in `live`.
     live_len: usize,
     /// The deliveries that the dispatch in progress has matched.
@@ -108,9 +138,36 @@ impl DeliveryQueue {
         self.live_len
     }
 
-    pub(crate) fn push(&mut self, partition: PartitionKey, queued: QueuedSet) {
+    pub(crate) fn push(&mut self, queued: QueuedSet) {
         self.live_len += queued.memory_len();
-        self.live.push_back((partition, queued));
+        self.live.push_back(queued);
+    }
+
+    /// The offset of the first record of `partition` that is neither sent nor with the tailer.
+    pub(crate) fn first_unsent(&self, partition: PartitionKey) -> Option<Offset> {
+        let queued = self.live.iter().find(|it| it.partition == partition);
+        queued
+            .map(QueuedSet::next_offset)
+            .or(self.cursors.get(&partition).copied())
+    }
+
+    /// The references, to add to them or to load them.
+    pub(crate) fn references(&mut self) -> &mut References {
+        self.references.get_or_insert_default()
+    }
+
+    /// Whether references must be read before they can be sent.
+    pub(crate) fn needs_load(&self) -> bool {
+        let references = self.references.as_ref();
+        references.is_some_and(|it| it.loaded.is_none() && !it.pending.is_empty())
+    }
+
+    /// The pending scans, each with the last topic name that it has sent.
+    pub(crate) fn scans(&self) -> impl Iterator<Item = (&RetainedScan, &str)> {
+        let mut sent = self.page.as_ref().and_then(|page| page.0.last_sent_topic());
+        self.scans
+            .iter()
+            .map(move |scan| (scan, sent.take().unwrap_or(&scan.after)))
     }
 
     /// The sum of [`filter_cost`] over the pending scans.
@@ -125,9 +182,7 @@ impl DeliveryQueue {
         subscriptions: &BTreeMap<Box<str>, Rc<Subscription>>,
     ) {
         while let Some(first) = self.scans.front() {
-            // A replacement shares the start offsets; a subscription after an UNSUBSCRIBE does not.
-            let current = subscriptions.get(first.filter.as_str());
-            if current.is_some_and(|it| Rc::ptr_eq(&it.starts, &first.subscription.starts)) {
+            if first.is_subscribed(subscriptions) {
                 return;
             }
             self.page = None;
@@ -176,19 +231,28 @@ impl DeliveryQueue {
         }
     }
 
-    /// The set to send from next.
-    pub(crate) fn front(&mut self) -> Option<&mut QueuedSet> {
-        match self.scans.is_empty() {
-            true => self.live.front_mut().map(|(_, queued)| queued),
-            false => self.page.as_mut().map(|page| &mut page.0),
+    /// The set to send from next, and its references if it has any.
+    pub(crate) fn front(&mut self) -> Option<(&mut QueuedSet, Option<&mut VecDeque<Reference>>)> {
+        if let Some(References { pending, loaded }) = self.references.as_deref_mut() {
+            // Nothing overtakes a resend (MQTT 5, 4.6).
+            if loaded.is_some() || pending.front().is_some_and(Reference::is_resend) {
+                return Some((loaded.as_mut()?, Some(pending)));
+            }
         }
+        let queued = match self.scans.is_empty() {
+            true => self.live.front_mut(),
+            false => self.page.as_mut().map(|page| &mut page.0),
+        };
+        Some((queued?, None))
     }
 
     /// Removes the set that [`DeliveryQueue::front`] returned.
     pub(crate) fn pop_front(&mut self) {
-        if let Some(page) = self.page.take() {
+        if self.unload_references() {
+            self.references.take_if(|it| it.pending.is_empty());
+        } else if let Some(page) = self.page.take() {
             self.advance_scan(page.1);
-        } else if let Some((_, queued)) = self.live.pop_front() {
+        } else if let Some(queued) = self.live.pop_front() {
             self.live_len -= queued.memory_len();
         }
         if self.live.is_empty() {
@@ -196,19 +260,24 @@ impl DeliveryQueue {
         }
     }
 
+    /// Drops the messages of the references. Returns whether any were loaded.
+    fn unload_references(&mut self) -> bool {
+        self.references
+            .as_mut()
+            .is_some_and(|it| it.loaded.take().is_some())
+    }
+
     /// Drops the queued messages, so that the session reads them again later. Returns whether there
     /// were any.
     pub(crate) fn release(&mut self) -> bool {
-        let was_empty = self.page.is_none() && self.live.is_empty();
+        let was_empty = !self.unload_references() && self.page.is_none() && self.live.is_empty();
         if let Some(page) = self.page.take()
-            && let Some(sent) = page.0.next_index().checked_sub(1)
+            && let Some(sent) = page.0.last_sent_topic()
         {
-            let set = &page.0.set;
-            self.scans[0].after = set.publish(set.entry(sent)).topic.to_owned();
+            self.scans[0].after = sent.to_owned();
         }
-        for (partition, queued) in std::mem::take(&mut self.live).into_iter().rev() {
-            let next = queued.set.entry(queued.next_index());
-            self.cursors.insert(partition, next.offset);
+        for queued in std::mem::take(&mut self.live).into_iter().rev() {
+            self.cursors.insert(queued.partition, queued.next_offset());
         }
         self.live_len = 0;
         !was_empty

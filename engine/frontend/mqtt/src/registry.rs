@@ -36,7 +36,7 @@ struct Entry {
 /// Dropped with the [`Registration`], which completes the receivers.
 type EndWaiters = Mutex<Vec<oneshot::Sender<()>>>;
 
-/// Completes when a connection's publishes and will are committed or have failed.
+/// Completes when a connection's publishes, last snapshot and will are committed or have failed.
 pub(crate) type Ended = oneshot::Receiver<()>;
 
 /// A connection's hold on its client id. Drop it only after the will is committed.
@@ -185,6 +185,13 @@ impl Registration {
         let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing())?;
         entry.timestamp = renewed.unwrap_or(entry.timestamp);
         Some(self.registry.claim(&self.client_id, entry))
+    }
+
+    /// Whether the connection still has its client id.
+    pub(crate) fn is_held(&self) -> bool {
+        let state = self.registry.lock();
+        let entry = state.clients.get(&self.client_id);
+        entry.is_some_and(|entry| self.owns(entry) && !entry.is_closing())
     }
 
     /// Records that the CONNACK will be sent. Returns `false` if the connection has lost its client

@@ -15,19 +15,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{ReasonCode, SubscriptionOptions};
-use highwater_types::{Offset, TopicId};
 
+use crate::catch_up::ReadMode;
+use crate::offsets::StartOffsets;
 use crate::queue::DeliveryQueue;
+use crate::share::Membership;
 
-/// The state of one client on its core. It ends with the connection.
+/// The state of one client on its core, for one connection.
 pub(crate) struct Session {
     /// Unique on this core.
     pub(crate) id: u64,
     pub(crate) client_id: Arc<str>,
     pub(crate) subscriptions: RefCell<BTreeMap<Box<str>, Rc<Subscription>>>,
+    /// The shared subscriptions.
+    pub(crate) memberships: RefCell<Vec<Rc<Membership>>>,
     pub(crate) queue: RefCell<DeliveryQueue>,
+    pub(crate) read_mode: Cell<ReadMode>,
+    /// How many offsets were deleted before the session read them.
+    pub(crate) deleted_offsets: Cell<u64>,
     /// Set when the hub wants the connection closed.
     pub(crate) close_reason: Cell<Option<ReasonCode>>,
     /// While a write keeps a message set in memory: how often the hub has found memory exhausted.
@@ -42,25 +48,11 @@ pub(crate) struct Subscription {
     pub(crate) options: SubscriptionOptions,
     /// The subscription identifier (MQTT 5, 3.8.2.1.2).
     pub(crate) id: Option<u32>,
+    /// The offsets from which it gets records.
     pub(crate) starts: Rc<StartOffsets>,
-}
-
-/// The offsets from which a subscription gets records.
-#[derive(Debug)]
-pub(crate) struct StartOffsets {
-    pub(crate) topic: TopicId,
-    pub(crate) offsets: Vec<Offset>,
-}
-
-impl StartOffsets {
-    /// A partition or topic that was created after the subscription is read from its start.
-    pub(crate) fn of(&self, (topic, partition): PartitionKey) -> Offset {
-        let offset = self.offsets.get(partition as usize);
-        offset
-            .filter(|_| topic == self.topic)
-            .copied()
-            .unwrap_or(Offset::ZERO)
-    }
+    /// The same for QoS 0. They are later in a resumed session, which skips such messages from the
+    /// time that it was offline.
+    pub(crate) qos0_starts: Rc<StartOffsets>,
 }
 
 impl Session {
@@ -70,11 +62,23 @@ impl Session {
             id,
             client_id,
             subscriptions: RefCell::default(),
+            memberships: RefCell::default(),
             queue: RefCell::default(),
+            read_mode: Cell::default(),
+            deleted_offsets: Cell::new(0),
             close_reason: Cell::new(None),
             blocked_checks: Cell::new(None),
             waker,
         })
+    }
+
+    /// The shared subscription with the member id `member`.
+    pub(crate) fn membership(&self, member: u64) -> Option<Rc<Membership>> {
+        self.memberships
+            .borrow()
+            .iter()
+            .find(|it| it.id == member)
+            .cloned()
     }
 
     /// Wakes the connection's task.

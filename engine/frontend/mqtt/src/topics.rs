@@ -6,6 +6,8 @@ use std::time::Duration;
 use highwater_broker::{Broker, access};
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
 use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_record::partition_for_key;
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
@@ -28,6 +30,17 @@ pub(crate) fn message_partitions<R: Runtime>(broker: &Broker<R>) -> Vec<Partitio
     keys.collect()
 }
 
+/// The index in `partitions`, from [`message_partitions`], of the partition that stores the
+/// messages of the topic name `name`; `None` if its log topic does not exist.
+#[inline]
+pub(crate) fn route(partitions: &[PartitionKey], name: &str) -> Option<usize> {
+    match partitions.len() {
+        0 => None,
+        1 => Some(0),
+        count => Some(partition_for_key(name.as_bytes(), count) as usize),
+    }
+}
+
 /// The partition that stores the retained messages, if its topic exists.
 pub(crate) fn retained_partition<R: Runtime>(broker: &Broker<R>) -> Option<PartitionKey> {
     Some((broker.catalog().named(RETAINED_TOPIC)?.id, 0))
@@ -44,22 +57,29 @@ pub(crate) async fn ensure<R: Runtime>(broker: &Arc<Broker<R>>, turn: &Semaphore
     if exist(broker) {
         return true;
     }
-    let create = Box::pin(async {
+    let created = Box::pin(async {
         let _permit = turn.acquire().await;
         while !exist(broker) {
-            access::create_topics(
-                broker,
-                &[NewTopic::named(MESSAGES_TOPIC), new_retained_topic(broker)],
-            )
-            .await;
+            create(broker).await;
             if !exist(broker) {
                 broker.runtime().sleep(10 * RETRY_BACKOFF).await;
             }
         }
     });
-    timeout(broker.runtime(), CREATE_TIMEOUT, create)
+    timeout(broker.runtime(), CREATE_TIMEOUT, created)
         .await
         .is_some()
+}
+
+/// Makes one attempt to create the topics that are missing.
+pub(crate) async fn create<R: Runtime>(broker: &Arc<Broker<R>>) {
+    let topics = [NewTopic::named(MESSAGES_TOPIC), new_retained_topic(broker)];
+    access::create_topics(broker, &topics).await;
+}
+
+/// The response that tells another broker to retry its call.
+pub(crate) fn unavailable(why: impl ToString) -> Reply {
+    Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
 }
 
 /// The retained messages outlive their source records, so their topic is at least as durable.

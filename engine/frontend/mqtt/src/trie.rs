@@ -152,13 +152,13 @@ impl<T> SubscriptionTrie<T> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use highwater_protocol_mqtt::topic;
 
     use super::*;
 
     /// Every string of up to three of `levels`.
-    fn all(levels: &[&str]) -> Vec<String> {
+    pub(crate) fn all(levels: &[&str]) -> Vec<String> {
         let mut all: Vec<String> = levels.iter().map(|level| (*level).to_owned()).collect();
         for at in 0..levels.len() * (1 + levels.len()) {
             let prefix = all[at].clone();

@@ -256,6 +256,7 @@ pub static BROKER_KEYS: &[Key] = &[
         "The addresses to listen on for MQTT clients. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves MQTT on 127.0.0.1:1883 when that port is free.",
     )
     .at_start(),
+    key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key(
         "mqtt.max.packet.bytes",
         Kind::Int { min: 1024, max: 48 << 20 },
@@ -263,6 +264,8 @@ pub static BROKER_KEYS: &[Key] = &[
         "The maximum size of a packet from an MQTT client. `max.message.bytes` does not apply to MQTT.",
     )
     .at_start(),
+    key("mqtt.max.sessions", int(0), Some("1000000"), "The maximum number of stored MQTT sessions that this broker coordinates. Beyond it, a CONNECT that would create one is rejected.").at_start(),
+    key("mqtt.max.subscriptions", int(0), Some("10000"), "The maximum number of subscriptions of one MQTT session.").at_start(),
     key(
         "mqtt.max.topic.bytes",
         Kind::Int { min: 1, max: 65_535 },
@@ -270,6 +273,10 @@ pub static BROKER_KEYS: &[Key] = &[
         "The maximum length of the topic name that an MQTT client publishes to.",
     )
     .at_start(),
+    key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
+    key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
+    key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
+    key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
     key("node.id", int(1), Some("1"), "The broker's id in its cluster. It must not change.")
         .aliases(&["broker.id"])
         .at_start(),

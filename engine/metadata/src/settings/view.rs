@@ -173,6 +173,8 @@ pub struct BrokerSettings {
     pub fetch_session_slots: u32,
     /// The settings of the MQTT front end.
     pub mqtt: MqttSettings,
+    /// The settings of `__mqtt_sessions`.
+    pub mqtt_sessions_topic: InternalTopicSettings,
     /// `node.id`.
     pub node_id: u32,
     /// `num.partitions`.
@@ -213,6 +215,14 @@ pub struct MqttSettings {
     pub packet_bytes_max: usize,
     /// `mqtt.max.topic.bytes`.
     pub topic_bytes_max: usize,
+    /// `mqtt.max.inflight.messages`.
+    pub in_flight_max: u16,
+    /// `mqtt.max.sessions`.
+    pub sessions_max: usize,
+    /// `mqtt.max.subscriptions`.
+    pub subscriptions_max: usize,
+    /// `mqtt.receive.maximum`.
+    pub receive_maximum: u16,
 }
 
 impl Layers<'_> {
@@ -339,6 +349,19 @@ impl Layers<'_> {
                 client_id_header: flag("mqtt.client.id.header"),
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,
                 topic_bytes_max: count("mqtt.max.topic.bytes") as usize,
+                in_flight_max: count("mqtt.max.inflight.messages") as u16,
+                sessions_max: count("mqtt.max.sessions") as usize,
+                subscriptions_max: count("mqtt.max.subscriptions") as usize,
+                receive_maximum: count("mqtt.receive.maximum") as u16,
+            },
+            mqtt_sessions_topic: InternalTopicSettings {
+                partitions: narrow(self.number("mqtt.sessions.topic.num.partitions")),
+                replication: narrow(self.number("mqtt.sessions.topic.replication.factor")),
+                configs: vec![
+                    ("segment.bytes", text("mqtt.sessions.topic.segment.bytes")),
+                    // A QoS 2 step that its coordinator forgot would repeat a message.
+                    ("durability", "fsync".to_owned()),
+                ],
             },
             flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),
             initial_task_delay_ms: optional("log.initial.task.delay.ms"),

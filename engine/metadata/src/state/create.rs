@@ -83,6 +83,9 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The topic that stores MQTT's retained messages. It is always internal and compacted.
 pub const RETAINED_TOPIC: &str = "__mqtt_retained";
 
+/// The topic that stores MQTT's sessions and wills. It is always internal and compacted.
+pub const SESSIONS_TOPIC: &str = "__mqtt_sessions";
+
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
@@ -143,8 +146,13 @@ impl MetadataState {
             }
         };
         let partition = |replicas| rules.partition(replicas);
-        let internal =
-            [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, RETAINED_TOPIC].contains(&new.name.as_str());
+        let internal = [
+            OFFSETS_TOPIC,
+            TRANSACTIONS_TOPIC,
+            RETAINED_TOPIC,
+            SESSIONS_TOPIC,
+        ]
+        .contains(&new.name.as_str());
         let ops: Vec<ConfigOp> = new
             .configs
             .iter()

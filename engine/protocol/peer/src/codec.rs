@@ -4,17 +4,20 @@
 //! [`PEER_VERSION`](super::PEER_VERSION). If a message has a field that is missing here, the code
 //! does not compile.
 
+use bytes::Bytes;
 use highwater_types::{
-    BrokerId, CleanOffsets, CompactionState, EndTransaction, EpochEnd, FetchResult, IsrChange,
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo,
-    TopicId, TransactionSequence,
+    AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
+    EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
+    ProducerId, ProducerIdAndEpoch, SaveSession, SealedReport, SegmentNo, SessionInfo,
+    SessionRequest, SessionResponse, SessionWill, TopicId, TransactionSequence,
 };
 
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
-    AlterIsrErrorCode, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat, MqttCall, NewTopic,
-    Notice, PartitionFetchResponse, PeerRejection, Registration, ReplicaFetch, ReplicaPosition,
-    Reply, RetainedQuery, SealedSegment, SegmentBoundary, SegmentFetch, TransactionCall, Verdict,
+    AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
+    MemberReport, MqttCall, NewTopic, Notice, PartitionFetchResponse, PeerRejection, Registration,
+    ReplicaFetch, ReplicaPosition, Reply, RetainedQuery, SealedSegment, SegmentBoundary,
+    SegmentFetch, ShareAction, ShareCall, ShareMember, ShareReply, TransactionCall, Verdict,
 };
 
 /// Implements `Field` for a struct: its fields in order.
@@ -71,6 +74,23 @@ macro_rules! tagged {
     };
 }
 
+/// Implements `Field` for boxes of these types. A generic impl would overlap with that for `Tagged`.
+macro_rules! boxed {
+    ($($name:ident),*) => { $(
+        impl Field for Box<$name> {
+            const LEN_MIN: usize = $name::LEN_MIN;
+
+            fn put(&self, out: &mut Output) {
+                (**self).put(out);
+            }
+
+            fn take(input: &mut Input) -> Result<Self, BadReason> {
+                $name::take(input).map(Self::new)
+            }
+        }
+    )* };
+}
+
 // The tags of calls, replies and notices are the kinds of their frames: 1 to 63, 64 to 127, 128
 // to 191.
 tagged!(Call {
@@ -96,6 +116,7 @@ tagged!(Call {
     20 Mqtt(call),
     21 Transaction(call),
     22 CompactedRecords { partition, from, resolve_below },
+    23 NextSequence { partition, producer },
 });
 
 tagged!(Reply {
@@ -118,6 +139,10 @@ tagged!(Reply {
     80 Retained { frames, next },
     81 Verified(verdict),
     82 CompactedRecords { compaction, bytes },
+    83 Sequence(next),
+    84 Session(response),
+    85 Sessions(sessions),
+    86 Share(reply),
 });
 
 tagged!(TransactionCall {
@@ -151,7 +176,115 @@ tagged!(MqttCall {
     1 Takeover(claims),
     2 Retained(query),
     3 CopiedOffsets(topic),
+    4 Session { client_id, request },
+    5 ListSessions { partition, after },
+    6 Share(call),
 });
+
+tagged!(SessionRequest {
+    1 Acquire(acquire),
+    2 Save(save),
+    3 Describe,
+});
+
+tagged!(SessionResponse {
+    1 Acquired { epoch, resumed },
+    2 OwnedBy(owner),
+    3 Saved,
+    4 WillPending,
+    5 Fenced,
+    6 TooManySessions,
+    7 Described(session),
+    8 Unavailable,
+});
+
+fields!(ConnectionId {
+    node: BrokerId,
+    incarnation: u64,
+    number: u64,
+});
+
+fields!(AcquireSession {
+    connection: ConnectionId,
+    previous: Option<ConnectionId>,
+    clean_start: bool,
+    expiry_s: u32,
+    will: Option<SessionWill>,
+});
+
+fields!(SessionWill {
+    delay_s: u32,
+    message: Bytes,
+});
+
+fields!(SaveSession {
+    connection: ConnectionId,
+    number: u64,
+    expiry_s: u32,
+    subscriptions: Option<Bytes>,
+    progress: Option<Bytes>,
+    end: Option<ConnectionEnd>,
+});
+
+tagged!(ConnectionEnd {
+    1 WithWill,
+    2 WithoutWill,
+});
+
+fields!(SessionInfo {
+    client_id: String,
+    owner: ConnectionId,
+    epoch: u32,
+    disconnected_ms: Option<i64>,
+    expiry_s: u32,
+    has_will: bool,
+    subscriptions: Bytes,
+    progress: Bytes,
+});
+
+fields!(ShareCall {
+    filter: String,
+    report: MemberReport,
+    action: ShareAction,
+});
+
+fields!(MemberReport {
+    member: u64,
+    epoch: u32,
+    received_below: u64,
+    sent_below: u64,
+    unacknowledged: Vec<u64>,
+});
+
+tagged!(ShareAction {
+    1 Join { member, starts },
+    2 Poll(wait_ms),
+    3 Disconnect,
+    4 Leave,
+});
+
+fields!(ShareMember {
+    client_id: String,
+    qos: u8,
+    window: u16,
+    expiry_s: Option<u32>,
+});
+
+tagged!(ShareReply {
+    1 Assigned(assignments),
+    2 NotMember,
+    3 Fenced,
+    4 QuotaExceeded,
+});
+
+fields!(Assignment {
+    serial: u64,
+    partition: (TopicId, u32),
+    offset: Offset,
+    qos: u8,
+});
+
+boxed!(SessionRequest, SessionInfo, ShareCall);
 
 tagged!(ClaimOutcome {
     1 Granted,

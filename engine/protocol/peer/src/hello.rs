@@ -9,10 +9,10 @@
 use highwater_types::BrokerId;
 
 /// The newest supported peer protocol version.
-pub const PEER_VERSION: u16 = 11;
+pub const PEER_VERSION: u16 = 12;
 
 /// The oldest supported peer protocol version.
-pub const PEER_VERSION_OLDEST: u16 = 11;
+pub const PEER_VERSION_OLDEST: u16 = 12;
 
 /// Size of an encoded [`Hello`] in bytes.
 pub const HELLO_BYTES: usize = 57;

@@ -7,6 +7,7 @@ mod frame;
 mod hello;
 mod message;
 mod mqtt;
+mod share;
 #[cfg(test)]
 #[path = "../../testing.rs"]
 mod testing;
@@ -24,4 +25,5 @@ pub use message::{
     SegmentFetch,
 };
 pub use mqtt::{ClaimOutcome, ClientIdClaim, MqttCall, RetainedQuery};
+pub use share::{Assignment, MemberReport, ShareAction, ShareCall, ShareMember, ShareReply};
 pub use transaction::{TransactionCall, Verdict};

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, CompactionState, FetchResult, IsrChange, LeaderEpoch, Offset, SealedReport,
-    SegmentNo, TopicId,
+    BrokerId, CompactionState, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerIdAndEpoch,
+    SealedReport, SegmentNo, SessionInfo, SessionResponse, TopicId,
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
-use crate::{ClaimOutcome, MqttCall, TransactionCall, Verdict};
+use crate::{ClaimOutcome, MqttCall, ShareReply, TransactionCall, Verdict};
 
 /// A request. Each gets one [`Reply`]; replies may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,6 +107,14 @@ pub enum Call {
     /// Requests the log end offset of a partition's leader, once that offset is committed, or the
     /// last stable offset if that is lower.
     CommittedEnd((TopicId, u32)),
+    /// Asks a partition's confirmed leader for the next sequence number of a producer, once the
+    /// producer's batches are committed.
+    NextSequence {
+        /// The topic and partition.
+        partition: (TopicId, u32),
+        /// The producer.
+        producer: ProducerIdAndEpoch,
+    },
     /// A request for the receiver's MQTT front end.
     Mqtt(MqttCall),
     /// A request between a transaction coordinator and a partition leader.
@@ -210,6 +218,14 @@ pub enum Reply {
         /// The topic name after which the next page starts; `None` on the last page.
         next: Option<String>,
     },
+    /// Response to [`Call::NextSequence`]; 0 if the leader has no batch of that producer epoch.
+    Sequence(i32),
+    /// Response to [`MqttCall::Session`].
+    Session(SessionResponse),
+    /// Response to [`MqttCall::ListSessions`]; empty after the last page.
+    Sessions(Vec<SessionInfo>),
+    /// Response to [`MqttCall::Share`].
+    Share(ShareReply),
     /// Response to [`TransactionCall::Verify`].
     Verified(Verdict),
     /// Response to any call: the request was rejected.

@@ -1,6 +1,8 @@
 //! The calls between the MQTT front ends of a cluster.
 
-use highwater_types::{BrokerId, Offset, TopicId};
+use highwater_types::{BrokerId, Offset, SessionRequest, TopicId};
+
+use crate::ShareCall;
 
 /// A request that the receiver's MQTT front end handles.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +14,22 @@ pub enum MqttCall {
     Retained(RetainedQuery),
     /// Asks the leader of `__mqtt_retained` how far it has copied each partition of this topic.
     CopiedOffsets(TopicId),
+    /// A request to the coordinator of a session.
+    Session {
+        /// The client id.
+        client_id: String,
+        /// The request.
+        request: Box<SessionRequest>,
+    },
+    /// Requests one page of the sessions in a partition of `__mqtt_sessions`, by client id.
+    ListSessions {
+        /// The partition.
+        partition: u32,
+        /// The page starts after this client id; empty for the first page.
+        after: String,
+    },
+    /// A request from a member of a shared subscription to its dispatcher.
+    Share(Box<ShareCall>),
 }
 
 /// A connection's claim to a client id. The larger `(timestamp, node)` wins.

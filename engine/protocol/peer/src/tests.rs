@@ -4,6 +4,7 @@
 //! seed; a failure prints the seed of its round.
 
 mod messages;
+mod sessions;
 
 use std::fmt::Write;
 

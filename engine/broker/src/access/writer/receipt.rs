@@ -32,6 +32,32 @@ pub struct Receipt {
     slot: Option<usize>,
 }
 
+/// Completes the receipts of a batch that no [`super::PartitionWriter`] delivers. They fail if it is
+/// dropped first.
+#[derive(Debug, Default)]
+pub struct Completer(Rc<Outcome>);
+
+impl Completer {
+    /// A receipt for the batch.
+    #[must_use]
+    pub fn receipt(&self) -> Receipt {
+        Receipt::new(&self.0)
+    }
+
+    /// Reports that the batch is committed.
+    pub fn committed(self) {
+        self.0.complete(Ok(()));
+    }
+}
+
+impl Drop for Completer {
+    fn drop(&mut self) {
+        if self.0.result.get().is_none() {
+            self.0.complete(Err(DeliveryFailed));
+        }
+    }
+}
+
 impl Receipt {
     pub(super) fn new(outcome: &Rc<Outcome>) -> Self {
         Self {

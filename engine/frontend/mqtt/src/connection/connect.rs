@@ -1,6 +1,7 @@
 //! Reads a client's CONNECT and decides its CONNACK. Source: MQTT 5, 3.1 and 3.2.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,19 +11,33 @@ use highwater_protocol_mqtt::{
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Runtime, Writer};
+use highwater_types::SessionWill;
 
 use super::input::{Input, InputError};
-use super::{ClientOptions, FLUSH_TIMEOUT, RECEIVE_MAXIMUM, TOPIC_ALIAS_MAXIMUM, inbound};
-use crate::mapping::{OwnedPublish, encode_properties};
+use super::resume::Resumed;
+use super::{ClientOptions, FLUSH_TIMEOUT, TOPIC_ALIAS_MAXIMUM, inbound};
+use crate::mapping::encode_properties;
 use crate::registry::Registration;
+use crate::store::format::encode_will;
+use crate::store::{AcquireError, SessionHandle, Snapshot};
 use crate::{Hub, takeover};
 
 /// How long a client may take to send its CONNECT.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
+/// 30 seconds.
+const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// How long a CONNECT waits for its session.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the broker tries to give back a session that a rejected CONNECT may have acquired.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
+
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
-/// A will stays in memory for as long as its connection. MQTT limits its payload, but not this.
+/// A will stays in its coordinator's memory. MQTT limits its payload, but not this.
 const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;
 
 /// The packet type of CONNECT, in the upper half of the first byte.
@@ -35,13 +50,15 @@ const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 pub(super) struct Accepted {
     pub(super) registration: Registration,
     pub(super) options: ClientOptions,
-    pub(super) will: Option<Box<OwnedPublish>>,
+    /// Present if the coordinator has a session or a will for the connection.
+    pub(super) handle: Option<Box<SessionHandle>>,
+    pub(super) resumed: Option<Resumed>,
     pub(super) connack: Bytes,
 }
 
 /// Handles the first packet of a connection. Returns `None` if the connection must be closed.
 pub(super) async fn accept<R: Runtime>(
-    hub: &Hub<R>,
+    hub: &Rc<Hub<R>>,
     input: &mut Input<impl Reader>,
     writer: &mut impl Writer,
     peer: SocketAddr,
@@ -78,7 +95,7 @@ pub(super) async fn accept<R: Runtime>(
             }
         }
     };
-    let mut parts = vec![connack(version, reason, &[])];
+    let mut parts = vec![connack(version, (reason, false), &[])];
     // The connection is closed either way.
     timeout(hub.runtime(), FLUSH_TIMEOUT, writer.write_all(&mut parts)).await;
     None
@@ -115,17 +132,14 @@ async fn read_connect<R: Runtime>(
     }
 }
 
-/// Checks `connect` and takes over its client id.
+/// Checks `connect`, and takes over its client id and its session.
 async fn admit<R: Runtime>(
-    hub: &Hub<R>,
+    hub: &Rc<Hub<R>>,
     connect: &Connect<'_>,
     peer: SocketAddr,
 ) -> Result<Accepted, ReasonCode> {
-    let (frontend, runtime) = (&hub.frontend, hub.runtime());
+    let (frontend, runtime, options) = (&hub.frontend, hub.runtime(), options_of(connect));
     check(hub, connect, peer)?;
-    if frontend.is_unavailable() || !hub.ensure_topics().await {
-        return Err(ReasonCode::SERVER_UNAVAILABLE);
-    }
     let is_assigned = connect.client_id.is_empty();
     let client_id: Arc<str> = match is_assigned {
         true => format!(
@@ -135,12 +149,77 @@ async fn admit<R: Runtime>(
         .into(),
         false => connect.client_id.into(),
     };
+    let properties = [
+        is_assigned.then_some(Property::AssignedClientIdentifier(&client_id)),
+        Some(Property::ReceiveMaximum(frontend.settings.receive_maximum)),
+        Some(Property::TopicAliasMaximum(TOPIC_ALIAS_MAXIMUM)),
+        Some(Property::MaximumPacketSize(
+            frontend.settings.packet_bytes_max as u32,
+        )),
+    ];
+    let properties = encode_properties(properties.into_iter().flatten());
+    let connack = |is_present| {
+        connack(
+            connect.version,
+            (ReasonCode::SUCCESS, is_present),
+            &properties,
+        )
+    };
+    if connack(false).len() > options.packet_bytes_max {
+        return Err(ReasonCode::PACKET_TOO_LARGE);
+    }
+    if frontend.is_unavailable() || !hub.ensure_topics().await {
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    let registration = take_over(hub, client_id, is_assigned).await?;
+    let stores = options.expiry_s > 0 || connect.will.is_some();
+    let (mut handle, mut resumed) = (None, None);
+    if stores || !is_assigned {
+        let client_id = Arc::clone(&registration.client_id);
+        let new = timeout(
+            runtime,
+            SESSION_TIMEOUT,
+            SessionHandle::new(&frontend.store, client_id, options.expiry_s),
+        );
+        let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
+        resumed = match acquire(hub, connect, &mut new, &registration).await {
+            Ok(resumed) => resumed,
+            Err((reason, why)) => {
+                frontend
+                    .client_log
+                    .closed(peer, &registration.client_id, reason, why);
+                if reason != ReasonCode::QUOTA_EXCEEDED && (stores || !connect.clean_start) {
+                    runtime.spawn("mqtt release", release(Rc::clone(hub), new, registration));
+                }
+                return Err(reason);
+            }
+        };
+        handle = (stores || resumed.is_some()).then(|| Box::new(new));
+    }
+    Ok(Accepted {
+        connack: connack(resumed.is_some()),
+        registration,
+        options,
+        handle,
+        resumed,
+    })
+}
+
+/// Closes the other connections with `client_id`, and waits until they have saved their sessions.
+async fn take_over<R: Runtime>(
+    hub: &Hub<R>,
+    client_id: Arc<str>,
+    is_assigned: bool,
+) -> Result<Registration, ReasonCode> {
+    let (frontend, runtime) = (&hub.frontend, hub.runtime());
     let (registration, previous) = frontend.registry.register(client_id, runtime.wall_ms());
     if let Some(ended) = previous {
         runtime.mark("mqtt.takeover");
-        // Its will comes first, or a retained "offline" would overwrite this client's "online". If
-        // this connection is taken over meanwhile, its successor waits for it in turn.
-        let _ = ended.await;
+        // Its publishes come before those of this connection. If this connection is taken over
+        // meanwhile, its successor waits for it in turn.
+        let _ = timeout(runtime, PREVIOUS_TIMEOUT, ended)
+            .await
+            .ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
     }
     // Planted bug: the other brokers are not told.
     let is_local = is_assigned || runtime.planted_bug("bug.takeover-local-only");
@@ -153,37 +232,65 @@ async fn admit<R: Runtime>(
         runtime.mark("mqtt.claim-lost");
         return Err(ReasonCode::SERVER_BUSY);
     }
-    let options = options_of(connect);
-    let properties = [
-        options
-            .has_session_expiry
-            .then_some(Property::SessionExpiryInterval(0)),
-        is_assigned.then_some(Property::AssignedClientIdentifier(&registration.client_id)),
-        Some(Property::ReceiveMaximum(RECEIVE_MAXIMUM)),
-        Some(Property::TopicAliasMaximum(TOPIC_ALIAS_MAXIMUM)),
-        Some(Property::MaximumPacketSize(
-            frontend.settings.packet_bytes_max as u32,
-        )),
-        Some(Property::SharedSubscriptionAvailable(false)),
-    ];
-    let properties = encode_properties(properties.into_iter().flatten());
-    let connack = connack(connect.version, ReasonCode::SUCCESS, &properties);
-    if connack.len() > options.packet_bytes_max {
-        return Err(ReasonCode::PACKET_TOO_LARGE);
-    }
-    let will = connect.will.map(|will| OwnedPublish {
-        topic: will.topic.into(),
-        properties: will.properties.as_bytes().into(),
-        payload: will.payload.into(),
-        qos: will.qos,
-        retain: will.retain,
+    Ok(registration)
+}
+
+/// Makes the connection the owner of its session, and stores its will. Returns the session if it is
+/// resumed.
+async fn acquire<R: Runtime>(
+    hub: &Hub<R>,
+    connect: &Connect<'_>,
+    handle: &mut SessionHandle,
+    registration: &Registration,
+) -> Result<Option<Resumed>, (ReasonCode, &'static str)> {
+    let will = connect.will.map(|will| {
+        let delay = will
+            .properties
+            .into_iter()
+            .find_map(|property| match property {
+                Property::WillDelayInterval(seconds) => Some(seconds),
+                _ => None,
+            });
+        SessionWill {
+            delay_s: delay.unwrap_or(0),
+            message: encode_will(&will),
+        }
     });
-    Ok(Accepted {
-        registration,
-        options,
-        will: will.map(Box::new),
-        connack,
-    })
+    let acquired = handle.acquire(&hub.router, (connect.clean_start, will), || {
+        registration.is_held()
+    });
+    match timeout(hub.runtime(), SESSION_TIMEOUT, acquired).await {
+        Some(Ok(None)) => Ok(None),
+        Some(Ok(Some(state))) => Resumed::load(hub, state).await.map(Some),
+        Some(Err(AcquireError::TooManySessions)) => Err((
+            ReasonCode::QUOTA_EXCEEDED,
+            "its session would exceed mqtt.max.sessions",
+        )),
+        Some(Err(AcquireError::Abandoned)) => Err((
+            ReasonCode::SERVER_BUSY,
+            "it was taken over or closed before its CONNACK",
+        )),
+        None => Err((
+            ReasonCode::SERVER_UNAVAILABLE,
+            "its partition of __mqtt_sessions is unavailable, or its previous will cannot be published",
+        )),
+    }
+}
+
+/// Gives back the session of a rejected CONNECT. The client's next connection waits for that, or it
+/// would cause the will of this one to be published.
+async fn release<R: Runtime>(
+    hub: Rc<Hub<R>>,
+    handle: SessionHandle,
+    mut registration: Registration,
+) {
+    registration.stop.close();
+    timeout(
+        hub.runtime(),
+        RELEASE_TIMEOUT,
+        handle.release(&hub.router, Snapshot::default()),
+    )
+    .await;
 }
 
 /// Rejects what the broker cannot serve.
@@ -200,11 +307,6 @@ fn check<R: Runtime>(
         let reason = ReasonCode::CLIENT_IDENTIFIER_NOT_VALID;
         frontend.client_log.closed(peer, client_id, reason, why);
         return Err(reason);
-    }
-    if is_persistent {
-        let why = "this broker does not store sessions; set clean session in the client";
-        frontend.client_log.unsupported(peer, client_id, why);
-        return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     if connect
         .properties
@@ -239,7 +341,12 @@ fn options_of(connect: &Connect<'_>) -> ClientOptions {
         receive_maximum: u16::MAX,
         topic_alias_maximum: 0,
         packet_bytes_max: highwater_protocol_mqtt::PACKET_BYTES_MAX,
-        has_session_expiry: false,
+        // Before MQTT 5 a session without the clean session flag never expires.
+        expiry_s: if connect.version == Version::V5 || connect.clean_start {
+            0
+        } else {
+            u32::MAX
+        },
     };
     for property in connect.properties {
         match property {
@@ -248,18 +355,23 @@ fn options_of(connect: &Connect<'_>) -> ClientOptions {
                 options.topic_alias_maximum = count.min(TOPIC_ALIAS_MAXIMUM)
             }
             Property::MaximumPacketSize(len) => options.packet_bytes_max = len as usize,
-            Property::SessionExpiryInterval(seconds) => options.has_session_expiry = seconds > 0,
+            Property::SessionExpiryInterval(seconds) => options.expiry_s = seconds,
             _ => {}
         }
     }
     options
 }
 
-fn connack(version: Version, reason: ReasonCode, properties: &[u8]) -> Bytes {
+fn connack(
+    version: Version,
+    (reason, session_present): (ReasonCode, bool),
+    properties: &[u8],
+) -> Bytes {
     let mut out = BytesMut::new();
     let properties = Properties::from_encoded(properties);
     Packet::ConnAck(ConnAck {
-        session_present: false,
+        // MQTT 3.1 has no such flag.
+        session_present: session_present && version != Version::V31,
         reason,
         properties,
     })

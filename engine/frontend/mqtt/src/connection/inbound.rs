@@ -10,8 +10,9 @@ use highwater_runtime::task::yield_now;
 use highwater_runtime::{Reader, Runtime};
 
 use super::input::{Input, InputError};
+use super::packet_ids::Acknowledged;
 use super::responses::Response;
-use super::{Connection, End, RECEIVE_MAXIMUM, TOPIC_ALIAS_MAXIMUM, subscribe, until};
+use super::{Connection, End, TOPIC_ALIAS_MAXIMUM, exactly_once, subscribe, until};
 use crate::mapping;
 use crate::publisher::Blocked;
 
@@ -21,12 +22,12 @@ const TURN_BYTES: usize = 32 << 10;
 /// The state of the inbound direction.
 #[derive(Default)]
 struct Inbound {
-    /// The ids of the stored QoS 2 publishes that wait for PUBREL. Source: MQTT 5, 4.3.3.
+    /// The ids of this connection's QoS 2 publishes that wait for PUBREL. Source: MQTT 5, 4.3.3.
     unreleased: BTreeSet<u16>,
     /// Source: MQTT 5, 3.3.2.3.4.
     aliases: BTreeMap<u16, Box<str>>,
-    /// The sum of `filter_cost` over the session's subscriptions.
-    session_cost: usize,
+    /// Whether the last publish went through [`exactly_once`], and not through the hub's writers.
+    was_exactly_once: bool,
 }
 
 /// What handling a packet needs next.
@@ -36,6 +37,8 @@ enum Step {
     Blocked(Blocked),
     /// Handle it as a SUBSCRIBE.
     Subscribe,
+    /// Handle it as an UNSUBSCRIBE.
+    Unsubscribe,
 }
 
 /// Handles packets until the connection must end.
@@ -74,8 +77,12 @@ pub(super) async fn run<R: Runtime>(
                 false => return End::Closed(ReasonCode::SERVER_BUSY),
             },
             Ok(Step::Subscribe) => {
-                let subscribed = subscribe::subscribe(connection, packet, &mut state.session_cost);
-                if let Err(end) = Box::pin(subscribed).await {
+                if let Err(end) = Box::pin(subscribe::subscribe(connection, packet)).await {
+                    return end;
+                }
+            }
+            Ok(Step::Unsubscribe) => {
+                if let Err(end) = Box::pin(subscribe::unsubscribe(connection, packet)).await {
                     return end;
                 }
             }
@@ -138,18 +145,9 @@ impl Inbound {
             Packet::PubAck(ack) | Packet::PubRec(ack) | Packet::PubComp(ack) => {
                 acknowledge(connection, packet.packet_type(), &ack)?
             }
-            Packet::PubRel(Ack { packet_id, .. }) => {
-                Some(match self.unreleased.remove(&packet_id) {
-                    true => Response::PubComp(packet_id, ReasonCode::SUCCESS),
-                    false => Response::PubComp(packet_id, ReasonCode::PACKET_IDENTIFIER_NOT_FOUND),
-                })
-            }
+            Packet::PubRel(ack) => return Ok(self.release(connection, ack.packet_id)),
             Packet::Subscribe(_) => return Ok(Step::Subscribe),
-            Packet::Unsubscribe(unsubscribe) => Some(subscribe::unsubscribe(
-                connection,
-                &unsubscribe,
-                &mut self.session_cost,
-            )?),
+            Packet::Unsubscribe(_) => return Ok(Step::Unsubscribe),
             Packet::PingReq => Some(Response::PingResp),
             Packet::Disconnect(reason) => return Err(disconnect(connection, &reason)),
             // A second CONNECT, or AUTH without an authentication method.
@@ -189,8 +187,11 @@ impl Inbound {
         }
         let has_ack = publish.qos != QoS::AtMostOnce;
         let unacknowledged = responses.puback_count() + self.unreleased.len();
-        if is_v5 && has_ack && unacknowledged >= RECEIVE_MAXIMUM.into() {
-            let why = format_args!("more than {RECEIVE_MAXIMUM} publishes are unacknowledged");
+        let maximum = hub.frontend.settings.receive_maximum;
+        if is_v5 && has_ack && unacknowledged >= maximum.into() {
+            let why = format_args!(
+                "more than {maximum} publishes (mqtt.receive.maximum) are unacknowledged"
+            );
             return Err(connection.reject(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED, why));
         }
         match check_topic(topic, &hub.frontend.settings) {
@@ -202,21 +203,60 @@ impl Inbound {
             // There is no other way to tell the client that the message is not stored.
             Err((reason, why)) => return Err(connection.reject(reason, why)),
         }
-        match hub.publish(
-            &connection.session.client_id,
-            &Publish { topic, ..*publish },
-        ) {
+        let stored = connection
+            .stored
+            .as_deref()
+            .filter(|_| publish.qos == QoS::ExactlyOnce);
+        // The two paths do not keep the order between them.
+        if stored.is_some() != self.was_exactly_once
+            && let Some(earlier) = responses.uncommitted()
+        {
+            return Ok(Step::Blocked(Blocked::Backpressure(earlier)));
+        }
+        self.was_exactly_once = stored.is_some();
+        let resolved = Publish { topic, ..*publish };
+        let accepted = match stored {
+            Some(stored) => exactly_once::accept(connection, stored, &resolved),
+            None => hub
+                .publish(&connection.session.client_id, &resolved)
+                .map(Some),
+        };
+        match accepted {
             // Planted bug: the response does not wait for the commit.
             Ok(_) if hub.runtime().planted_bug("bug.puback-before-commit") => {
                 responses.push(None, response(ReasonCode::SUCCESS));
             }
-            Ok(receipt) => responses.push(Some(receipt), response(ReasonCode::SUCCESS)),
+            Ok(receipt) => responses.push(receipt, response(ReasonCode::SUCCESS)),
             Err(blocked) => return Ok(Step::Blocked(blocked)),
         }
         if publish.qos == QoS::ExactlyOnce {
             self.unreleased.insert(id);
         }
         Ok(Step::Done)
+    }
+
+    /// Handles a PUBREL.
+    fn release<R: Runtime>(&mut self, connection: &Connection<R>, packet_id: u16) -> Step {
+        let mut was_in_use = false;
+        if let Some(stored) = &connection.stored {
+            if let Some(receipt) = stored.pending.borrow().receipt(packet_id) {
+                return Step::Blocked(Blocked::Backpressure(receipt));
+            }
+            was_in_use = stored.ledger.borrow_mut().release(packet_id);
+        }
+        // Otherwise the next message with this id could be taken for the old one after a crash.
+        if was_in_use {
+            connection.save_before_write();
+        }
+        let reason = match self.unreleased.remove(&packet_id) || was_in_use {
+            true => ReasonCode::SUCCESS,
+            false => ReasonCode::PACKET_IDENTIFIER_NOT_FOUND,
+        };
+        connection
+            .responses
+            .borrow_mut()
+            .push(None, Response::PubComp(packet_id, reason));
+        Step::Done
     }
 }
 
@@ -265,7 +305,21 @@ fn acknowledge<R: Runtime>(
         .borrow_mut()
         .acknowledge(packet, id, ack.reason)
     {
-        Ok(release) => Ok(release.map(|reason| Response::PubRel(id, reason))),
+        Ok(Acknowledged { release, ticket }) => {
+            connection.settle(ticket);
+            connection.save_later();
+            // After the PUBREL the client would take a repeated PUBLISH for a new message.
+            // Planted bug: the PUBREL does not wait for the snapshot.
+            if release.is_some()
+                && !connection
+                    .hub
+                    .runtime()
+                    .planted_bug("bug.pubrel-before-save")
+            {
+                connection.save_before_write();
+            }
+            Ok(release.map(|reason| Response::PubRel(id, reason)))
+        }
         Err(_) => {
             let why = format_args!("{packet} does not fit the state of packet id {id}");
             Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why))
@@ -275,11 +329,18 @@ fn acknowledge<R: Runtime>(
 
 /// Source: MQTT 5, 3.14.2.2.2 and 3.14.4.
 fn disconnect<R: Runtime>(connection: &Connection<R>, disconnect: &Reason<'_>) -> End {
-    let sets_expiry = |property| matches!(property, Property::SessionExpiryInterval(1..));
-    if !connection.options.has_session_expiry && disconnect.properties.into_iter().any(sets_expiry)
-    {
-        let why = "DISCONNECT sets a session expiry, but CONNECT had none";
-        return connection.reject(ReasonCode::PROTOCOL_ERROR, why);
+    for property in disconnect.properties {
+        let Property::SessionExpiryInterval(expiry_s) = property else {
+            continue;
+        };
+        if connection.options.expiry_s == 0 && expiry_s > 0 {
+            let why = "DISCONNECT sets a session expiry, but CONNECT had none";
+            return connection.reject(ReasonCode::PROTOCOL_ERROR, why);
+        }
+        connection
+            .handle
+            .iter()
+            .for_each(|handle| handle.expiry_s.set(expiry_s));
     }
     match disconnect.reason {
         ReasonCode::SUCCESS => End::Disconnected,

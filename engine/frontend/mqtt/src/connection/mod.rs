@@ -1,43 +1,47 @@
-//! A client connection: one task that runs four loops over shared state.
+//! A client connection: one task that runs several loops over shared state.
 //!
 //! ```text
 //!  socket --> inbound --> responses (in order, each after its batch) --> outbound --> socket
 //!             refill ---> session queue <--- tailer                  ---^
-//!             keep alive
+//!             stored: snapshots, QoS 2 appends         keep alive
 //! ```
 //! The loops do not block each other, so the connection keeps reading while a write is blocked.
 //! They are polled in this order; a loop that unblocks an earlier one wakes the task again.
 
 mod connect;
+mod exactly_once;
 mod inbound;
 mod input;
 mod outbound;
 mod packet_ids;
+mod refill;
 mod responses;
+mod resume;
+mod stored;
 mod subscribe;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{Reader, Runtime, Writer};
+use highwater_types::ConnectionEnd;
 
 use crate::Hub;
-use crate::mapping::OwnedPublish;
 use crate::registry::Registration;
 use crate::session::Session;
+use crate::store::SessionHandle;
 use input::Input;
 use packet_ids::InFlight;
 use responses::Responses;
-
-/// How many QoS 1 and 2 publishes a client may have unacknowledged.
-const RECEIVE_MAXIMUM: u16 = 1_024;
+use stored::StoredSession;
+use subscribe::Quota;
 
 /// The number of topic aliases in each direction.
 const TOPIC_ALIAS_MAXIMUM: u16 = 64;
@@ -65,8 +69,8 @@ struct ClientOptions {
     receive_maximum: u16,
     topic_alias_maximum: u16,
     packet_bytes_max: usize,
-    /// Whether the client asked for a session expiry above 0.
-    has_session_expiry: bool,
+    /// For how many seconds the session outlives the connection; `u32::MAX` is forever.
+    expiry_s: u32,
 }
 
 /// Why a connection ends.
@@ -86,6 +90,11 @@ struct Connection<R: Runtime> {
     session: Rc<Session>,
     peer: SocketAddr,
     options: ClientOptions,
+    /// Present if the coordinator has a session or a will for this connection.
+    handle: Option<Box<SessionHandle>>,
+    /// Present if the session outlives this connection, or has outlived an earlier one.
+    stored: Option<Box<StoredSession>>,
+    quota: RefCell<Quota>,
     responses: RefCell<Responses>,
     in_flight: RefCell<InFlight>,
     /// When the last bytes arrived, or the broker resumed reading.
@@ -98,6 +107,8 @@ struct Connection<R: Runtime> {
     end: Cell<Option<End>>,
     /// Set when a closing connection gives up the responses that are not due yet.
     skips_responses: Cell<bool>,
+    /// Set when a snapshot has failed, after which only a DISCONNECT is sent.
+    is_failed: Cell<bool>,
 }
 
 /// Serves one connection until either side closes it.
@@ -111,29 +122,8 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     // The rare paths are boxed, so that they do not add to the size of every idle connection.
     if let Some(accepted) = Box::pin(connect::accept(&hub, &mut input, &mut writer, peer)).await {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-        let connect::Accepted {
-            registration,
-            options,
-            will,
-            connack,
-        } = *accepted;
-        let connection = Connection {
-            session: hub.add_session(registration.client_id.clone(), waker),
-            hub: Rc::clone(&hub),
-            peer,
-            options,
-            responses: RefCell::new(Responses::starting_with(connack)),
-            in_flight: RefCell::new(InFlight::new(options.receive_maximum)),
-            last_input: Cell::new(hub.runtime().mono()),
-            is_reading: Cell::new(true),
-            is_writing: Cell::new(false),
-            awaits_refill: Cell::new(true),
-            end: Cell::new(None),
-            skips_responses: Cell::new(false),
-        };
-        connection
-            .run(&mut input, &mut writer, registration, will)
-            .await;
+        let (connection, registration) = Connection::new(&hub, *accepted, peer, waker);
+        connection.run(&mut input, &mut writer, registration).await;
     }
     Box::pin(timeout(hub.runtime(), LINGER, async {
         // Fails if the connection is lost, or was shut down after its last packet.
@@ -144,17 +134,65 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
 }
 
 impl<R: Runtime> Connection<R> {
+    /// Creates the connection that runs in the task of `waker`, and resumes its session.
+    fn new(
+        hub: &Rc<Hub<R>>,
+        accepted: connect::Accepted,
+        peer: SocketAddr,
+        waker: Waker,
+    ) -> (Self, Registration) {
+        let connect::Accepted {
+            registration,
+            options,
+            handle,
+            resumed,
+            connack,
+        } = accepted;
+        let (now, is_stored) = (
+            hub.runtime().mono(),
+            options.expiry_s > 0 || resumed.is_some(),
+        );
+        let in_flight_max = options
+            .receive_maximum
+            .min(hub.frontend.settings.in_flight_max);
+        let connection = Self {
+            session: hub.add_session(registration.client_id.clone(), waker),
+            hub: Rc::clone(hub),
+            peer,
+            options,
+            handle,
+            stored: is_stored.then(|| Box::new(StoredSession::new(now))),
+            quota: RefCell::default(),
+            responses: RefCell::new(Responses::starting_with(connack)),
+            in_flight: RefCell::new(InFlight::new(in_flight_max)),
+            last_input: Cell::new(now),
+            is_reading: Cell::new(true),
+            is_writing: Cell::new(false),
+            awaits_refill: Cell::new(true),
+            end: Cell::new(None),
+            skips_responses: Cell::new(false),
+            is_failed: Cell::new(false),
+        };
+        if let Some((stored, resumed)) = connection.stored.as_ref().zip(resumed) {
+            connection.resume(stored, resumed);
+        }
+        (connection, registration)
+    }
+
     async fn run(
         &self,
         input: &mut Input<impl Reader>,
         writer: &mut impl Writer,
         mut registration: Registration,
-        will: Option<Box<OwnedPublish>>,
     ) {
         let mut outbound = pin!(outbound::run(self, writer));
+        let mut stored = self
+            .stored
+            .as_ref()
+            .map(|it| Box::pin(stored::run(self, it)));
         let end = {
             let mut inbound = pin!(inbound::run(self, input));
-            let mut refill = pin!(subscribe::refill(self));
+            let mut refill = pin!(refill::run(self));
             let mut stop = pin!(self.stop_requested(&mut registration));
             let mut keep_alive = pin!(self.keep_alive());
             let mut failed_deliveries = self.hub.router.failed_deliveries();
@@ -166,6 +204,9 @@ impl<R: Runtime> Connection<R> {
                     return Poll::Ready(End::Closed(ReasonCode::SERVER_BUSY));
                 }
                 if let Some(reason) = self.session.close_reason.get() {
+                    if self.is_failed.get() || reason == ReasonCode::SESSION_TAKEN_OVER {
+                        return Poll::Ready(End::Closed(reason));
+                    }
                     let why = format_args!("{reason}: the subscriber cannot be served any more");
                     return Poll::Ready(self.reject(reason, why));
                 }
@@ -180,37 +221,54 @@ impl<R: Runtime> Connection<R> {
                 }
                 let is_done = outbound.as_mut().poll(context).is_ready();
                 assert!(!is_done, "the outbound loop ends only after `end` is set");
+                if let Some(Poll::Ready(end)) = stored.as_mut().map(|it| it.as_mut().poll(context))
+                {
+                    stored = None;
+                    return Poll::Ready(end);
+                }
                 keep_alive.as_mut().poll(context)
             })
             .await
         };
         registration.stop.close();
-        Box::pin(self.close(end, outbound, registration, will)).await;
+        Box::pin(self.close(end, (outbound, stored), registration)).await;
     }
 
-    /// Sends the remaining responses, and meanwhile commits the will and releases the client id. A
-    /// client that does not read delays neither of these.
+    /// Sends the remaining responses, and meanwhile saves the session, commits the will and releases
+    /// the client id. A client that does not read delays none of these.
     async fn close(
         &self,
         end: End,
-        outbound: impl Future<Output = ()>,
+        (outbound, stored): (
+            impl Future<Output = ()>,
+            Option<Pin<Box<impl Future<Output = End>>>>,
+        ),
         registration: Registration,
-        will: Option<Box<OwnedPublish>>,
     ) {
+        self.stored
+            .iter()
+            .for_each(|stored| self.update_positions(stored));
         self.end.set(Some(end));
         self.hub.remove_session(&self.session);
-        let published = self.responses.borrow().all_published();
+        let mut published = pin!(self.responses.borrow().all_published());
         let mut release = pin!(async {
-            // A failure does not matter any more.
-            let _ = published.await;
-            // Planted bug: DISCONNECT does not discard the will.
-            let is_kept = end != End::Disconnected
-                || self.hub.runtime().planted_bug("bug.will-after-disconnect");
-            // Another broker may have accepted this client since: the will would come too late.
-            let is_due = is_kept && !self.hub.frontend.is_isolated();
-            if let Some(will) = will.filter(|_| is_due) {
-                self.publish_will(&will).await;
+            // If the QoS 2 appends end first, they have failed their receipts.
+            let is_done = match stored {
+                Some(stored) => select_biased(&mut published, stored).await == Either::First(()),
+                None => false,
+            };
+            if !is_done {
+                published.await;
             }
+            // Planted bug: DISCONNECT does not discard the will.
+            let has_will = end != End::Disconnected
+                || self.hub.runtime().planted_bug("bug.will-after-disconnect");
+            self.release(if has_will {
+                ConnectionEnd::WithWill
+            } else {
+                ConnectionEnd::WithoutWill
+            })
+            .await;
             drop(registration);
         });
         // A blocked write of a stalled subscriber holds the memory that it is closed for.
@@ -227,27 +285,6 @@ impl<R: Runtime> Connection<R> {
             Either::First(()) => release.await,
             Either::Second(()) => flush.await,
         }
-    }
-
-    /// Source: MQTT 5, 3.1.2.5. The session ends with the connection, so a will delay has no
-    /// effect.
-    async fn publish_will(&self, will: &OwnedPublish) {
-        self.hub.runtime().mark("mqtt.will");
-        let receipt = loop {
-            match self
-                .hub
-                .publish(&self.session.client_id, &will.as_publish())
-            {
-                Ok(receipt) => break receipt,
-                Err(blocked) => {
-                    if !self.hub.unblock(blocked).await {
-                        return;
-                    }
-                }
-            }
-        };
-        // The writer logs a failure.
-        let _ = receipt.await;
     }
 
     /// Completes when the registry closes this connection, and the input that had arrived by then
@@ -288,6 +325,14 @@ impl<R: Runtime> Connection<R> {
         }
     }
 
+    /// Closes the connection because a snapshot has failed with `end`.
+    fn fail(&self, end: End) {
+        self.is_failed.set(true);
+        if let End::Closed(reason) = end {
+            self.session.close(reason);
+        }
+    }
+
     /// Logs why the broker closes the connection.
     fn reject(&self, reason: ReasonCode, why: impl std::fmt::Display) -> End {
         self.hub
@@ -302,6 +347,9 @@ impl<R: Runtime> Drop for Connection<R> {
     /// The task may be dropped with its core.
     fn drop(&mut self) {
         self.hub.remove_session(&self.session);
+        // The subscriptions and the scans refer to the session.
+        self.session.subscriptions.take();
+        self.session.queue.take();
     }
 }
 

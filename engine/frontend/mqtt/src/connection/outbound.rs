@@ -5,13 +5,16 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, QoS, Reason, Version};
+use highwater_protocol_mqtt::{
+    Ack, Packet, Properties, Property, Publish, QoS, Reason, ReasonCode, Version,
+};
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Runtime, Writer};
 
-use super::{Connection, End, subscribe};
+use super::{Connection, End, refill};
 use crate::mapping::remaining_seconds;
 use crate::queue::{Delivery, QueuedSet};
+use crate::references::{Reference, Ticket};
 use crate::stats;
 
 /// One write takes no more messages once it has this many bytes.
@@ -54,6 +57,15 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut imp
     loop {
         let (Output { bytes, payload }, is_last) =
             poll_fn(|context| poll_output(connection, context, &mut aliases)).await;
+        if let Some(stored) = &connection.stored
+            && !connection.is_failed.get()
+            && stored.must_save.take()
+            && let Err(end) = Box::pin(connection.save_for_write(stored)).await
+        {
+            // These packets promise what the session may not have. Only a DISCONNECT follows.
+            connection.fail(end);
+            continue;
+        }
         let mut parts: Vec<Bytes> = [bytes.freeze()].into_iter().chain(payload).collect();
         turn_bytes += parts.iter().map(Bytes::len).sum::<usize>();
         if !is_broken && !parts[0].is_empty() {
@@ -84,9 +96,10 @@ fn poll_output<R: Runtime>(
     let (version, mut output) = (connection.options.version, Output::default());
     let mut responses = connection.responses.borrow_mut();
     let was_full = responses.is_full();
-    let has_failed = responses
-        .encode_ready(context, version, &mut output.bytes)
-        .is_err();
+    let has_failed = connection.is_failed.get()
+        || responses
+            .encode_ready(context, version, &mut output.bytes)
+            .is_err();
     if let Some(end) = connection.end.get() {
         if has_failed || responses.is_empty() || connection.skips_responses.get() {
             if let (End::Closed(reason), Version::V5) = (end, version) {
@@ -94,12 +107,14 @@ fn poll_output<R: Runtime>(
             }
             return Poll::Ready((output, true));
         }
-    } else {
+    } else if !connection.is_failed.get() {
+        encode_releases(connection, &mut output);
         encode_messages(connection, aliases, &mut output);
+        encode_releases(connection, &mut output);
         let unblocks_input = was_full && !responses.is_full();
         let unblocks_refill = output.bytes.is_empty()
             && connection.awaits_refill.get()
-            && subscribe::needs_refill(connection);
+            && refill::needs_refill(connection);
         if unblocks_input || unblocks_refill {
             context.waker().wake_by_ref();
         }
@@ -107,6 +122,17 @@ fn poll_output<R: Runtime>(
     match output.bytes.is_empty() {
         true => Poll::Pending,
         false => Poll::Ready((output, false)),
+    }
+}
+
+/// Adds the PUBRELs that an earlier connection owes (MQTT 5, 4.4).
+fn encode_releases<R: Runtime>(connection: &Connection<R>, output: &mut Output) {
+    if output.payload.is_none() {
+        connection.in_flight.borrow_mut().take_releases(|id| {
+            connection.hub.runtime().mark("mqtt.pubrel-resent");
+            Packet::PubRel(Ack::new(id, ReasonCode::SUCCESS))
+                .encode(connection.options.version, &mut output.bytes);
+        });
     }
 }
 
@@ -118,42 +144,69 @@ fn encode_messages<R: Runtime>(
 ) {
     let session = &connection.session;
     let (mut queue, mut properties) = (session.queue.borrow_mut(), BytesMut::new());
-    while let Some(queued) = queue.front() {
-        let room = WRITE_BYTES.saturating_sub(output.bytes.len());
-        let is_sendable = |next: &Delivery| {
-            next.qos == QoS::AtMostOnce || connection.in_flight.borrow().has_room()
+    while let Some((queued, mut references)) = queue.front() {
+        let is_sendable = |next: &Delivery, reference: Option<&Reference>| {
+            let in_flight = connection.in_flight.borrow();
+            match reference.is_some_and(Reference::is_resend) {
+                true => in_flight.has_room_to_resend(),
+                false => next.qos == QoS::AtMostOnce || in_flight.has_room(),
+            }
         };
-        if queued.deliveries.list.front().is_some_and(is_sendable) {
-            output
-                .bytes
-                .reserve(room.min(queued.set.mean_len() * queued.deliveries.list.len()));
-        }
+        let mut room = Some(WRITE_BYTES.saturating_sub(output.bytes.len()));
         while let Some(next) = queued.deliveries.list.front() {
-            if !is_sendable(next) || output.bytes.len() >= WRITE_BYTES || output.payload.is_some() {
+            let reference = references.as_ref().and_then(|it| it.front());
+            if !is_sendable(next, reference)
+                || output.bytes.len() >= WRITE_BYTES
+                || output.payload.is_some()
+            {
                 return;
             }
-            encode_next(connection, queued, (aliases, &mut properties), output);
+            if let Some(room) = room.take() {
+                output
+                    .bytes
+                    .reserve(room.min(queued.set.mean_len() * queued.deliveries.list.len()));
+            }
+            let reference = references.as_mut().and_then(|it| it.pop_front());
+            let is_sent = encode_next(
+                connection,
+                (queued, reference.as_ref()),
+                (aliases, &mut properties),
+                output,
+            );
+            if let Some(reference) = reference.filter(|_| is_sent.is_none()) {
+                connection.skip(&reference);
+            }
         }
         queue.pop_front();
     }
 }
 
-/// Removes the first delivery of `queued`, and encodes it unless it has expired or is too large.
+/// Removes the first delivery of `queued` and encodes it. Returns `None` if it has expired, is too
+/// large, or is a resend that the client has acknowledged meanwhile.
 #[inline]
 fn encode_next<R: Runtime>(
     connection: &Connection<R>,
-    QueuedSet {
-        set, deliveries, ..
-    }: &mut QueuedSet,
+    (queued, reference): (&mut QueuedSet, Option<&Reference>),
     (aliases, extra): (&mut TopicAliases, &mut BytesMut),
     output: &mut Output,
-) {
+) -> Option<()> {
     let Connection { hub, options, .. } = connection;
+    let QueuedSet {
+        set,
+        deliveries,
+        partition,
+        ..
+    } = queued;
     let delivery = deliveries.list.pop_front().expect("the caller checked");
-    let entry = set.entry(delivery.index);
+    let (entry, packet_id) = (
+        set.entry(delivery.index),
+        reference.map_or(0, |it| it.packet_id),
+    );
     let mut publish = Publish {
+        dup: packet_id != 0,
         qos: delivery.qos,
         retain: delivery.retain,
+        packet_id,
         ..set.publish(entry)
     };
     extra.clear();
@@ -162,10 +215,14 @@ fn encode_next<R: Runtime>(
         Property::SubscriptionIdentifier(id.expect("it was counted")).encode(extra);
     }
     if let Some(expiry_ms) = entry.expiry_ms {
-        match remaining_seconds(expiry_ms, hub.runtime().wall_ms()) {
-            Some(seconds) => Property::MessageExpiryInterval(seconds).encode(extra),
-            None => return stats::add(&hub.frontend.stats.expired_messages, 1),
-        }
+        // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
+        let Some(seconds) =
+            remaining_seconds(expiry_ms, hub.runtime().wall_ms()).or(publish.dup.then_some(0))
+        else {
+            stats::add(&hub.frontend.stats.expired_messages, 1);
+            return None;
+        };
+        Property::MessageExpiryInterval(seconds).encode(extra);
     }
     let fits = |publish: &Publish<'_>, extra: &[u8]| {
         publish.packet_len(options.version, Properties::from_encoded(extra))
@@ -173,13 +230,31 @@ fn encode_next<R: Runtime>(
     };
     // The message counts as sent (MQTT 5, 3.1.2.11.4). Whether it fits does not depend on aliases.
     if !fits(&publish, extra) {
-        return stats::add(&hub.frontend.stats.oversized_messages, 1);
+        stats::add(&hub.frontend.stats.oversized_messages, 1);
+        return None;
+    }
+    if publish.dup {
+        connection
+            .in_flight
+            .borrow_mut()
+            .resend(packet_id)
+            .then_some(())?;
+        hub.runtime().mark("mqtt.resent");
+    } else if delivery.qos != QoS::AtMostOnce || reference.is_some() {
+        let (partition, ticket) =
+            reference.map_or((*partition, None), |it| (it.partition, it.ticket));
+        let Delivery { qos, retain, .. } = delivery;
+        publish.packet_id = connection.start_delivery(Reference {
+            packet_id,
+            qos,
+            retain,
+            partition,
+            offset: entry.offset,
+            ticket,
+        });
     }
     if options.topic_alias_maximum > 0 {
         aliases.apply(options.topic_alias_maximum, &mut publish, extra, fits);
-    }
-    if delivery.qos != QoS::AtMostOnce {
-        publish.packet_id = connection.in_flight.borrow_mut().start(delivery.qos);
     }
     publish.encode_head(
         options.version,
@@ -191,6 +266,61 @@ fn encode_next<R: Runtime>(
     } else {
         output.payload = Some(set.share_payload(entry));
         connection.session.blocked_checks.set(Some(0));
+    }
+    Some(())
+}
+
+impl<R: Runtime> Connection<R> {
+    /// Records that `message` is sent for the first time, and returns its packet id.
+    #[inline]
+    fn start_delivery(&self, message: Reference) -> u16 {
+        let has_ack = message.qos != QoS::AtMostOnce;
+        if let Some(ticket) = message.ticket
+            && let Some(membership) = self.session.membership(ticket.member)
+        {
+            membership.sent(ticket.serial);
+            if has_ack {
+                membership.await_acknowledgement(ticket.serial);
+            }
+        }
+        self.save_later();
+        // Otherwise the client could get the message again with another packet id after a crash.
+        // Planted bug: the PUBLISH does not wait for the snapshot.
+        if message.qos == QoS::ExactlyOnce
+            && !self.hub.runtime().planted_bug("bug.qos2-sent-before-save")
+        {
+            self.save_before_write();
+        }
+        if has_ack {
+            self.in_flight.borrow_mut().start(message)
+        } else {
+            0
+        }
+    }
+
+    /// Gives up a referenced message that cannot be sent.
+    pub(super) fn skip(&self, reference: &Reference) {
+        self.save_later();
+        if reference.is_resend() {
+            let ticket = self.in_flight.borrow_mut().abandon(reference.packet_id);
+            self.settle(ticket);
+            if reference.qos == QoS::ExactlyOnce {
+                self.save_before_write();
+            }
+        } else if let Some(ticket) = reference.ticket
+            && let Some(membership) = self.session.membership(ticket.member)
+        {
+            membership.sent(ticket.serial);
+        }
+    }
+
+    /// Tells the member of a shared subscription that a message needs no acknowledgement any more.
+    pub(super) fn settle(&self, ticket: Option<Ticket>) {
+        if let Some(ticket) = ticket
+            && let Some(membership) = self.session.membership(ticket.member)
+        {
+            membership.acknowledged(ticket.serial);
+        }
     }
 }
 

@@ -93,7 +93,12 @@ impl Responses {
         }
     }
 
-    fn receipts(&self) -> impl Iterator<Item = &Receipt> {
+    /// The receipt of the last publish that is neither committed nor failed.
+    pub(super) fn uncommitted(&self) -> Option<Receipt> {
+        self.receipts().rfind(|it| it.result().is_none()).cloned()
+    }
+
+    fn receipts(&self) -> impl DoubleEndedIterator<Item = &Receipt> {
         self.entries
             .iter()
             .filter_map(|(receipt, _)| receipt.as_ref())

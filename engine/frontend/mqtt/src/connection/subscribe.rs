@@ -1,5 +1,4 @@
-//! SUBSCRIBE and UNSUBSCRIBE, and the reads that a session does for itself: retained messages and
-//! catching up. Source: MQTT 5, 3.8 to 3.11.
+//! SUBSCRIBE and UNSUBSCRIBE. Source: MQTT 5, 3.8 to 3.11.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,18 +6,19 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{
     Packet, Properties, Property, ReasonCode, RetainHandling, Sender, SubAck, SubscriptionOptions,
-    Unsubscribe, Version, topic,
+    Version, topic,
 };
+use highwater_protocol_peer::ShareMember;
 use highwater_runtime::Runtime;
-use highwater_runtime::task::yield_now;
+use highwater_runtime::task::timeout;
 
 use super::responses::Response;
-use super::{Connection, End, until};
+use super::{Connection, End};
+use crate::offsets::StartOffsets;
 use crate::queue::RetainedScan;
-use crate::session::{StartOffsets, Subscription};
-use crate::topics::RETRY_BACKOFF;
+use crate::session::Subscription;
+use crate::share::{JoinError, Membership};
 use crate::trie::filter_cost;
-use crate::{retained, tailer};
 
 /// Limit on the [`filter_cost`] of a session's subscriptions. Its pending scans for retained
 /// messages may cost twice that, because subscribing again starts another scan.
@@ -28,17 +28,121 @@ const SESSION_COST_MAX: usize = 1 << 16;
 const HUB_COST_MAX: usize = 1 << 19;
 const SMALL_SESSION_COST: usize = 64;
 
+/// Limit on the text of all filters of a stored session.
+const STORED_BYTES_MAX: usize = 1 << 20;
+
+/// Limits on the shared subscriptions of a session, each of which has a task, and on their filters,
+/// which are keys of `__mqtt_sessions`.
+const MEMBERSHIPS_MAX: usize = 128;
+const SHARED_FILTER_BYTES_MAX: usize = 4_096;
+
 /// Limit on the filters in one packet, which is handled without yielding.
 const PACKET_FILTERS_MAX: usize = 1 << 16;
 
-/// How long one page of retained messages is retried.
-const RETAINED_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long joining or leaving a shared subscription may take.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the subscriptions of a session count for against its limits.
+#[derive(Debug, Default)]
+pub(super) struct Quota {
+    count: usize,
+    /// The sum of [`filter_cost`].
+    cost: usize,
+    text_len: usize,
+}
+
+impl Quota {
+    pub(super) fn add(&mut self, filter: &str) {
+        self.count += 1;
+        self.cost += filter_cost(filter);
+        self.text_len += filter.len();
+    }
+
+    fn remove(&mut self, filter: &str) {
+        self.count -= 1;
+        self.cost -= filter_cost(filter);
+        self.text_len -= filter.len();
+    }
+}
+
+impl<R: Runtime> Connection<R> {
+    fn cost_max(&self) -> usize {
+        match self.hub.trie.borrow().cost() < HUB_COST_MAX {
+            true => SESSION_COST_MAX,
+            false => SMALL_SESSION_COST,
+        }
+    }
+
+    /// Counts a new subscription. Returns `false`, and does not count it, if it exceeds a limit.
+    fn reserve(&self, filter: &str) -> bool {
+        let quota = &mut *self.quota.borrow_mut();
+        quota.add(filter);
+        let fits = quota.count <= self.hub.frontend.settings.subscriptions_max
+            && quota.cost <= self.cost_max()
+            && (quota.text_len <= STORED_BYTES_MAX || self.stored.is_none());
+        if !fits {
+            quota.remove(filter);
+            let why = "a SUBSCRIBE exceeds mqtt.max.subscriptions, or the filters of the session are too large";
+            self.hub
+                .frontend
+                .client_log
+                .unsupported(self.peer, &self.session.client_id, why);
+        }
+        fits
+    }
+
+    /// Adds the member `id`, which has sent its assignments below `sent_below`, to the session.
+    pub(super) fn add_membership(
+        &self,
+        (id, sent_below): (u64, u64),
+        filter: &str,
+        options: (SubscriptionOptions, Option<u32>),
+    ) -> Rc<Membership> {
+        let handle = self.handle.as_ref().filter(|_| self.stored.is_some());
+        let properties = ShareMember {
+            client_id: self.session.client_id.to_string(),
+            qos: options.0.qos.level(),
+            window: self.in_flight.borrow().limit,
+            expiry_s: handle.map(|it| it.expiry_s.get()),
+        };
+        let epoch = handle.map_or(0, |it| it.epoch);
+        let membership = Membership::new((id, epoch, sent_below), filter, options, properties);
+        self.session
+            .memberships
+            .borrow_mut()
+            .push(Rc::clone(&membership));
+        membership
+    }
+
+    fn find_membership(&self, filter: &str) -> Option<Rc<Membership>> {
+        self.session
+            .memberships
+            .borrow()
+            .iter()
+            .find(|it| *it.filter == *filter)
+            .cloned()
+    }
+
+    fn remove_membership(&self, membership: &Membership) {
+        self.session
+            .memberships
+            .borrow_mut()
+            .retain(|it| it.id != membership.id);
+        self.quota.borrow_mut().remove(&membership.filter);
+        self.subscriptions_changed();
+    }
+
+    fn dispatcher_unavailable(&self) -> End {
+        let why =
+            "its shared subscription is unavailable, because a partition of __mqtt_sessions is";
+        self.reject(ReasonCode::SERVER_BUSY, why)
+    }
+}
 
 /// Handles the valid SUBSCRIBE `packet`.
 pub(super) async fn subscribe<R: Runtime>(
     connection: &Connection<R>,
     packet: &[u8],
-    session_cost: &mut usize,
 ) -> Result<(), End> {
     let Connection { hub, options, .. } = connection;
     let Ok(Packet::Subscribe(request)) = Packet::decode(packet, options.version, Sender::Client)
@@ -46,6 +150,15 @@ pub(super) async fn subscribe<R: Runtime>(
         unreachable!("the packet was decoded before")
     };
     check_filters(connection, request.filters.map(|(filter, _)| filter))?;
+    let shared = request
+        .filters
+        .filter(|(filter, _)| topic::is_shared(filter) && topic::is_valid_filter(filter));
+    if shared.clone().any(|(_, options)| options.no_local) {
+        return Err(connection.reject(
+            ReasonCode::PROTOCOL_ERROR,
+            "a shared subscription has the No Local option",
+        ));
+    }
     // The subscription starts after the client's own earlier publishes.
     let published = connection.responses.borrow().all_published();
     published.await;
@@ -53,7 +166,6 @@ pub(super) async fn subscribe<R: Runtime>(
         let why = "a partition of mqtt.messages is unavailable, so SUBSCRIBE cannot complete";
         return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
     };
-    let starts = hub.start_tailing(starts);
     let id = request
         .properties
         .into_iter()
@@ -61,50 +173,79 @@ pub(super) async fn subscribe<R: Runtime>(
             Property::SubscriptionIdentifier(id) => Some(id),
             _ => None,
         });
-    let add = |(filter, options)| add(connection, (filter, options, id), &starts, session_cost).0;
+    let mut shared_reasons = Vec::new();
+    for (filter, options) in shared {
+        shared_reasons.push(join(connection, filter, (options, id), &starts).await?);
+    }
+    let (starts, mut shared_reasons) = (hub.start_tailing(starts), shared_reasons.into_iter());
+    let add = |(filter, options): (&str, _)| match (
+        topic::is_valid_filter(filter),
+        topic::is_shared(filter),
+    ) {
+        (false, _) => ReasonCode::TOPIC_FILTER_INVALID.0,
+        (true, true) => shared_reasons.next().expect("one for each shared filter").0,
+        (true, false) => add(connection, (filter, options, id), &starts).0,
+    };
     let reasons: Vec<u8> = request.filters.map(add).collect();
+    connection.subscriptions_changed();
     let response = encode(connection, Packet::SubAck, request.packet_id, &reasons)?;
     connection.responses.borrow_mut().push(None, response);
     Ok(())
 }
 
-/// Adds or replaces one subscription, and returns its reason code.
+/// Adds or replaces one shared subscription, and returns its reason code.
+async fn join<R: Runtime>(
+    connection: &Connection<R>,
+    filter: &str,
+    options: (SubscriptionOptions, Option<u32>),
+    ends: &StartOffsets,
+) -> Result<ReasonCode, End> {
+    let Connection { hub, session, .. } = connection;
+    let (runtime, old) = (hub.runtime(), connection.find_membership(filter));
+    let fits = session.memberships.borrow().len() < MEMBERSHIPS_MAX
+        && filter.len() <= SHARED_FILTER_BYTES_MAX;
+    let membership = match &old {
+        Some(old) => Rc::clone(old),
+        None if fits && connection.reserve(filter) => {
+            let id = runtime.draw("mqtt.member-id") ^ runtime.incarnation();
+            connection.add_membership((id, 0), filter, options)
+        }
+        None => return Ok(ReasonCode::QUOTA_EXCEEDED),
+    };
+    membership.options.set(options);
+    // The dispatcher takes a member that its stored session lacks for one that has left.
+    connection.subscriptions_changed();
+    connection.save().await?;
+    match timeout(runtime, SHARE_TIMEOUT, membership.join(hub, ends)).await {
+        Some(Ok(())) if old.is_none() => membership.start(hub, session, None),
+        Some(Err(JoinError::QuotaExceeded)) if old.is_none() => {
+            connection.remove_membership(&membership);
+            return Ok(ReasonCode::QUOTA_EXCEEDED);
+        }
+        // The task of an existing member joins again by itself.
+        Some(Ok(()) | Err(JoinError::QuotaExceeded)) => {}
+        Some(Err(JoinError::Fenced)) => return Err(End::Closed(ReasonCode::SESSION_TAKEN_OVER)),
+        None => return Err(connection.dispatcher_unavailable()),
+    }
+    Ok(ReasonCode(options.0.qos.level()))
+}
+
+/// Adds or replaces one valid subscription that is not shared, and returns its reason code.
 fn add<R: Runtime>(
     connection: &Connection<R>,
     (filter, mut options, id): (&str, SubscriptionOptions, Option<u32>),
     starts: &Rc<StartOffsets>,
-    session_cost: &mut usize,
 ) -> ReasonCode {
     let Connection { hub, session, .. } = connection;
-    if !topic::is_valid_filter(filter) {
-        return ReasonCode::TOPIC_FILTER_INVALID;
-    }
-    if topic::is_shared(filter) {
-        let why = "this broker does not support shared subscriptions; subscribe without $share";
-        hub.frontend
-            .client_log
-            .unsupported(connection.peer, &session.client_id, why);
-        return ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED;
-    }
     let (mut subscriptions, mut queue) = (
         session.subscriptions.borrow_mut(),
         session.queue.borrow_mut(),
     );
     let old = subscriptions.get(filter);
-    let added_cost = if old.is_none() {
-        filter_cost(filter)
-    } else {
-        0
-    };
-    let cost_max = match hub.trie.borrow().cost() < HUB_COST_MAX {
-        true => SESSION_COST_MAX,
-        false => SMALL_SESSION_COST,
-    };
-    let is_too_costly = added_cost > 0 && *session_cost + added_cost > cost_max;
-    if is_too_costly || queue.scan_cost() + filter_cost(filter) > 2 * cost_max {
+    let can_scan = queue.scan_cost() + filter_cost(filter) <= 2 * connection.cost_max();
+    if !can_scan || old.is_none() && !connection.reserve(filter) {
         return ReasonCode::QUOTA_EXCEEDED;
     }
-    *session_cost += added_cost;
     if connection.options.is_bridge {
         (options.no_local, options.retain_as_published) = (true, true);
     }
@@ -114,6 +255,7 @@ fn add<R: Runtime>(
         id,
         // Replacing a subscription does not interrupt its messages (3.8.4).
         starts: Rc::clone(old.map_or(starts, |old| &old.starts)),
+        qos0_starts: Rc::clone(old.map_or(starts, |old| &old.qos0_starts)),
     });
     let sends_retained = match options.retain_handling {
         RetainHandling::Always => true,
@@ -135,28 +277,64 @@ fn add<R: Runtime>(
     ReasonCode(options.qos.level())
 }
 
-/// Handles an UNSUBSCRIBE. Messages that are already queued are still sent (3.10.4).
-pub(super) fn unsubscribe<R: Runtime>(
+/// Handles the valid UNSUBSCRIBE `packet`. Queued messages are still sent (3.10.4), except those of
+/// a shared subscription, which go to its other members.
+pub(super) async fn unsubscribe<R: Runtime>(
     connection: &Connection<R>,
-    request: &Unsubscribe<'_>,
-    session_cost: &mut usize,
-) -> Result<Response, End> {
-    let Connection { hub, session, .. } = connection;
-    check_filters(connection, request.filters)?;
-    let mut subscriptions = session.subscriptions.borrow_mut();
-    let remove = |filter: &str| match subscriptions.remove(filter) {
-        Some(_) => {
-            *session_cost -= filter_cost(filter);
-            hub.trie.borrow_mut().remove(filter, session.id);
-            ReasonCode::SUCCESS.0
-        }
-        None if topic::is_valid_filter(filter) => ReasonCode::NO_SUBSCRIPTION_EXISTED.0,
-        None => ReasonCode::TOPIC_FILTER_INVALID.0,
+    packet: &[u8],
+) -> Result<(), End> {
+    let Connection {
+        hub,
+        session,
+        options,
+        ..
+    } = connection;
+    let Ok(Packet::Unsubscribe(request)) = Packet::decode(packet, options.version, Sender::Client)
+    else {
+        unreachable!("the packet was decoded before")
     };
-    let reasons: Vec<u8> = request.filters.map(remove).collect();
-    let mut queue = session.queue.borrow_mut();
-    queue.skip_unsubscribed(&subscriptions);
-    encode(connection, Packet::UnsubAck, request.packet_id, &reasons)
+    check_filters(connection, request.filters)?;
+    let mut reasons = Vec::new();
+    for filter in request.filters {
+        let removed = session.subscriptions.borrow_mut().remove(filter);
+        let reason = if removed.is_some() {
+            connection.quota.borrow_mut().remove(filter);
+            hub.trie.borrow_mut().remove(filter, session.id);
+            connection.subscriptions_changed();
+            ReasonCode::SUCCESS
+        } else if let Some(membership) = connection.find_membership(filter) {
+            leave(connection, &membership).await?;
+            ReasonCode::SUCCESS
+        } else if topic::is_valid_filter(filter) {
+            ReasonCode::NO_SUBSCRIPTION_EXISTED
+        } else {
+            ReasonCode::TOPIC_FILTER_INVALID
+        };
+        reasons.push(reason.0);
+    }
+    session
+        .queue
+        .borrow_mut()
+        .skip_unsubscribed(&session.subscriptions.borrow());
+    let response = encode(connection, Packet::UnsubAck, request.packet_id, &reasons)?;
+    connection.responses.borrow_mut().push(None, response);
+    Ok(())
+}
+
+async fn leave<R: Runtime>(connection: &Connection<R>, membership: &Membership) -> Result<(), End> {
+    let Connection { hub, session, .. } = connection;
+    membership.stop();
+    session
+        .queue
+        .borrow_mut()
+        .references()
+        .remove_member(membership.id);
+    // From here on the session alone is responsible for the messages in flight.
+    connection.save().await?;
+    let left = timeout(hub.runtime(), SHARE_TIMEOUT, membership.unsubscribe(hub)).await;
+    left.ok_or_else(|| connection.dispatcher_unavailable())?;
+    connection.remove_membership(membership);
+    Ok(())
 }
 
 /// Before MQTT 5 an invalid filter is a protocol violation (MQTT 3.1.1, 4.8).
@@ -196,64 +374,4 @@ fn encode<'a, R: Runtime>(
         return Err(connection.reject(ReasonCode::PACKET_TOO_LARGE, why));
     }
     Ok(Response::Encoded(Box::new(out.freeze())))
-}
-
-/// Reads retained messages, and catches up, whenever the client can take more messages and the
-/// session's queue has none to send.
-pub(super) async fn refill<R: Runtime>(connection: &Connection<R>) -> End {
-    loop {
-        connection.awaits_refill.set(true);
-        until(|| needs_refill(connection)).await;
-        connection.awaits_refill.set(false);
-        if let Err(end) = Box::pin(refill_once(connection)).await {
-            return end;
-        }
-        yield_now().await;
-    }
-}
-
-pub(super) fn needs_refill<R: Runtime>(connection: &Connection<R>) -> bool {
-    connection.session.queue.borrow().needs_read()
-        && !connection.is_writing.get()
-        && connection.in_flight.borrow().has_room()
-}
-
-async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
-    let Connection { hub, session, .. } = connection;
-    let subscriptions = &session.subscriptions;
-    session
-        .queue
-        .borrow_mut()
-        .skip_unsubscribed(&subscriptions.borrow());
-    if !needs_refill(connection) {
-        return Ok(());
-    }
-    let (runtime, scan) = (hub.runtime(), session.queue.borrow().next_scan());
-    let reads = if scan.is_some() {
-        &hub.retained_reads
-    } else {
-        &hub.catch_up_reads
-    };
-    let _permit = reads.acquire().await;
-    while hub.memory.is_exhausted() {
-        runtime.sleep(RETRY_BACKOFF).await;
-    }
-    let Some(scan) = scan else {
-        tailer::catch_up(hub, session).await;
-        return Ok(());
-    };
-    let deadline = runtime.mono() + RETAINED_TIMEOUT;
-    let page = loop {
-        match retained::read_page(hub, &scan).await {
-            Some(page) => break page,
-            None if runtime.mono() < deadline => runtime.sleep(RETRY_BACKOFF).await,
-            None => {
-                let why = "its retained messages cannot be read, because __mqtt_retained or a \
-                           partition of mqtt.messages is unavailable";
-                return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
-            }
-        }
-    };
-    session.queue.borrow_mut().push_page(&scan, page);
-    Ok(())
 }

@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use highwater_broker::access::{self, Router};
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply, RetainedQuery};
+use highwater_protocol_peer::{Call, MqttCall, Reply, RetainedQuery};
 use highwater_record::FrameView;
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, TopicId};
 
 use crate::mapping::Message;
 use crate::message_set::MessageSetBuilder;
+use crate::offsets::StartOffsets;
 use crate::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
-use crate::session::StartOffsets;
 use crate::{Hub, MESSAGES_TOPIC, MqttFrontend, stats, topics};
 use copier::RetainedCopier;
 
@@ -43,10 +43,9 @@ pub(crate) struct RetainedStore<R: Runtime> {
 
 impl<R: Runtime> Default for RetainedStore<R> {
     fn default() -> Self {
-        let (topic, offsets) = (TopicId::NONE, Vec::new());
         Self {
             copier: Mutex::new(None),
-            retention_limits: Mutex::new(StartOffsets { topic, offsets }),
+            retention_limits: Mutex::default(),
         }
     }
 }
@@ -91,10 +90,8 @@ impl<R: Runtime> RetainedStore<R> {
         let call = Call::Mqtt(MqttCall::CopiedOffsets(topic.id));
         if let Reply::Offsets(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await
         {
-            *lock(&self.retention_limits) = StartOffsets {
-                topic: topic.id,
-                offsets,
-            };
+            *lock(&self.retention_limits) =
+                (0..).map(|index| (topic.id, index)).zip(offsets).collect();
         }
     }
 
@@ -118,14 +115,21 @@ impl<R: Runtime> RetainedStore<R> {
 /// Reads the next page of `scan`. After `None`, retry with a backoff.
 pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> Option<Page> {
     let broker = &hub.frontend.broker;
-    let StartOffsets { topic, offsets } = &*scan.starts;
     // The copy of a deleted topic does not advance any more.
-    let exists = broker.catalog().with_id(*topic).is_some();
+    let topic = broker
+        .catalog()
+        .named(MESSAGES_TOPIC)
+        .map_or(TopicId::NONE, |it| it.id);
+    let starts = scan.starts.of_topic(topic);
     let call = Call::Mqtt(MqttCall::Retained(RetainedQuery {
         filter: scan.filter.clone(),
         after: scan.after.clone(),
-        topic: if exists { *topic } else { TopicId::NONE },
-        starts: if exists { offsets.clone() } else { Vec::new() },
+        topic: if starts.is_empty() {
+            TopicId::NONE
+        } else {
+            topic
+        },
+        starts,
     }));
     let partition = topics::retained_partition(broker)?;
     let reply = hub
@@ -155,13 +159,16 @@ pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> 
         set.push(frame.offset, &message);
     }
     stats::add(&hub.frontend.stats.dropped_headers, set.dropped_headers);
-    let messages = QueuedSet::new(&set.finish(&hub.memory), deliveries, &hub.memory);
+    let messages = QueuedSet::new(
+        (partition, &set.finish(&hub.memory)),
+        deliveries,
+        &hub.memory,
+    );
     Some(Page { messages, next })
 }
 
 fn unavailable() -> Reply {
-    let why = "the retained messages are not available on this broker".to_owned();
-    Reply::Rejected(PeerRejection::Unavailable(why))
+    topics::unavailable("the retained messages are not available on this broker")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

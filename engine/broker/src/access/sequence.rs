@@ -1,0 +1,79 @@
+//! Appends for callers that store their sequence numbers, so that another broker can finish an
+//! append that a crash has interrupted without storing a record twice.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{Call, Reply};
+use highwater_record::{CrcSeed, StagedBatch};
+use highwater_runtime::Runtime;
+use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch};
+
+use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_committed_end};
+use super::{Router, unavailable};
+use crate::Broker;
+
+/// The bytes of `batch` for [`Router::append`] to `partition`.
+#[must_use]
+pub fn encode_batch(partition: PartitionKey, batch: &mut StagedBatch) -> Bytes {
+    let seed = CrcSeed::new(partition.0, partition.1);
+    batch.assign(seed, Offset::ZERO, LeaderEpoch(0));
+    Bytes::copy_from_slice(batch.bytes())
+}
+
+impl<R: Runtime> Router<R> {
+    /// Makes one attempt to append `batch`, from [`encode_batch`], with acks=all. Returns the
+    /// response to [`Call::Append`].
+    pub async fn append(&self, partition: PartitionKey, batch: Bytes) -> Reply {
+        let call = Call::Append { partition, batch };
+        self.call_leader(partition, call, RESPONSE_TIMEOUT).await
+    }
+
+    /// Returns the sequence number that follows the committed batches of `producer`, or 0 if the
+    /// leader has none: it never had any, or the producer has expired. After `None`, retry with a
+    /// backoff.
+    pub async fn next_sequence(
+        &self,
+        partition: PartitionKey,
+        producer: ProducerIdAndEpoch,
+    ) -> Option<i32> {
+        let call = Call::NextSequence {
+            partition,
+            producer,
+        };
+        match self.call_leader(partition, call, RESPONSE_TIMEOUT).await {
+            Reply::Sequence(next) => Some(next),
+            _ => None,
+        }
+    }
+}
+
+/// Handles `Call::NextSequence`.
+pub(crate) async fn handle_next_sequence<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    key: PartitionKey,
+    producer: ProducerIdAndEpoch,
+) -> Reply {
+    let Some(replica) = broker.catalog().with_key(key).cloned() else {
+        return unavailable(NO_REPLICA);
+    };
+    let epoch = match replica.watermarks(None) {
+        Ok((_, epoch)) => epoch,
+        Err(error) => return unavailable(error),
+    };
+    let last = replica.with_log(|log| {
+        let entry = log
+            .producer(producer.id)
+            .filter(|it| it.epoch == producer.epoch)?;
+        Some(entry.batches().last()?.last_sequence)
+    });
+    if let Err(rejection) = await_committed_end(broker, &replica, Some(epoch)).await {
+        return rejection;
+    }
+    // A deposed leader lacks the batches that its successor has appended.
+    match broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
+        true => Reply::Sequence(last.map_or(0, |last| last.wrapping_add(1) & i32::MAX)),
+        false => unavailable("another broker may lead the partition"),
+    }
+}

@@ -1,0 +1,479 @@
+//! The state machine for the sessions of one partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_types::{
+    AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionInfo,
+    SessionRequest, SessionResponse,
+};
+
+use super::journal::{Effects, Journal};
+use super::record::Key;
+use super::wills::{Waiter, Wills};
+use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
+use crate::machine::{Effect, Machine, Now, Signal, Token};
+
+/// One event changes at most this many sessions, which bounds its append and its time.
+const SESSIONS_PER_EVENT: usize = 1_000;
+
+/// The coordinator of the sessions in one partition of `__mqtt_sessions`.
+#[derive(Debug, Default)]
+pub struct SessionCoordinator {
+    sessions: BTreeMap<Arc<str>, Session>,
+    /// The connected sessions, by the broker and incarnation of their owner.
+    connected: BTreeMap<(BrokerId, u64), BTreeSet<Arc<str>>>,
+    /// The [`Session::timer`] deadlines, in monotonic ms.
+    timers: BTreeSet<(u64, Arc<str>)>,
+    stored_count: usize,
+    offline_count: usize,
+    wills: Wills,
+    journal: Journal,
+}
+
+/// A session that outlives its connection, or whose connection has a will.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) owner: ConnectionId,
+    pub(super) epoch: u32,
+    /// The [`SaveSession::number`] of the owner's newest snapshot.
+    pub(super) snapshot: u64,
+    pub(super) expiry_s: u32,
+    /// Whether the owner has resumed the session, and not created it.
+    pub(super) is_resumed: bool,
+    /// When the last connection ended, by the wall clock; `None` while it is open.
+    pub(super) disconnected_ms: Option<i64>,
+    pub(super) subscriptions: Bytes,
+    pub(super) progress: Bytes,
+    /// While disconnected: when the connection ended and the next deadline, in monotonic ms. The
+    /// former is negative if it was before this process started.
+    pub(super) timer: Option<(i64, u64)>,
+}
+
+impl Machine for SessionCoordinator {
+    type Config = ();
+    type Event = Event;
+    type Response = SessionResponse;
+    type Call = Call;
+    type Loader = SessionLoader;
+
+    fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
+        let journal = &mut self.journal;
+        match event {
+            Event::Request {
+                token,
+                client_id,
+                request,
+                has_room,
+            } => match journal.retry_at_ms {
+                Some(_) => effects.push(Effect::Respond(
+                    token,
+                    self.without_writing(&client_id, &request),
+                )),
+                None => self.request(now, (token, client_id), request, has_room),
+            },
+            Event::BrokerLost(node, incarnation) => {
+                let owned = self
+                    .connected
+                    .get(&(node, incarnation))
+                    .into_iter()
+                    .flatten();
+                for client_id in owned.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+                    self.disconnect(now, &client_id);
+                }
+            }
+            Event::WillsPrepared(batches) => self.wills.prepared(batches, journal),
+            Event::WillsPublished => self.wills.published(journal),
+            Event::Signal(Signal::Durable(id)) => journal.durable(id, effects),
+            Event::Signal(Signal::AppendFailed(id, _)) => journal.failed(now.mono_ms, id, effects),
+            Event::Signal(Signal::Tick | Signal::Reachable) => {
+                self.wills.expire_waiters(now.mono_ms, journal);
+                let due = self
+                    .timers
+                    .iter()
+                    .take_while(|(at_ms, _)| *at_ms <= now.mono_ms);
+                for (_, client_id) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+                    self.advance(now, &client_id);
+                }
+            }
+            Event::Signal(Signal::Unload) => return,
+        }
+        self.wills.start_round(effects);
+        let value = |key: &Key| key.value(&self.sessions, &self.wills);
+        self.journal.flush(now.mono_ms, value, effects);
+        self.check();
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        let timer = self.timers.first().map(|(at_ms, _)| *at_ms);
+        [timer, self.wills.wait_until_ms, self.journal.retry_at_ms]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn configure(&mut self, (): ()) {}
+}
+
+impl SessionCoordinator {
+    /// Creates the coordinator after a replay. Send it a [`Signal::Tick`] to resume its wills.
+    pub(super) fn new(mut sessions: BTreeMap<Arc<str>, Session>, wills: Wills, now: Now) -> Self {
+        let mut this = Self {
+            wills,
+            ..Self::default()
+        };
+        for (client_id, session) in &mut sessions {
+            // A wall clock that is behind must not extend the intervals.
+            let elapsed_ms = session
+                .disconnected_ms
+                .map(|at| now.wall_ms.saturating_sub(at).max(0));
+            session.timer = elapsed_ms.map(|it| (now.mono_ms.cast_signed() - it, 0));
+            this.index(client_id, session);
+        }
+        let orphans = this
+            .wills
+            .stored
+            .keys()
+            .filter(|id| !sessions.contains_key(*id));
+        for client_id in orphans.cloned().collect::<Vec<_>>() {
+            this.wills.set_due(&client_id);
+        }
+        if let Some(batches) = this.wills.round.as_ref().and_then(|it| it.batches.clone()) {
+            this.journal.call(Call::PublishWills(batches));
+        }
+        Self { sessions, ..this }
+    }
+
+    /// The number of client sessions that outlive their connection.
+    #[must_use]
+    pub fn stored_count(&self) -> usize {
+        self.stored_count
+    }
+
+    /// The number of client sessions without a connection.
+    #[must_use]
+    pub fn offline_count(&self) -> usize {
+        self.offline_count
+    }
+
+    /// The brokers, with their incarnation ids, that have connections with a session here.
+    pub fn owners(&self) -> impl Iterator<Item = (BrokerId, u64)> {
+        self.connected.keys().copied()
+    }
+
+    /// The client sessions after `client_id`, in order. They may include changes that are not
+    /// durable.
+    pub fn sessions_after(&self, client_id: &str) -> impl Iterator<Item = SessionInfo> {
+        let after = self
+            .sessions
+            .range::<str, _>((Bound::Excluded(client_id), Bound::Unbounded));
+        let clients = after.filter(|(id, _)| !id.starts_with(INTERNAL_KEY_PREFIX));
+        clients.map(|(id, session)| self.describe(id, session))
+    }
+
+    fn describe(&self, client_id: &str, session: &Session) -> SessionInfo {
+        SessionInfo {
+            client_id: client_id.to_owned(),
+            owner: session.owner,
+            epoch: session.epoch,
+            disconnected_ms: session.disconnected_ms,
+            expiry_s: session.expiry_s,
+            has_will: self.wills.stored.contains_key(client_id),
+            subscriptions: session.subscriptions.clone(),
+            progress: session.progress.clone(),
+        }
+    }
+
+    /// Responds while appends fail. Clients that store nothing can still connect, to a full disk
+    /// for example.
+    fn without_writing(&self, client_id: &Arc<str>, request: &SessionRequest) -> SessionResponse {
+        let is_unknown = !self.sessions.contains_key(client_id)
+            && !self.wills.is_pending(client_id)
+            && !self.journal.is_dirty(&Key::Session(Arc::clone(client_id)));
+        match request {
+            SessionRequest::Acquire(AcquireSession {
+                expiry_s: 0,
+                will: None,
+                ..
+            }) if is_unknown => SessionResponse::Acquired {
+                epoch: 1,
+                resumed: None,
+            },
+            _ => SessionResponse::Unavailable,
+        }
+    }
+
+    fn request(
+        &mut self,
+        now: Now,
+        (token, client_id): (Token, Arc<str>),
+        request: SessionRequest,
+        has_room: bool,
+    ) {
+        // One copy of the client id serves all indexes.
+        let known = self.sessions.get_key_value(&client_id);
+        let client_id = known.map_or(client_id, |(id, _)| Arc::clone(id));
+        self.advance(now, &client_id);
+        let (response, waiter) = match request {
+            SessionRequest::Acquire(acquire) => (
+                self.acquire(now, &client_id, acquire, has_room),
+                Waiter::Acquire,
+            ),
+            SessionRequest::Save(save) => (self.save(now, &client_id, save), Waiter::Save),
+            SessionRequest::Describe => {
+                let session = self.sessions.get(&client_id);
+                let described = session.map(|it| Box::new(self.describe(&client_id, it)));
+                return self
+                    .journal
+                    .respond(token, SessionResponse::Described(described));
+            }
+        };
+        match response {
+            SessionResponse::WillPending => {
+                self.wills.wait(now.mono_ms, (token, client_id, waiter))
+            }
+            response => self.journal.respond(token, response),
+        }
+    }
+
+    fn acquire(
+        &mut self,
+        now: Now,
+        client_id: &Arc<str>,
+        acquire: AcquireSession,
+        has_room: bool,
+    ) -> SessionResponse {
+        let AcquireSession {
+            connection,
+            previous,
+            clean_start,
+            expiry_s,
+            will,
+        } = acquire;
+        let was_stored = self
+            .sessions
+            .get(client_id)
+            .is_some_and(|it| it.expiry_s > 0);
+        match self.sessions.get(client_id) {
+            Some(session) if session.owner == connection => return session.acquired(),
+            Some(session) if Some(session.owner) != previous => {
+                return SessionResponse::OwnedBy(session.owner);
+            }
+            _ if expiry_s > 0 && !was_stored && !has_room => {
+                return SessionResponse::TooManySessions;
+            }
+            // The owner's broker did not report the end of its connection.
+            Some(session) if session.disconnected_ms.is_none() => self.disconnect(now, client_id),
+            _ => {}
+        }
+        if clean_start {
+            self.end(client_id);
+        }
+        // Otherwise a retained "offline" could overwrite the new connection's "online".
+        if self.wills.is_pending(client_id) {
+            return SessionResponse::WillPending;
+        }
+        let old = self.take(client_id);
+        if old.is_none() && expiry_s == 0 && will.is_none() {
+            return SessionResponse::Acquired {
+                epoch: 1,
+                resumed: None,
+            };
+        }
+        // This cancels a delayed will of the previous connection (3.1.3.2.2).
+        self.wills.set(client_id, will, &mut self.journal);
+        let (is_resumed, epoch) = (old.is_some(), old.as_ref().map_or(0, |it| it.epoch));
+        let (subscriptions, progress) = old
+            .map(|it| (it.subscriptions, it.progress))
+            .unwrap_or_default();
+        let session = Session {
+            owner: connection,
+            epoch: epoch.saturating_add(1),
+            snapshot: 0,
+            expiry_s,
+            is_resumed,
+            disconnected_ms: None,
+            subscriptions,
+            progress,
+            timer: None,
+        };
+        let response = session.acquired();
+        self.store(client_id, session);
+        response
+    }
+
+    fn save(&mut self, now: Now, client_id: &Arc<str>, save: SaveSession) -> SessionResponse {
+        let owned = self
+            .sessions
+            .get(client_id)
+            .filter(|it| it.owner == save.connection);
+        let is_saved = match owned {
+            Some(session) if save.number <= session.snapshot => true,
+            Some(session) if session.disconnected_ms.is_none() => {
+                self.apply(now, client_id, &save);
+                true
+            }
+            Some(_) => false,
+            // The first attempt of this request may have ended the session.
+            None => {
+                save.end.is_some() && save.expiry_s == 0 && !self.sessions.contains_key(client_id)
+            }
+        };
+        match is_saved {
+            true if save.end.is_some() && self.wills.is_pending(client_id) => {
+                SessionResponse::WillPending
+            }
+            true => SessionResponse::Saved,
+            false => SessionResponse::Fenced,
+        }
+    }
+
+    fn apply(&mut self, now: Now, client_id: &Arc<str>, save: &SaveSession) {
+        let mut session = self.take(client_id).expect("the caller has checked");
+        (session.snapshot, session.expiry_s) = (save.number, save.expiry_s);
+        // The copies do not keep the buffer of a whole peer connection alive.
+        if let Some(progress) = &save.progress {
+            session.progress = Bytes::copy_from_slice(progress);
+        }
+        if let Some(subscriptions) = &save.subscriptions {
+            session.subscriptions = Bytes::copy_from_slice(subscriptions);
+            self.journal
+                .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
+        }
+        self.store(client_id, session);
+        if save.end == Some(ConnectionEnd::WithoutWill) {
+            self.wills.set(client_id, None, &mut self.journal);
+        }
+        if save.end.is_some() {
+            self.disconnect(now, client_id);
+        }
+    }
+
+    /// Starts the will delay and the expiry interval of a connected session.
+    fn disconnect(&mut self, now: Now, client_id: &Arc<str>) {
+        let mut session = self.take(client_id).expect("the session is connected");
+        session.disconnected_ms = Some(now.wall_ms.max(0));
+        session.timer = Some((now.mono_ms.cast_signed(), 0));
+        self.store(client_id, session);
+        self.advance(now, client_id);
+    }
+
+    /// Makes the will due, or ends the session, if the time has come.
+    fn advance(&mut self, now: Now, client_id: &Arc<str>) {
+        let timer = self
+            .sessions
+            .get(client_id)
+            .and_then(|it| Some((it.timer?, it.expiry_s)));
+        let Some(((since_ms, _), expiry_s)) = timer.filter(|((_, at_ms), _)| *at_ms <= now.mono_ms)
+        else {
+            return;
+        };
+        if deadline_ms(since_ms, expiry_s) <= now.mono_ms {
+            return self.end(client_id);
+        }
+        self.wills.set_due(client_id);
+        let mut session = self.take(client_id).expect("it has a timer");
+        self.index(client_id, &mut session);
+        self.sessions.insert(Arc::clone(client_id), session);
+    }
+
+    /// Deletes the session, if it exists. Its will is due then (3.1.2.5).
+    fn end(&mut self, client_id: &Arc<str>) {
+        let Some(session) = self.take(client_id) else {
+            return;
+        };
+        self.wills.set_due(client_id);
+        self.journal.mark_dirty(Key::Session(Arc::clone(client_id)));
+        if !session.subscriptions.is_empty() {
+            self.journal
+                .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
+        }
+    }
+
+    fn store(&mut self, client_id: &Arc<str>, mut session: Session) {
+        self.index(client_id, &mut session);
+        self.sessions.insert(Arc::clone(client_id), session);
+        self.journal.mark_dirty(Key::Session(Arc::clone(client_id)));
+    }
+
+    /// Adds `session` to the counts, and to the connected sessions or the timers.
+    fn index(&mut self, client_id: &Arc<str>, session: &mut Session) {
+        let (stored, offline) = session.counts(client_id);
+        self.stored_count += stored;
+        self.offline_count += offline;
+        let Some((since_ms, at_ms)) = &mut session.timer else {
+            let owned = self
+                .connected
+                .entry((session.owner.node, session.owner.incarnation));
+            owned.or_default().insert(Arc::clone(client_id));
+            return;
+        };
+        let delay_s = self.wills.delay_s(client_id).unwrap_or(u32::MAX);
+        *at_ms = deadline_ms(*since_ms, session.expiry_s.min(delay_s));
+        if *at_ms < u64::MAX {
+            self.timers.insert((*at_ms, Arc::clone(client_id)));
+        }
+    }
+
+    /// Removes a session, and undoes [`SessionCoordinator::index`].
+    fn take(&mut self, client_id: &Arc<str>) -> Option<Session> {
+        let session = self.sessions.remove(client_id)?;
+        let (stored, offline) = session.counts(client_id);
+        self.stored_count -= stored;
+        self.offline_count -= offline;
+        let broker = (session.owner.node, session.owner.incarnation);
+        if let Some((_, at_ms)) = session.timer {
+            self.timers.remove(&(at_ms, Arc::clone(client_id)));
+        } else if let Some(owned) = self.connected.get_mut(&broker)
+            && owned.remove(client_id)
+            && owned.is_empty()
+        {
+            self.connected.remove(&broker);
+        }
+        Some(session)
+    }
+
+    fn check(&self) {
+        let connected: usize = self.connected.values().map(BTreeSet::len).sum();
+        let (indexed, all) = (connected + self.timers.len(), self.sessions.len());
+        assert!(indexed <= all, "{indexed} of {all} sessions are indexed");
+        let (offline, stored) = (self.offline_count, self.stored_count);
+        assert!(
+            offline.max(stored) <= all,
+            "of {all} sessions, {offline} are offline and {stored} stored"
+        );
+    }
+}
+
+impl Session {
+    /// The response to the owner's request to acquire the session.
+    fn acquired(&self) -> SessionResponse {
+        let state = || (self.subscriptions.clone(), self.progress.clone());
+        match self.disconnected_ms {
+            Some(_) => SessionResponse::Fenced,
+            None => SessionResponse::Acquired {
+                epoch: self.epoch,
+                resumed: self.is_resumed.then(state),
+            },
+        }
+    }
+
+    /// What the session adds to the numbers of stored and of offline sessions.
+    fn counts(&self, client_id: &str) -> (usize, usize) {
+        let count = |holds: bool| usize::from(holds && !client_id.starts_with(INTERNAL_KEY_PREFIX));
+        (
+            count(self.expiry_s > 0),
+            count(self.disconnected_ms.is_some()),
+        )
+    }
+}
+
+/// The end of an interval that began at `since_ms`. `u32::MAX` seconds never end (3.1.2.11.2).
+fn deadline_ms(since_ms: i64, interval_s: u32) -> u64 {
+    match interval_s {
+        u32::MAX => u64::MAX,
+        _ => u64::try_from(since_ms + i64::from(interval_s) * 1_000).unwrap_or(0),
+    }
+}

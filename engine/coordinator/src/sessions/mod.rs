@@ -1,0 +1,71 @@
+//! The MQTT session coordinator: who owns each session, when it expires, and when its will is due.
+//!
+//! ```text
+//!  none --Acquire--> connected --last Save, or its broker is lost--> disconnected --expiry--> none
+//!                        ^----------------- Acquire ----------------------'
+//!
+//!  will: stored --delay has passed, or the session ends--> due --> in a round --> committed
+//! ```
+//! The live state of a session is on the broker of its connection; the coordinator keeps the last
+//! snapshot. Source: MQTT 5, 3.1.2.4, 3.1.2.5 and 4.1.
+
+mod coordinator;
+mod journal;
+mod record;
+#[cfg(test)]
+mod tests;
+mod wills;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_types::{BrokerId, SessionRequest};
+
+pub use coordinator::SessionCoordinator;
+pub use record::SessionLoader;
+
+use crate::machine::{Signal, Token};
+
+/// The first character of the keys that are not client ids, in which MQTT forbids it. A shared
+/// subscription stores its state as a session with such a key.
+pub const INTERNAL_KEY_PREFIX: char = '\0';
+
+/// The input of the coordinator.
+#[derive(Debug)]
+pub enum Event {
+    /// A request about a session.
+    Request {
+        /// Identifies the response.
+        token: Token,
+        /// The client id, shorter than 65,535 bytes.
+        client_id: Arc<str>,
+        /// The request.
+        request: SessionRequest,
+        /// Whether the broker's limit allows another stored session.
+        has_room: bool,
+    },
+    /// The connections of this incarnation of a broker are gone. One event ends a bounded number of
+    /// them, so repeat it while [`SessionCoordinator::owners`] lists the broker.
+    BrokerLost(BrokerId, u64),
+    /// The result of [`Call::PrepareWills`].
+    WillsPrepared(Bytes),
+    /// The result of [`Call::PublishWills`]: the wills are committed.
+    WillsPublished,
+    /// A signal from the runtime.
+    Signal(Signal),
+}
+
+impl From<Signal> for Event {
+    fn from(signal: Signal) -> Self {
+        Self::Signal(signal)
+    }
+}
+
+/// A step of publishing wills. At most one is in progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Turn these wills, each with its client id, into idempotent batches, and append nothing.
+    PrepareWills(Vec<(Arc<str>, Bytes)>),
+    /// Append the prepared batches. A later coordinator may repeat this call.
+    PublishWills(Bytes),
+}

@@ -1,0 +1,171 @@
+//! The records of `__mqtt_sessions`, and their replay. Specified in `docs/format/sessions.md`.
+//!
+//! ```text
+//! key                   value, after version u16 = 0
+//! 0 u16 | client id     node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
+//!                       | expiry_s u32 | resumed u8 | disconnected_ms i64 or -1 | progress bytes
+//! 1 u16 | client id     subscriptions bytes
+//! 2 u16 | client id     delay_s u32 | will bytes
+//! 3 u16                 batches bytes | count u32 | client id*
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionWill};
+
+use super::SessionCoordinator;
+use super::coordinator::Session;
+use super::wills::{Round, Wills};
+use crate::coding::{Input, put_bytes, put_str};
+use crate::machine::{Loader, Now, Record, RecordError};
+
+const VERSION: u16 = 0;
+
+/// The key of a record. The parts that change at different rates have separate keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Session(Arc<str>),
+    Subscriptions(Arc<str>),
+    Will(Arc<str>),
+    Round,
+}
+
+impl Key {
+    pub(super) fn encode(&self) -> Bytes {
+        let (kind, client_id) = match self {
+            Self::Session(id) => (0, Some(id)),
+            Self::Subscriptions(id) => (1, Some(id)),
+            Self::Will(id) => (2, Some(id)),
+            Self::Round => (3, None),
+        };
+        let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
+        out.put_u16(kind);
+        client_id.into_iter().for_each(|id| put_str(&mut out, id));
+        out.freeze()
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, RecordError> {
+        let mut input = Input(bytes.clone());
+        let key = match input.u16()? {
+            0 => Self::Session(input.str()?),
+            1 => Self::Subscriptions(input.str()?),
+            2 => Self::Will(input.str()?),
+            3 => Self::Round,
+            kind => return Err(RecordError::Unsupported(kind)),
+        };
+        input.end().map(|()| key)
+    }
+
+    /// The current value of the key; `None` for a tombstone.
+    pub(super) fn value(
+        &self,
+        sessions: &BTreeMap<Arc<str>, Session>,
+        wills: &Wills,
+    ) -> Option<Bytes> {
+        let mut out = BytesMut::with_capacity(128);
+        out.put_u16(VERSION);
+        match self {
+            Self::Session(id) => put_session(&mut out, sessions.get(id)?),
+            Self::Subscriptions(id) => put_bytes(&mut out, &sessions.get(id)?.subscriptions),
+            Self::Will(id) => {
+                let will = wills.stored.get(id)?;
+                out.put_u32(will.delay_s);
+                put_bytes(&mut out, &will.message);
+            }
+            Self::Round => {
+                let round = wills.round.as_ref()?;
+                put_bytes(&mut out, round.batches.as_ref()?);
+                out.put_u32(round.client_ids.len() as u32);
+                round.client_ids.iter().for_each(|id| put_str(&mut out, id));
+            }
+        }
+        Some(out.freeze())
+    }
+}
+
+fn put_session(out: &mut BytesMut, session: &Session) {
+    out.put_u32(session.owner.node.0);
+    out.put_u64(session.owner.incarnation);
+    out.put_u64(session.owner.number);
+    out.put_u32(session.epoch);
+    out.put_u64(session.snapshot);
+    out.put_u32(session.expiry_s);
+    out.put_u8(session.is_resumed.into());
+    out.put_i64(session.disconnected_ms.unwrap_or(-1));
+    put_bytes(out, &session.progress);
+}
+
+fn session(input: &mut Input) -> Result<Session, RecordError> {
+    Ok(Session {
+        owner: ConnectionId {
+            node: BrokerId(input.u32()?),
+            incarnation: input.u64()?,
+            number: input.u64()?,
+        },
+        epoch: input.u32()?,
+        snapshot: input.u64()?,
+        expiry_s: input.u32()?,
+        is_resumed: input.u8()? != 0,
+        disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
+        progress: input.bytes()?,
+        subscriptions: Bytes::new(),
+        timer: None,
+    })
+}
+
+/// Rebuilds a [`SessionCoordinator`] from its partition.
+#[derive(Debug, Default)]
+pub struct SessionLoader {
+    sessions: BTreeMap<Arc<str>, Session>,
+    /// Separate, because compaction can leave them before their session's record.
+    subscriptions: BTreeMap<Arc<str>, Bytes>,
+    wills: Wills,
+}
+
+impl Loader<SessionCoordinator> for SessionLoader {
+    fn record(&mut self, record: &Record, _: Option<ProducerId>) -> Result<(), RecordError> {
+        let key = Key::decode(&record.key)?;
+        let Some(value) = &record.value else {
+            match key {
+                Key::Session(id) => drop(self.sessions.remove(&id)),
+                Key::Subscriptions(id) => drop(self.subscriptions.remove(&id)),
+                Key::Will(id) => drop(self.wills.stored.remove(&id)),
+                Key::Round => self.wills.round = None,
+            }
+            return Ok(());
+        };
+        let mut input = Input::after(VERSION, value)?;
+        match key {
+            Key::Session(id) => drop(self.sessions.insert(id, session(&mut input)?)),
+            Key::Subscriptions(id) => drop(self.subscriptions.insert(id, input.bytes()?)),
+            Key::Will(id) => {
+                let (delay_s, message) = (input.u32()?, input.bytes()?);
+                self.wills
+                    .stored
+                    .insert(id, SessionWill { delay_s, message });
+            }
+            Key::Round => {
+                let batches = Some(input.bytes()?);
+                let client_ids = (0..input.u32()?)
+                    .map(|_| input.str())
+                    .collect::<Result<_, _>>()?;
+                self.wills.round = Some(Round {
+                    client_ids,
+                    batches,
+                });
+            }
+        }
+        input.end()
+    }
+
+    fn finish(mut self, (): (), now: Now) -> SessionCoordinator {
+        for (client_id, subscriptions) in self.subscriptions {
+            if let Some(session) = self.sessions.get_mut(&client_id) {
+                session.subscriptions = subscriptions;
+            }
+        }
+        SessionCoordinator::new(self.sessions, self.wills, now)
+    }
+}

@@ -1,0 +1,316 @@
+//! Scripts for the session coordinator, on a log in memory.
+
+use bytes::Bytes;
+use highwater_types::{
+    AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionRequest,
+    SessionResponse, SessionWill,
+};
+
+use super::*;
+use crate::machine::{Append, AppendFailure, Effect, Loader, Machine, Now, Record};
+
+const OLD_STATE: &[u8] = b"state";
+
+/// Runs a coordinator as the runtime does.
+#[derive(Default)]
+struct Harness {
+    machine: SessionCoordinator,
+    now_ms: u64,
+    /// The monotonic clock starts again at a restart.
+    started_ms: u64,
+    log: Vec<Record>,
+    fails_appends: bool,
+    /// Whether `PublishWills` gets no result.
+    is_partition_down: bool,
+    /// The batches of every `PublishWills`. Each is the number of its round and its wills.
+    published: Vec<String>,
+    rounds: u32,
+    response: Option<SessionResponse>,
+}
+
+fn connection(number: u64) -> ConnectionId {
+    ConnectionId {
+        node: BrokerId(1),
+        incarnation: 7,
+        number,
+    }
+}
+
+impl Harness {
+    fn now(&self) -> Now {
+        Now {
+            mono_ms: self.now_ms - self.started_ms,
+            wall_ms: self.now_ms.cast_signed(),
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        let mut effects = Vec::new();
+        self.machine.handle(self.now(), event, &mut effects);
+        // The runtime reports an append before the result of any call.
+        effects.sort_by_key(|effect| !matches!(effect, Effect::Append(..)));
+        for effect in effects {
+            match effect {
+                Effect::Respond(_, response) => self.response = Some(response),
+                Effect::Append(id, _) if self.fails_appends => {
+                    self.handle(Signal::AppendFailed(id, AppendFailure::Unavailable).into())
+                }
+                Effect::Append(id, Append::Records(records)) => {
+                    self.log.extend(records);
+                    self.handle(Signal::Durable(id).into());
+                }
+                Effect::Append(..) => unreachable!("sessions are not transactional"),
+                Effect::Call(Call::PrepareWills(wills)) => {
+                    self.rounds += 1;
+                    let wills = wills.iter().map(|(_, it)| String::from_utf8_lossy(it));
+                    let batches = format!("{} {}", self.rounds, wills.collect::<String>());
+                    self.handle(Event::WillsPrepared(batches.into()));
+                }
+                Effect::Call(Call::PublishWills(batches)) => {
+                    self.published
+                        .push(String::from_utf8_lossy(&batches).into());
+                    if !self.is_partition_down {
+                        self.handle(Event::WillsPublished);
+                    }
+                }
+            }
+        }
+    }
+
+    fn request(&mut self, request: SessionRequest) -> Option<SessionResponse> {
+        let (token, client_id) = (Token(0), "c".into());
+        let has_room = self.machine.stored_count() == 0;
+        self.handle(Event::Request {
+            token,
+            client_id,
+            request,
+            has_room,
+        });
+        self.response.take()
+    }
+
+    /// Connects as a broker does. Returns whether the session is present, or `None` on failure.
+    fn connect(
+        &mut self,
+        number: u64,
+        clean_start: bool,
+        expiry_s: u32,
+        delay_s: Option<u32>,
+    ) -> Option<bool> {
+        let will = delay_s.map(|delay_s| SessionWill {
+            delay_s,
+            message: format!("will{number}").into(),
+        });
+        let mut acquire = AcquireSession {
+            connection: connection(number),
+            previous: None,
+            clean_start,
+            expiry_s,
+            will,
+        };
+        loop {
+            match self.request(SessionRequest::Acquire(acquire.clone()))? {
+                SessionResponse::Acquired { resumed, .. } => return Some(resumed.is_some()),
+                SessionResponse::OwnedBy(owner) => acquire.previous = Some(owner),
+                SessionResponse::WillPending => {}
+                _ => return None,
+            }
+        }
+    }
+
+    fn save(
+        &mut self,
+        owner: u64,
+        number: u64,
+        expiry_s: u32,
+        end: Option<ConnectionEnd>,
+    ) -> Option<SessionResponse> {
+        self.request(SessionRequest::Save(SaveSession {
+            connection: connection(owner),
+            number,
+            expiry_s,
+            subscriptions: Some(OLD_STATE.into()),
+            progress: Some(number.to_string().into()),
+            end,
+        }))
+    }
+
+    fn progress(&mut self) -> Option<Bytes> {
+        match self.request(SessionRequest::Describe) {
+            Some(SessionResponse::Described(session)) => session.map(|it| it.progress),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.now_ms += ms;
+        while self
+            .machine
+            .next_deadline()
+            .is_some_and(|at| at <= self.now().mono_ms)
+        {
+            self.handle(Signal::Tick.into());
+        }
+    }
+
+    fn restart(&mut self) {
+        let mut loader = SessionLoader::default();
+        self.log
+            .iter()
+            .for_each(|it| loader.record(it, None).expect("it was written"));
+        self.started_ms = self.now_ms;
+        self.machine = loader.finish((), self.now());
+        self.handle(Signal::Tick.into());
+    }
+}
+
+#[test]
+fn a_connection_without_expiry_and_will_writes_nothing() {
+    let mut harness = Harness::default();
+    assert_eq!(harness.connect(1, true, 0, None), Some(false));
+    assert_eq!(harness.log, []);
+}
+
+#[test]
+fn a_session_survives_restarts_until_it_expires() {
+    let mut harness = Harness::default();
+    harness.connect(1, false, 99, None);
+    harness.save(1, 1, 10, Some(ConnectionEnd::WithoutWill));
+    harness.pass(6_000);
+    harness.restart();
+    harness.pass(3_999);
+    assert_eq!(harness.progress(), Some("1".into()));
+    harness.pass(1);
+    harness.restart();
+    assert_eq!(
+        (harness.machine.stored_count(), harness.progress()),
+        (0, None)
+    );
+    assert!(
+        harness
+            .log
+            .iter()
+            .rev()
+            .take(2)
+            .all(|it| it.value.is_none())
+    );
+}
+
+#[test]
+fn neither_an_earlier_owner_nor_a_delayed_request_changes_a_session() {
+    let mut harness = Harness::default();
+    harness.connect(1, false, 9, None);
+    assert_eq!(harness.connect(2, false, 9, None), Some(true));
+    harness.save(2, 2, 9, None);
+    harness.restart();
+    assert_eq!(harness.save(1, 3, 9, None), Some(SessionResponse::Fenced));
+    assert_eq!(harness.save(2, 1, 9, None), Some(SessionResponse::Saved));
+    let late = AcquireSession {
+        connection: connection(0),
+        previous: Some(connection(1)),
+        clean_start: true,
+        expiry_s: 0,
+        will: None,
+    };
+    assert_eq!(
+        harness.request(SessionRequest::Acquire(late)),
+        Some(SessionResponse::OwnedBy(connection(2)))
+    );
+    assert_eq!(harness.progress(), Some("2".into()));
+}
+
+#[test]
+fn a_takeover_cancels_the_will_only_if_it_is_delayed_and_the_session_continues() {
+    for (delay_s, expiry_s, clean_start) in
+        [(0, 9, false), (5, 0, false), (5, 9, true), (5, 9, false)]
+    {
+        let mut harness = Harness::default();
+        harness.connect(1, true, expiry_s, Some(delay_s));
+        let is_present = harness.connect(2, clean_start, 9, None);
+        let before_connack = harness.published.len();
+        harness.pass(60_000);
+        let continues = expiry_s > 0 && !clean_start;
+        let expected = usize::from(!continues || delay_s == 0);
+        assert_eq!(
+            (is_present, before_connack, harness.published.len()),
+            (Some(continues), expected, expected)
+        );
+    }
+}
+
+#[test]
+fn the_will_of_a_lost_broker_is_due_after_its_delay_or_the_expiry_whichever_is_first() {
+    for (delay_s, expiry_s) in [(3, 9), (9, 3), (3, u32::MAX)] {
+        let mut harness = Harness::default();
+        harness.connect(1, true, expiry_s, Some(delay_s));
+        harness.restart();
+        harness.handle(Event::BrokerLost(BrokerId(1), 7));
+        assert_eq!(
+            harness.save(1, 1, expiry_s, None),
+            Some(SessionResponse::Fenced)
+        );
+        harness.pass(2_999);
+        harness.restart();
+        assert_eq!(harness.published, [""; 0]);
+        harness.pass(1);
+        harness.restart();
+        harness.pass(60_000);
+        assert_eq!(harness.published, ["1 will1"]);
+    }
+}
+
+#[test]
+fn a_new_coordinator_repeats_the_same_round_before_the_client_may_connect() {
+    let mut harness = Harness {
+        is_partition_down: true,
+        ..Harness::default()
+    };
+    harness.connect(1, true, 0, Some(0));
+    assert_eq!(harness.save(1, 1, 0, Some(ConnectionEnd::WithWill)), None);
+    harness.restart();
+    assert_eq!(harness.connect(2, true, 0, None), None);
+    assert_eq!(harness.published, ["1 will1", "1 will1"]);
+    harness.handle(Event::WillsPublished);
+    assert_eq!(harness.connect(2, true, 0, None), Some(false));
+}
+
+#[test]
+fn a_failed_append_is_written_again_and_its_will_waits_for_that() {
+    let mut harness = Harness::default();
+    harness.connect(1, true, 9, Some(0));
+    harness.fails_appends = true;
+    harness.save(1, 1, 9, Some(ConnectionEnd::WithWill));
+    assert_eq!(harness.connect(2, false, 9, None), None);
+    harness.pass(5_000);
+    assert_eq!(harness.published, [""; 0]);
+    harness.fails_appends = false;
+    harness.pass(250);
+    harness.restart();
+    assert_eq!(
+        (harness.progress(), &harness.published[..]),
+        (Some("1".into()), &["1 will1".to_owned()][..])
+    );
+}
+
+#[test]
+fn every_strict_prefix_of_a_record_is_rejected() {
+    let mut harness = Harness::default();
+    harness.connect(1, true, 9, Some(0));
+    harness.save(1, 1, 9, Some(ConnectionEnd::WithWill));
+    for Record { key, value } in harness.log.into_iter().filter(|it| it.value.is_some()) {
+        let value = value.expect("it was filtered");
+        let keys = (0..key.len()).map(|cut| (key.slice(..cut), value.clone()));
+        for (key, value) in
+            keys.chain((0..value.len()).map(|cut| (key.clone(), value.slice(..cut))))
+        {
+            let record = Record {
+                key,
+                value: Some(value),
+            };
+            assert!(
+                SessionLoader::default().record(&record, None).is_err(),
+                "{record:?}"
+            );
+        }
+    }
+}

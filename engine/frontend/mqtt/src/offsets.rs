@@ -1,0 +1,61 @@
+//! One offset for each of a set of partitions.
+
+use highwater_partition::PartitionKey;
+use highwater_types::{Offset, TopicId};
+
+/// The offsets from which records are read, sorted by partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StartOffsets(Vec<(PartitionKey, Offset)>);
+
+impl StartOffsets {
+    /// A partition or topic that was created after the offsets were taken is read from its start.
+    #[inline]
+    pub(crate) fn of(&self, partition: PartitionKey) -> Offset {
+        self.find(partition).map_or(Offset::ZERO, |at| self.0[at].1)
+    }
+
+    /// The offsets of the first partitions of `topic`, for as long as they have one.
+    pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<Offset> {
+        (0..)
+            .map_while(|index| Some(self.0[self.find((topic, index)).ok()?].1))
+            .collect()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartitionKey, Offset)> + Clone {
+        self.0.iter().copied()
+    }
+
+    pub(crate) fn set(&mut self, partition: PartitionKey, offset: Offset) {
+        match self.find(partition) {
+            Ok(at) => self.0[at].1 = offset,
+            Err(at) => self.0.insert(at, (partition, offset)),
+        }
+    }
+
+    /// Raises each offset to that of `others`, and adds their other partitions.
+    pub(crate) fn raise(&mut self, others: impl IntoIterator<Item = (PartitionKey, Offset)>) {
+        for (partition, offset) in others {
+            self.set(partition, offset.max(self.of(partition)));
+        }
+    }
+
+    /// Like [`StartOffsets::raise`], on a copy.
+    pub(crate) fn raised(&self, others: &Self) -> Self {
+        let mut raised = self.clone();
+        raised.raise(others.iter());
+        raised
+    }
+
+    #[inline]
+    fn find(&self, partition: PartitionKey) -> Result<usize, usize> {
+        self.0.binary_search_by(|(key, _)| key.cmp(&partition))
+    }
+}
+
+impl FromIterator<(PartitionKey, Offset)> for StartOffsets {
+    fn from_iter<I: IntoIterator<Item = (PartitionKey, Offset)>>(offsets: I) -> Self {
+        let mut all = Self::default();
+        all.raise(offsets);
+        all
+    }
+}

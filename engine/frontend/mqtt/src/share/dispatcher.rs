@@ -1,0 +1,404 @@
+//! Runs one shared subscription: reads the log, saves the assignments and serves the members.
+//!
+//! An assignment is durable before its member gets it, so a dispatcher that takes over after a
+//! crash never gives the record to a second member unless the first one is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use highwater_broker::access::{ReadFailure, Records, Router};
+use highwater_partition::PartitionKey;
+use highwater_protocol_mqtt::topic;
+use highwater_protocol_peer::{MemberReport, ShareAction, ShareCall, ShareReply};
+use highwater_runtime::task::{oneshot, timeout, yield_now};
+use highwater_runtime::{Runtime, error};
+use highwater_types::Offset;
+
+use super::group::{ShareGroup, StoredMember};
+use super::{is_coordinator, key_of, lock, topic_filter};
+use crate::MqttFrontend;
+use crate::mapping::Message;
+use crate::store::format::{Progress, Source, decode_subscriptions};
+use crate::store::{self, SessionHandle, Snapshot};
+use crate::tailer::{READ_BYTES, report_deleted};
+use crate::topics::{self, RETRY_BACKOFF};
+
+/// How often the members' timeouts are checked, and changes that can wait are saved.
+const TICK: Duration = Duration::from_millis(500);
+
+/// A dispatcher stops after this long without a connected member.
+const IDLE: Duration = Duration::from_secs(5);
+
+/// How long a call waits for the group to be loaded, or for its change to be durable.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long one read waits for records.
+const READ_WAIT: Duration = Duration::from_secs(1);
+
+/// The dispatcher of one group. Calls arrive on any core; its tasks run on one.
+pub(super) struct Dispatcher {
+    pub(super) filter: String,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` before it is loaded and after the dispatcher has stopped.
+    group: Option<ShareGroup>,
+    is_stopped: bool,
+    /// The [`ShareGroup::version`] that is durable.
+    saved_version: u64,
+    /// The tasks that wait for any change. Dropping a sender wakes its task.
+    waiters: Vec<oneshot::Sender<()>>,
+    /// The newest poll of each member that waits for assignments.
+    polls: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+impl Dispatcher {
+    pub(super) fn new(filter: &str) -> Self {
+        Self {
+            filter: filter.to_owned(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Applies `change` to the group, and wakes the tasks. Returns `None` if there is no group.
+    fn update<T>(&self, change: impl FnOnce(&mut ShareGroup) -> T) -> Option<T> {
+        let state = &mut *lock(&self.state);
+        let result = change(state.group.as_mut()?);
+        state.waiters.clear();
+        Some(result)
+    }
+
+    /// Waits until `check` returns a value, given the group and its saved version. Returns `None`
+    /// if the dispatcher stops first.
+    async fn until<T>(
+        &self,
+        mut check: impl FnMut(&mut ShareGroup, u64) -> Option<T>,
+    ) -> Option<T> {
+        loop {
+            let changed = {
+                let state = &mut *lock(&self.state);
+                if state.is_stopped {
+                    return None;
+                }
+                if let Some(group) = &mut state.group {
+                    let version = group.version;
+                    let value = check(group, state.saved_version);
+                    if group.version != version {
+                        state.waiters.clear();
+                    }
+                    if value.is_some() {
+                        return value;
+                    }
+                }
+                state.waiters.retain(|waiter| !waiter.is_canceled());
+                let (sender, changed) = oneshot::channel();
+                state.waiters.push(sender);
+                changed
+            };
+            let _ = changed.await;
+        }
+    }
+
+    /// Handles a member's call. After `None` the member retries.
+    pub(super) async fn handle<R: Runtime>(
+        &self,
+        frontend: &MqttFrontend<R>,
+        call: &ShareCall,
+    ) -> Option<ShareReply> {
+        let (runtime, report) = (frontend.broker.runtime(), &call.report);
+        let is_loaded = self.until(|group, _| Some(group.has_member(report.member)));
+        let is_member = timeout(runtime, CALL_TIMEOUT, is_loaded).await??;
+        let result = match &call.action {
+            ShareAction::Poll(wait_ms) => {
+                return self
+                    .poll(runtime, report, Duration::from_millis((*wait_ms).into()))
+                    .await;
+            }
+            ShareAction::Join { member, starts } => {
+                if !is_member {
+                    self.remove_ended_members(frontend).await?;
+                }
+                let ends = starts.iter().copied().collect();
+                self.update(|group| group.join(runtime.mono(), report, member, &ends))?
+            }
+            ShareAction::Disconnect => self
+                .update(|group| group.disconnect(runtime.mono(), report))
+                .map(Ok)?,
+            ShareAction::Leave => self
+                .update(|group| group.leave(runtime.mono(), report))
+                .map(Ok)?,
+        };
+        let mut version = None;
+        let saved = self
+            .until(|group, saved| (saved >= *version.get_or_insert(group.version)).then_some(()));
+        timeout(runtime, CALL_TIMEOUT, saved).await??;
+        Some(result.err().unwrap_or(ShareReply::Assigned(Vec::new())))
+    }
+
+    async fn poll<R: Runtime>(
+        &self,
+        runtime: &R,
+        report: &MemberReport,
+        wait: Duration,
+    ) -> Option<ShareReply> {
+        if let Err(rejection) = self.update(|group| group.report(runtime.mono(), report))? {
+            return Some(rejection);
+        }
+        let hand_out = |state: &mut State| {
+            // Planted bug: a member gets assignments that are not durable.
+            let is_early = runtime.planted_bug("bug.share-assigned-before-save");
+            let saved_version = if is_early {
+                u64::MAX
+            } else {
+                state.saved_version
+            };
+            Some(state.group.as_mut()?.hand_out(report, saved_version))
+        };
+        let (sender, assigned) = oneshot::channel();
+        {
+            let state = &mut *lock(&self.state);
+            let assignments = hand_out(state)?;
+            if !assignments.is_empty() {
+                return Some(ShareReply::Assigned(assignments));
+            }
+            state.polls.insert(report.member, sender);
+        }
+        timeout(runtime, wait, assigned).await;
+        hand_out(&mut lock(&self.state)).map(ShareReply::Assigned)
+    }
+
+    /// Removes offline members until one still has its session. A new member must not get the
+    /// backlog of a group that has ended while no dispatcher was running.
+    async fn remove_ended_members<R: Runtime>(&self, frontend: &MqttFrontend<R>) -> Option<()> {
+        let router = Router::shared(Arc::clone(&frontend.broker));
+        while let Some((id, client_id)) = self.update(|group| group.offline_member())? {
+            if self
+                .check_member((frontend, &router), id, &client_id)
+                .await?
+            {
+                break;
+            }
+        }
+        Some(())
+    }
+
+    /// Looks up the session of a member. Returns whether it is still subscribed.
+    async fn check_member<R: Runtime>(
+        &self,
+        (frontend, router): (&MqttFrontend<R>, &Router<R>),
+        id: u64,
+        client_id: &str,
+    ) -> Option<bool> {
+        let session = store::describe((&frontend.store, router), client_id).await?;
+        let stored = session.and_then(|session| {
+            let subscriptions = decode_subscriptions(&session.subscriptions).ok()?;
+            subscriptions
+                .iter()
+                .find(|it| it.source == Source::Member(id))?;
+            Some(StoredMember {
+                epoch: session.epoch,
+                is_connected: session.disconnected_ms.is_none(),
+                sent_below: Progress::decode(&session.progress).ok()?.sent_below(id),
+            })
+        });
+        frontend.broker.runtime().mark("mqtt.share-member-checked");
+        self.update(|group| group.checked(id, stored))?;
+        Some(stored.is_some())
+    }
+
+    /// Loads the group and runs it, until it is idle or another broker coordinates it.
+    pub(super) async fn run<R: Runtime>(
+        self: &Arc<Self>,
+        frontend: &Arc<MqttFrontend<R>>,
+        router: &Rc<Router<R>>,
+    ) {
+        let runtime = frontend.broker.runtime();
+        // The group must not expire before its first save has set the real interval.
+        let mut handle =
+            SessionHandle::new(&frontend.store, key_of(&self.filter).into(), u32::MAX).await;
+        if let Some(handle) = &mut handle
+            && let Ok(resumed) = handle
+                .acquire(router, (false, None), || {
+                    is_coordinator(frontend, &self.filter)
+                })
+                .await
+        {
+            let group = ShareGroup::decode(&resumed.unwrap_or_default().1, runtime.mono());
+            let group = group.unwrap_or_else(|why| {
+                error!(
+                    runtime,
+                    "the shared subscription {} starts again at the end of the log: {why}",
+                    self.filter
+                );
+                ShareGroup::default()
+            });
+            lock(&self.state).group = Some(group);
+            self.update(|_| ());
+            runtime.spawn(
+                "mqtt share members",
+                Arc::clone(self).check_members(Arc::clone(frontend), Rc::clone(router)),
+            );
+            self.serve(frontend, router, handle).await;
+        }
+        let stopped = State {
+            is_stopped: true,
+            ..State::default()
+        };
+        let group = std::mem::replace(&mut *lock(&self.state), stopped).group;
+        if let Some(handle) = handle {
+            let snapshot = group.map(|mut group| snapshot(&mut group, &handle));
+            timeout(
+                runtime,
+                CALL_TIMEOUT,
+                handle.release(router, snapshot.unwrap_or_default()),
+            )
+            .await;
+        }
+    }
+
+    /// Saves the group whenever it changes, and starts a reader for each partition.
+    async fn serve<R: Runtime>(
+        self: &Arc<Self>,
+        frontend: &Arc<MqttFrontend<R>>,
+        router: &Rc<Router<R>>,
+        handle: &SessionHandle,
+    ) -> Option<()> {
+        let (runtime, mut followed) = (frontend.broker.runtime(), BTreeSet::new());
+        let (mut active_at, mut tick_at) = (runtime.mono(), Duration::ZERO);
+        while is_coordinator(frontend, &self.filter) && runtime.mono() < active_at + IDLE {
+            let is_tick = runtime.mono() >= tick_at;
+            if is_tick {
+                tick_at = runtime.mono() + TICK;
+                let added = topics::message_partitions(&frontend.broker).into_iter();
+                for partition in added.filter(|it| followed.insert(*it)) {
+                    runtime.spawn(
+                        "mqtt share reader",
+                        Arc::clone(self).read(Arc::clone(frontend), Rc::clone(router), partition),
+                    );
+                }
+                self.update(|group| group.tick(runtime.mono()))?;
+            }
+            let changed = self.until(|group, saved| {
+                if group.has_connected_members() {
+                    active_at = runtime.mono();
+                }
+                group.assign_returned();
+                let is_due = group.version > saved || is_tick && group.is_dirty;
+                is_due.then(|| (group.version, snapshot(group, handle)))
+            });
+            if let Some(changed) =
+                timeout(runtime, tick_at.saturating_sub(runtime.mono()), changed).await
+            {
+                let (version, snapshot) = changed?;
+                handle
+                    .save(router, &handle.request(snapshot, None))
+                    .await
+                    .ok()?;
+                let State {
+                    group,
+                    saved_version,
+                    waiters,
+                    polls,
+                    ..
+                } = &mut *lock(&self.state);
+                *saved_version = version;
+                let group = group.as_ref()?;
+                polls.retain(|id, poll| {
+                    !poll.is_canceled() && !group.has_new_assignments(*id, version)
+                });
+                waiters.clear();
+            }
+        }
+        Some(())
+    }
+
+    async fn check_members<R: Runtime>(
+        self: Arc<Self>,
+        frontend: Arc<MqttFrontend<R>>,
+        router: Rc<Router<R>>,
+    ) {
+        let runtime = frontend.broker.runtime();
+        while let Some(members) = self.update(|group| group.members_to_check(runtime.mono())) {
+            for (id, client_id) in members {
+                // After a failure the member is due again later.
+                self.check_member((&frontend, &router), id, &client_id)
+                    .await;
+            }
+            runtime.sleep(TICK).await;
+        }
+    }
+
+    /// Offers the matching records of `partition` whenever a member has room.
+    async fn read<R: Runtime>(
+        self: Arc<Self>,
+        frontend: Arc<MqttFrontend<R>>,
+        router: Rc<Router<R>>,
+        partition: PartitionKey,
+    ) {
+        let (broker, runtime) = (&frontend.broker, frontend.broker.runtime());
+        let cursor = |group: &mut ShareGroup, _| {
+            group.assign_returned().then(|| group.cursors.of(partition))
+        };
+        while let Some(from) = self.until(cursor).await
+            && broker.catalog().with_id(partition.0).is_some()
+        {
+            let (mut matching, end) =
+                match router.read(partition, from, READ_BYTES, READ_WAIT).await {
+                    Ok(records) => (self.matching(&records), records.end()),
+                    Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
+                        report_deleted(&frontend, (partition, from, start), Some(&self.filter));
+                        (Vec::new(), start)
+                    }
+                    // The partition has lost committed records.
+                    Err(ReadFailure::OutOfRange { end, .. }) => (Vec::new(), end),
+                    Err(ReadFailure::Unavailable) => {
+                        runtime.sleep(RETRY_BACKOFF).await;
+                        continue;
+                    }
+                };
+            matching.reverse();
+            let mut next = from;
+            let offer_all = self.until(|group, _| {
+                // The group starts again if its last member has left.
+                if group.cursors.of(partition) != next {
+                    return Some(());
+                }
+                let has_room = group.assign_returned();
+                while matching
+                    .pop_if(|(offset, qos)| has_room && group.offer((partition, *offset), *qos))
+                    .is_some()
+                {}
+                next = matching.last().map_or(end, |(offset, _)| *offset);
+                group.cursors.set(partition, next);
+                matching.is_empty().then_some(())
+            });
+            offer_all.await;
+            yield_now().await;
+        }
+    }
+
+    /// The offset and the QoS of each of `records` that matches the group's filter.
+    fn matching(&self, records: &Records) -> Vec<(Offset, u8)> {
+        let filter = topic_filter(&self.filter);
+        let messages = records
+            .frames()
+            .filter_map(|frame| Some((frame.offset, Message::from_record(&frame)?)));
+        let matching = messages.filter(|(_, message)| topic::matches(filter, message.topic));
+        matching
+            .map(|(offset, message)| (offset, message.fields.qos))
+            .collect()
+    }
+}
+
+fn snapshot(group: &mut ShareGroup, handle: &SessionHandle) -> Snapshot {
+    group.is_dirty = false;
+    handle.expiry_s.set(group.expiry_s());
+    Snapshot {
+        subscriptions: None,
+        progress: Some(group.encode()),
+    }
+}

@@ -1,0 +1,404 @@
+//! Decides which member of a shared subscription gets each record. Source: MQTT 5, 4.8.2.
+//!
+//! ```text
+//!  record --> assigned --durable--> handed to the member --> sent --> acknowledged
+//!     ^----- returned: if it is known not to be sent, or at QoS 1 when the session ends
+//! ```
+//! A QoS 2 record that may have been sent is never returned, so no two members get it.
+
+mod format;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::time::Duration;
+
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{Assignment, MemberReport, ShareMember, ShareReply};
+use highwater_types::Offset;
+
+use crate::offsets::StartOffsets;
+
+/// Every round of assignments writes all members, which limits their number.
+const MEMBERS_MAX: usize = 1_024;
+
+/// A member that has not polled for this long gets no assignments.
+const SILENT: Duration = Duration::from_secs(4);
+
+/// A member without a stored session is removed after this long without a poll.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often the session of a member that does not poll is looked up: while it has assignments or
+/// may be connected, and otherwise.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A group outlives the last session of its members by this many seconds, which covers a failover.
+const EXPIRY_MARGIN_S: u32 = 60;
+
+/// The state of one shared subscription.
+#[derive(Debug, Default)]
+pub(super) struct ShareGroup {
+    /// The next offset to offer in each partition.
+    pub(super) cursors: StartOffsets,
+    /// Earlier records are not delivered at QoS 0, because no member was connected.
+    qos0_starts: StartOffsets,
+    /// The records to assign again, each with its own QoS.
+    returned: BTreeMap<(PartitionKey, Offset), u8>,
+    members: BTreeMap<u64, Member>,
+    last_served: u64,
+    /// Increases with each change that must be durable before a member learns of it.
+    pub(super) version: u64,
+    /// Whether there is another change, which may be saved later.
+    pub(super) is_dirty: bool,
+}
+
+#[derive(Debug)]
+struct Member {
+    properties: ShareMember,
+    epoch: u32,
+    is_connected: bool,
+    next_serial: u64,
+    assigned: BTreeMap<u64, Assigned>,
+    /// The member cannot know of the assignments from this serial on.
+    handed_below: u64,
+    /// Whether it has called within [`SILENT`].
+    is_responsive: bool,
+    seen_at: Duration,
+    checked_at: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Assigned {
+    record: (PartitionKey, Offset),
+    /// The record's own QoS, and that of this delivery.
+    qos: u8,
+    granted: u8,
+    version: u64,
+}
+
+/// What the session coordinator has of a member.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StoredMember {
+    pub(super) epoch: u32,
+    pub(super) is_connected: bool,
+    pub(super) sent_below: u64,
+}
+
+impl ShareGroup {
+    pub(super) fn has_member(&self, id: u64) -> bool {
+        self.members.contains_key(&id)
+    }
+
+    pub(super) fn has_connected_members(&self) -> bool {
+        self.members.values().any(|it| it.is_connected)
+    }
+
+    /// For how many seconds the group must be kept while no member is connected.
+    pub(super) fn expiry_s(&self) -> u32 {
+        let expiries = self
+            .members
+            .values()
+            .map(|it| it.properties.expiry_s.unwrap_or(0));
+        expiries
+            .max()
+            .map_or(0, |it| it.saturating_add(EXPIRY_MARGIN_S))
+    }
+
+    /// Adds or updates a member. The `ends` of the partitions are where a new group starts.
+    pub(super) fn join(
+        &mut self,
+        now: Duration,
+        report: &MemberReport,
+        properties: &ShareMember,
+        ends: &StartOffsets,
+    ) -> Result<(), ShareReply> {
+        let known = self
+            .members
+            .get(&report.member)
+            .map(|it| (it.epoch, it.is_connected));
+        match known {
+            Some((epoch, is_connected))
+                if report.epoch < epoch || report.epoch == epoch && !is_connected =>
+            {
+                return Err(ShareReply::Fenced);
+            }
+            // The report is the durable state that the earlier connection has left.
+            Some((epoch, _)) if report.epoch > epoch => {
+                self.take_back(report.member, report.sent_below)
+            }
+            None if self.members.len() >= MEMBERS_MAX => return Err(ShareReply::QuotaExceeded),
+            _ => {}
+        }
+        if self.members.is_empty() {
+            (self.cursors, self.returned) = (ends.clone(), BTreeMap::new());
+        }
+        if !self.has_connected_members() {
+            self.qos0_starts = ends.clone();
+        }
+        let member = self
+            .members
+            .entry(report.member)
+            .or_insert_with(|| Member::new(properties.clone(), report.received_below, now));
+        member.properties.clone_from(properties);
+        (member.epoch, member.is_connected) = (report.epoch, true);
+        member.next_serial = member.next_serial.max(report.received_below);
+        self.version += 1;
+        self.report(now, report)
+    }
+
+    /// Records that the member is alive, and removes the assignments that it has completed.
+    pub(super) fn report(
+        &mut self,
+        now: Duration,
+        report: &MemberReport,
+    ) -> Result<(), ShareReply> {
+        let member = self
+            .members
+            .get_mut(&report.member)
+            .ok_or(ShareReply::NotMember)?;
+        if report.epoch > member.epoch {
+            return Err(ShareReply::NotMember);
+        }
+        if report.epoch < member.epoch || !member.is_connected {
+            return Err(ShareReply::Fenced);
+        }
+        (member.seen_at, member.is_responsive) = (now, true);
+        let before = member.assigned.len();
+        member.assigned.retain(|serial, _| {
+            *serial >= report.sent_below || report.unacknowledged.binary_search(serial).is_ok()
+        });
+        self.is_dirty |= member.assigned.len() < before;
+        Ok(())
+    }
+
+    /// Handles the last report of a connection. What was sent stays with the member's session.
+    pub(super) fn disconnect(&mut self, now: Duration, report: &MemberReport) {
+        if self.report(now, report).is_ok() {
+            self.take_back(report.member, report.sent_below);
+            self.members
+                .entry(report.member)
+                .and_modify(|it| it.is_connected = false);
+            self.version += 1;
+        }
+    }
+
+    /// Handles the last report of a member.
+    pub(super) fn leave(&mut self, now: Duration, report: &MemberReport) {
+        self.disconnect(now, report);
+        if self
+            .members
+            .get(&report.member)
+            .is_some_and(|it| it.epoch <= report.epoch)
+        {
+            self.remove(report.member);
+        }
+    }
+
+    /// Returns the assignments of a member from `serial` on, which its client never gets.
+    fn take_back(&mut self, id: u64, serial: u64) {
+        let unsent = self
+            .members
+            .get_mut(&id)
+            .map(|it| it.assigned.split_off(&serial))
+            .unwrap_or_default();
+        self.version += u64::from(!unsent.is_empty());
+        self.returned
+            .extend(unsent.into_values().map(|it| (it.record, it.qos)));
+    }
+
+    /// Removes a member whose session has ended.
+    fn remove(&mut self, id: u64) {
+        let Some(member) = self.members.remove(&id) else {
+            return;
+        };
+        let again = member
+            .assigned
+            .into_iter()
+            .filter(|(serial, it)| it.granted == 1 || *serial >= member.handed_below);
+        self.returned
+            .extend(again.map(|(_, it)| (it.record, it.qos)));
+        self.version += 1;
+    }
+
+    /// Handles the members that have stopped polling.
+    pub(super) fn tick(&mut self, now: Duration) {
+        let silent = self
+            .members
+            .iter_mut()
+            .filter(|(_, it)| it.is_connected && now >= it.seen_at + SILENT);
+        let silent: Vec<_> = silent
+            .map(|(id, member)| {
+                member.is_responsive = false;
+                let has_ended =
+                    member.properties.expiry_s.is_none() && now >= member.seen_at + MEMBER_TIMEOUT;
+                (*id, member.handed_below, has_ended)
+            })
+            .collect();
+        for (id, handed_below, has_ended) in silent {
+            match has_ended {
+                true => self.remove(id),
+                false => self.take_back(id, handed_below),
+            }
+        }
+    }
+
+    /// The stored members, with their client ids, whose sessions must be looked up now.
+    pub(super) fn members_to_check(&mut self, now: Duration) -> Vec<(u64, String)> {
+        let stored = self
+            .members
+            .iter_mut()
+            .filter(|(_, it)| it.properties.expiry_s.is_some());
+        let due = stored.filter(|(_, it)| {
+            let is_idle = !it.is_connected && it.assigned.is_empty();
+            let interval = if is_idle {
+                IDLE_CHECK_INTERVAL
+            } else {
+                CHECK_INTERVAL
+            };
+            !(it.is_connected && it.is_responsive)
+                && it.checked_at.is_none_or(|at| now >= at + interval)
+        });
+        due.map(|(id, member)| {
+            member.checked_at = Some(now);
+            (*id, member.properties.client_id.clone())
+        })
+        .collect()
+    }
+
+    /// One member, with its client id, if no member is connected.
+    pub(super) fn offline_member(&self) -> Option<(u64, String)> {
+        let (id, member) = self
+            .members
+            .first_key_value()
+            .filter(|_| !self.has_connected_members())?;
+        Some((*id, member.properties.client_id.clone()))
+    }
+
+    /// Applies what the session coordinator has of a member: `None` if its session or its
+    /// subscription has ended.
+    pub(super) fn checked(&mut self, id: u64, stored: Option<StoredMember>) {
+        let Some(stored) = stored else {
+            return self.remove(id);
+        };
+        let is_over = |it: &&mut Member| {
+            it.epoch < stored.epoch || it.epoch == stored.epoch && !stored.is_connected
+        };
+        if let Some(member) = self
+            .members
+            .get_mut(&id)
+            .filter(|it| it.is_connected)
+            .filter(is_over)
+        {
+            member.is_connected = false;
+            self.take_back(id, stored.sent_below);
+            self.version += 1;
+        }
+    }
+
+    /// Assigns the returned records as far as possible. Returns whether a member has room left.
+    pub(super) fn assign_returned(&mut self) -> bool {
+        while let Some((&record, &qos)) = self.returned.first_key_value() {
+            if !self.offer(record, qos) {
+                return false;
+            }
+            self.returned.pop_first();
+        }
+        self.members.values().any(Member::has_room)
+    }
+
+    /// Assigns a matching record of this `qos` to the next member that has room. Returns `false` if
+    /// none has.
+    pub(super) fn offer(
+        &mut self,
+        record @ (partition, offset): (PartitionKey, Offset),
+        qos: u8,
+    ) -> bool {
+        let later = self
+            .members
+            .range((Bound::Excluded(self.last_served), Bound::Unbounded));
+        let mut in_turn = later.chain(self.members.range(..=self.last_served));
+        let Some((&id, _)) = in_turn.find(|(_, it)| it.has_room()) else {
+            return false;
+        };
+        let member = self.members.get_mut(&id).expect("it was found");
+        let granted = qos.min(member.properties.qos);
+        if granted > 0 || offset >= self.qos0_starts.of(partition) {
+            (self.last_served, self.version) = (id, self.version + 1);
+            member.assigned.insert(
+                member.next_serial,
+                Assigned {
+                    record,
+                    qos,
+                    granted,
+                    version: self.version,
+                },
+            );
+            member.next_serial += 1;
+        }
+        true
+    }
+
+    /// Whether the member `id` has assignments up to `saved_version` that it was never handed.
+    pub(super) fn has_new_assignments(&self, id: u64, saved_version: u64) -> bool {
+        let first = self
+            .members
+            .get(&id)
+            .and_then(|it| it.assigned.range(it.handed_below..).next());
+        first.is_some_and(|(_, it)| it.version <= saved_version)
+    }
+
+    /// The assignments up to `saved_version` that the member has not received.
+    pub(super) fn hand_out(
+        &mut self,
+        report: &MemberReport,
+        saved_version: u64,
+    ) -> Vec<Assignment> {
+        let Some(member) = self
+            .members
+            .get_mut(&report.member)
+            .filter(|it| it.epoch == report.epoch && it.is_connected)
+        else {
+            return Vec::new();
+        };
+        let durable = member
+            .assigned
+            .range(report.received_below..)
+            .take_while(|(_, it)| it.version <= saved_version);
+        let assignment = |(&serial, it): (&u64, &Assigned)| Assignment {
+            serial,
+            partition: it.record.0,
+            offset: it.record.1,
+            qos: it.granted,
+        };
+        let assignments: Vec<_> = durable.map(assignment).collect();
+        member.handed_below = member
+            .handed_below
+            .max(assignments.last().map_or(0, |it| it.serial + 1));
+        assignments
+    }
+}
+
+impl Member {
+    /// A member that may know of every serial below `next_serial`.
+    fn new(properties: ShareMember, next_serial: u64, now: Duration) -> Self {
+        Self {
+            properties,
+            epoch: 0,
+            is_connected: true,
+            next_serial,
+            assigned: BTreeMap::new(),
+            handed_below: next_serial,
+            is_responsive: false,
+            seen_at: now,
+            checked_at: None,
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.is_connected
+            && self.is_responsive
+            && self.assigned.len() < self.properties.window.into()
+    }
+}

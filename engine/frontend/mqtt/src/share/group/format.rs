@@ -1,0 +1,99 @@
+//! The stored state of a shared subscription. Specified in `docs/format/sessions.md`.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_coordinator::coding::{Input, put_bytes};
+use highwater_coordinator::machine::RecordError;
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::ShareMember;
+use highwater_types::Offset;
+
+use super::{Assigned, Member, ShareGroup};
+use crate::store::format::{list, offsets, partition, put_list, put_offsets, put_partition, text};
+
+impl ShareGroup {
+    pub(in crate::share) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        put_offsets(&mut out, self.cursors.iter());
+        put_offsets(&mut out, self.qos0_starts.iter());
+        put_list(&mut out, &self.returned, |out, (record, qos)| {
+            put_record(out, *record, *qos)
+        });
+        put_list(&mut out, &self.members, |out, (id, member)| {
+            let ShareMember {
+                client_id,
+                qos,
+                window,
+                expiry_s,
+            } = &member.properties;
+            out.put_u64(*id);
+            put_bytes(out, client_id.as_bytes());
+            out.put_u8(*qos);
+            out.put_u16(*window);
+            out.put_i64(expiry_s.map_or(-1, i64::from));
+            out.put_u64(member.next_serial);
+            out.put_u32(member.epoch);
+            out.put_u8(member.is_connected.into());
+            put_list(out, &member.assigned, |out, (serial, assigned)| {
+                out.put_u64(*serial);
+                put_record(out, assigned.record, assigned.qos);
+                out.put_u8(assigned.granted);
+            });
+        });
+        out.freeze()
+    }
+
+    /// Empty `bytes` are a new group. The members' timeouts start at `now`.
+    pub(in crate::share) fn decode(bytes: &Bytes, now: Duration) -> Result<Self, RecordError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        let input = &mut Input(bytes.clone());
+        let group = Self {
+            cursors: offsets(input)?,
+            qos0_starts: offsets(input)?,
+            returned: list(input, record)?.into_iter().collect(),
+            members: list(input, |input| member(input, now))?
+                .into_iter()
+                .collect(),
+            ..Self::default()
+        };
+        input.end().map(|()| group)
+    }
+}
+
+fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError> {
+    let id = input.u64()?;
+    let properties = ShareMember {
+        client_id: text(input)?,
+        qos: input.u8()?,
+        window: input.u16()?,
+        expiry_s: input.i64()?.try_into().ok(),
+    };
+    let mut member = Member::new(properties, input.u64()?, now);
+    (member.epoch, member.is_connected) = (input.u32()?, input.u8()? != 0);
+    for _ in 0..input.u32()? {
+        let (serial, (record, qos), granted) = (input.u64()?, record(input)?, input.u8()?);
+        member.assigned.insert(
+            serial,
+            Assigned {
+                record,
+                qos,
+                granted,
+                version: 0,
+            },
+        );
+    }
+    Ok((id, member))
+}
+
+fn put_record(out: &mut BytesMut, (partition, offset): (PartitionKey, Offset), qos: u8) {
+    put_partition(out, partition);
+    out.put_u64(offset.0);
+    out.put_u8(qos);
+}
+
+fn record(input: &mut Input) -> Result<((PartitionKey, Offset), u8), RecordError> {
+    Ok(((partition(input)?, Offset(input.u64()?)), input.u8()?))
+}

@@ -1,0 +1,123 @@
+//! Scripts for the assignments of a shared subscription.
+
+use highwater_types::TopicId;
+
+use super::*;
+
+const PARTITION: PartitionKey = (TopicId([1; 16]), 0);
+const START: Duration = Duration::ZERO;
+
+fn report(member: u64, epoch: u32, sent_below: u64, unacknowledged: &[u64]) -> MemberReport {
+    MemberReport {
+        member,
+        epoch,
+        received_below: sent_below,
+        sent_below,
+        unacknowledged: unacknowledged.to_vec(),
+    }
+}
+
+fn join(
+    group: &mut ShareGroup,
+    report: &MemberReport,
+    expiry_s: Option<u32>,
+) -> Result<(), ShareReply> {
+    let properties = ShareMember {
+        client_id: "c".into(),
+        qos: 2,
+        window: 4,
+        expiry_s,
+    };
+    group.join(START, report, &properties, &StartOffsets::default())
+}
+
+/// The offsets that `member` is handed after the returned records are assigned.
+fn handed(group: &mut ShareGroup, member: u64) -> Vec<u64> {
+    group.assign_returned();
+    let assignments = group.hand_out(&report(member, 1, 0, &[]), u64::MAX);
+    assignments.iter().map(|it| it.offset.0).collect()
+}
+
+/// A group in which member 1 was handed the offsets 0 to 3, with QoS 1, 2, 1, 2, and member 2 none.
+fn loaded_group(expiry_s: Option<u32>) -> ShareGroup {
+    let mut group = ShareGroup::default();
+    join(&mut group, &report(1, 1, 0, &[]), expiry_s).expect("it is new");
+    (0..4).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1 + at as u8 % 2)));
+    assert!(!group.offer((PARTITION, Offset(4)), 1));
+    assert_eq!(group.hand_out(&report(1, 1, 0, &[]), 1), []);
+    let mut group = ShareGroup::decode(&group.encode(), START).expect("it was encoded");
+    join(&mut group, &report(2, 1, 0, &[]), Some(9)).expect("it is new");
+    group
+}
+
+#[test]
+fn members_get_records_in_turn() {
+    let mut group = ShareGroup::default();
+    for member in [1, 2] {
+        join(&mut group, &report(member, 1, 0, &[]), None).expect("it is new");
+    }
+    (0..5).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1)));
+    assert_eq!(
+        [1, 2].map(|member| handed(&mut group, member)),
+        [vec![0, 2, 4], vec![1, 3]]
+    );
+}
+
+#[test]
+fn a_disconnect_returns_the_unsent_records_and_the_end_of_the_session_those_of_qos_1() {
+    let mut group = loaded_group(Some(9));
+    group.disconnect(START, &report(1, 1, 2, &[0, 1]));
+    assert_eq!(handed(&mut group, 2), [2, 3]);
+    assert_eq!(
+        group.report(START, &report(1, 1, 4, &[])),
+        Err(ShareReply::Fenced)
+    );
+    group.checked(1, None);
+    assert_eq!(handed(&mut group, 2), [2, 3, 0]);
+}
+
+#[test]
+fn a_member_that_vanishes_keeps_every_qos_2_record_that_it_may_have_sent() {
+    let mut group = loaded_group(None);
+    group
+        .report(MEMBER_TIMEOUT, &report(2, 1, 0, &[]))
+        .expect("it is a member");
+    group.tick(MEMBER_TIMEOUT);
+    assert_eq!(handed(&mut group, 2), [0, 2]);
+}
+
+#[test]
+fn only_the_end_of_its_connection_takes_records_from_a_stored_member() {
+    let stored = |epoch, is_connected| {
+        Some(StoredMember {
+            epoch,
+            is_connected,
+            sent_below: 3,
+        })
+    };
+    for (stored, expected) in [
+        (stored(1, true), &[][..]),
+        (stored(0, false), &[]),
+        (stored(1, false), &[3]),
+        (stored(2, true), &[3]),
+    ] {
+        let mut group = loaded_group(Some(9));
+        group.checked(1, stored);
+        assert_eq!(handed(&mut group, 2), expected, "{stored:?}");
+    }
+}
+
+#[test]
+fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
+    let mut group = loaded_group(Some(9));
+    join(&mut group, &report(1, 2, 3, &[0, 1, 2]), Some(9)).expect("it is later");
+    group.leave(START, &report(1, 1, 0, &[]));
+    assert_eq!(
+        group.returned.keys().map(|it| it.1.0).collect::<Vec<_>>(),
+        [3]
+    );
+    assert_eq!(
+        join(&mut group, &report(1, 1, 0, &[]), Some(9)),
+        Err(ShareReply::Fenced)
+    );
+}

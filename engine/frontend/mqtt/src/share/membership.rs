@@ -1,0 +1,314 @@
+//! A session's side of one shared subscription: polls the dispatcher, and reports its progress.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
+use highwater_protocol_peer::{
+    Assignment, Call, MemberReport, MqttCall, Reply, ShareAction, ShareCall, ShareMember,
+    ShareReply,
+};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::{Either, select_biased};
+
+use super::key_of;
+use crate::Hub;
+use crate::offsets::StartOffsets;
+use crate::references::{Reference, Ticket};
+use crate::session::Session;
+use crate::topics::RETRY_BACKOFF;
+
+/// How long a poll waits for assignments, in ms. The polls are also the member's heartbeats.
+const POLL_WAIT_MS: u32 = 2_000;
+
+/// How long the dispatcher may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The pause before a member that is rejected joins again.
+const REJOIN_BACKOFF: Duration = Duration::from_secs(1);
+
+/// One shared subscription of a session, during one connection.
+pub(crate) struct Membership {
+    /// The member id. It stays the same when the session is resumed.
+    pub(crate) id: u64,
+    /// The whole filter, `$share/GROUP/FILTER`.
+    pub(crate) filter: Box<str>,
+    /// The options and the subscription identifier.
+    pub(crate) options: Cell<(SubscriptionOptions, Option<u32>)>,
+    /// The assignments below this serial were sent or dropped.
+    pub(crate) sent_below: Cell<u64>,
+    epoch: u32,
+    properties: ShareMember,
+    received_below: Cell<u64>,
+    /// How many assignments wait in the session's queue.
+    queued_count: Cell<usize>,
+    unacknowledged: RefCell<BTreeSet<u64>>,
+    is_stopped: Cell<bool>,
+    /// Wakes the task of [`Membership::run`].
+    waker: Cell<Option<Waker>>,
+}
+
+/// Why a member was not added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JoinError {
+    /// The group has too many members, or its broker too many groups.
+    QuotaExceeded,
+    /// The connection no longer owns its session, or the broker is stopping.
+    Fenced,
+}
+
+impl Membership {
+    /// Creates the member `id` of a session in its `epoch`, with nothing assigned from `sent_below`
+    /// on. The QoS of `properties` is replaced by that of `options`.
+    pub(crate) fn new(
+        (id, epoch, sent_below): (u64, u32, u64),
+        filter: &str,
+        options: (SubscriptionOptions, Option<u32>),
+        properties: ShareMember,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            id,
+            filter: filter.into(),
+            options: Cell::new(options),
+            sent_below: Cell::new(sent_below),
+            epoch,
+            properties,
+            received_below: Cell::new(sent_below),
+            queued_count: Cell::new(0),
+            unacknowledged: RefCell::default(),
+            is_stopped: Cell::new(false),
+            waker: Cell::new(None),
+        })
+    }
+
+    /// Records that the next queued assignment, `serial`, was sent or dropped.
+    pub(crate) fn sent(&self, serial: u64) {
+        self.sent_below.set(serial + 1);
+        self.queued_count.set(self.queued_count.get() - 1);
+        self.wake();
+    }
+
+    /// Records that the client must acknowledge the assignment `serial`.
+    pub(crate) fn await_acknowledgement(&self, serial: u64) {
+        self.unacknowledged.borrow_mut().insert(serial);
+    }
+
+    /// Records that the client has the assignment `serial`, or never will.
+    pub(crate) fn acknowledged(&self, serial: u64) {
+        self.unacknowledged.borrow_mut().remove(&serial);
+        self.wake();
+    }
+
+    /// Stops polling. The caller sends none of the queued assignments any more.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.set(true);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    fn outstanding_count(&self) -> usize {
+        self.queued_count.get() + self.unacknowledged.borrow().len()
+    }
+
+    /// Joins the group, which starts at `ends` if it is new. Retries until it has a result.
+    pub(crate) async fn join<R: Runtime>(
+        &self,
+        hub: &Hub<R>,
+        ends: &StartOffsets,
+    ) -> Result<(), JoinError> {
+        let qos = self.options.get().0.qos.level();
+        let member = ShareMember {
+            qos,
+            ..self.properties.clone()
+        };
+        match self
+            .call_until_reply(
+                hub,
+                ShareAction::Join {
+                    member,
+                    starts: ends.iter().collect(),
+                },
+            )
+            .await
+        {
+            ShareReply::Assigned(_) => Ok(()),
+            ShareReply::QuotaExceeded => Err(JoinError::QuotaExceeded),
+            ShareReply::NotMember | ShareReply::Fenced => Err(JoinError::Fenced),
+        }
+    }
+
+    /// Tells the dispatcher that the connection has ended, and whether its session has too. The
+    /// state of a stored session must be durable, because what it has not sent goes to others.
+    pub(crate) async fn disconnect<R: Runtime>(&self, hub: &Hub<R>, has_session_ended: bool) {
+        let action = if has_session_ended {
+            ShareAction::Leave
+        } else {
+            ShareAction::Disconnect
+        };
+        self.call_until_reply(hub, action).await;
+    }
+
+    /// Leaves the group after an UNSUBSCRIBE. The session completes the deliveries that it has
+    /// started (3.10.4), so the group must not repeat them.
+    pub(crate) async fn unsubscribe<R: Runtime>(&self, hub: &Hub<R>) {
+        self.unacknowledged.take();
+        self.disconnect(hub, true).await;
+    }
+
+    /// Starts polling. With `ends`, the member joins first.
+    pub(crate) fn start<R: Runtime>(
+        self: &Rc<Self>,
+        hub: &Rc<Hub<R>>,
+        session: &Rc<Session>,
+        ends: Option<Rc<StartOffsets>>,
+    ) {
+        let (this, own_hub, session) = (Rc::clone(self), Rc::clone(hub), Rc::clone(session));
+        hub.runtime().spawn("mqtt share member", async move {
+            let stopped = this.until(|| this.is_stopped.get());
+            if let Either::Second(()) =
+                select_biased(stopped, this.run(&own_hub, &session, ends)).await
+            {
+                session.close(ReasonCode::SESSION_TAKEN_OVER);
+            }
+        });
+    }
+
+    /// Queues the member's assignments until it is fenced.
+    async fn run<R: Runtime>(
+        &self,
+        hub: &Hub<R>,
+        session: &Session,
+        mut join_at: Option<Rc<StartOffsets>>,
+    ) {
+        let runtime = hub.runtime();
+        loop {
+            if let Some(ends) = &join_at {
+                match self.join(hub, ends).await {
+                    Ok(()) => join_at = None,
+                    Err(JoinError::QuotaExceeded) => runtime.sleep(REJOIN_BACKOFF).await,
+                    Err(JoinError::Fenced) => return,
+                }
+                continue;
+            }
+            // The dispatcher must learn of acknowledgements before the member's window is full.
+            let reported = self.outstanding_count();
+            let is_urgent = 2 * reported >= self.properties.window.into();
+            let has_progress = self.until(|| is_urgent && self.outstanding_count() < reported);
+            match select_biased(
+                self.call(hub, ShareAction::Poll(POLL_WAIT_MS)),
+                has_progress,
+            )
+            .await
+            {
+                Either::First(Some(ShareReply::Assigned(assignments))) => {
+                    self.queue(session, &assignments)
+                }
+                Either::First(Some(ShareReply::NotMember)) => {
+                    runtime.mark("mqtt.share-rejoined");
+                    join_at = hub.fetch_start_offsets().await.map(Rc::new);
+                }
+                Either::First(Some(ShareReply::Fenced)) => return,
+                Either::First(Some(ShareReply::QuotaExceeded)) => {
+                    runtime.sleep(REJOIN_BACKOFF).await
+                }
+                Either::First(None) => runtime.sleep(RETRY_BACKOFF).await,
+                Either::Second(()) => {}
+            }
+        }
+    }
+
+    fn until(&self, condition: impl Fn() -> bool) -> impl Future<Output = ()> {
+        poll_fn(move |context| {
+            self.waker.set(Some(context.waker().clone()));
+            if condition() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+    }
+
+    fn queue(&self, session: &Session, assignments: &[Assignment]) {
+        for &Assignment {
+            serial,
+            partition,
+            offset,
+            qos,
+        } in assignments
+        {
+            if serial < self.received_below.get() {
+                continue;
+            }
+            self.received_below.set(serial + 1);
+            self.queued_count.set(self.queued_count.get() + 1);
+            session
+                .queue
+                .borrow_mut()
+                .references()
+                .pending
+                .push_back(Reference {
+                    packet_id: 0,
+                    qos: QoS::from_level(qos).unwrap_or(QoS::ExactlyOnce),
+                    retain: false,
+                    partition,
+                    offset,
+                    ticket: Some(Ticket {
+                        member: self.id,
+                        serial,
+                    }),
+                });
+        }
+        if !assignments.is_empty() {
+            session.wake();
+        }
+    }
+
+    async fn call_until_reply<R: Runtime>(&self, hub: &Hub<R>, action: ShareAction) -> ShareReply {
+        while !hub.frontend.broker.is_stopping() {
+            if let Some(reply) = self.call(hub, action.clone()).await {
+                return reply;
+            }
+            hub.runtime().sleep(RETRY_BACKOFF).await;
+        }
+        ShareReply::Fenced
+    }
+
+    async fn call<R: Runtime>(&self, hub: &Hub<R>, action: ShareAction) -> Option<ShareReply> {
+        let key = key_of(&self.filter);
+        let partition = hub
+            .frontend
+            .store
+            .coordinators
+            .create_partition(&key)
+            .await
+            .ok()?;
+        let report = MemberReport {
+            member: self.id,
+            epoch: self.epoch,
+            received_below: self.received_below.get(),
+            sent_below: self.sent_below.get(),
+            unacknowledged: self.unacknowledged.borrow().iter().copied().collect(),
+        };
+        let call = ShareCall {
+            filter: self.filter.to_string(),
+            report,
+            action,
+        };
+        let call = Call::Mqtt(MqttCall::Share(Box::new(call)));
+        match hub
+            .router
+            .call_leader(partition, call, RESPONSE_TIMEOUT)
+            .await
+        {
+            Reply::Share(reply) => Some(reply),
+            _ => None,
+        }
+    }
+}

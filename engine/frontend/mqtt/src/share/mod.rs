@@ -1,0 +1,120 @@
+//! Shared subscriptions, `$share/GROUP/FILTER`. Source: MQTT 5, 4.8.2.
+//!
+//! ```text
+//!  log --> Dispatcher --saves its assignments--> session coordinator
+//!              '-- offsets, in response to polls --> Membership --> the session reads the records
+//! ```
+//! The dispatcher runs on the broker that coordinates the group's key, and stores the group as a
+//! session with that key. So it is fenced, replicated and expires like a client's session.
+
+mod dispatcher;
+mod group;
+mod membership;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use highwater_broker::access::Router;
+use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
+use highwater_partition::ReadySet;
+use highwater_protocol_peer::{Reply, ShareCall, ShareReply};
+use highwater_runtime::Runtime;
+use highwater_types::TopicId;
+
+use crate::MqttFrontend;
+use crate::topics::unavailable;
+use dispatcher::Dispatcher;
+pub(crate) use membership::{JoinError, Membership};
+
+/// Each dispatcher reads the whole log, which limits their number on a broker.
+const DISPATCHERS_MAX: usize = 4_096;
+
+/// The dispatchers that run on this broker.
+pub(crate) struct ShareDispatchers {
+    /// By filter.
+    running: Mutex<BTreeMap<String, Arc<Dispatcher>>>,
+    /// The dispatchers whose tasks the background core must start.
+    starting: Mutex<Vec<Arc<Dispatcher>>>,
+    changed: Arc<ReadySet>,
+}
+
+impl Default for ShareDispatchers {
+    fn default() -> Self {
+        Self {
+            running: Mutex::default(),
+            starting: Mutex::default(),
+            changed: ReadySet::new(),
+        }
+    }
+}
+
+impl ShareDispatchers {
+    /// Starts the tasks of new dispatchers on the calling core, until the broker stops.
+    pub(crate) async fn run<R: Runtime>(frontend: Arc<MqttFrontend<R>>, router: Rc<Router<R>>) {
+        let (shares, runtime) = (&frontend.shares, frontend.broker.runtime());
+        while !frontend.broker.is_stopping() {
+            drop(shares.changed.take());
+            for dispatcher in std::mem::take(&mut *lock(&shares.starting)) {
+                let (frontend, router) = (Arc::clone(&frontend), Rc::clone(&router));
+                runtime.spawn("mqtt share dispatcher", async move {
+                    dispatcher.run(&frontend, &router).await;
+                    lock(&frontend.shares.running).remove(&dispatcher.filter);
+                });
+            }
+            shares.changed.notified().await;
+        }
+    }
+
+    /// Ends [`ShareDispatchers::run`], because the broker is stopping.
+    pub(crate) fn close(&self) {
+        self.changed.notify((TopicId::NONE, 0));
+    }
+
+    /// Handles `MqttCall::Share`.
+    pub(crate) async fn handle<R: Runtime>(frontend: &MqttFrontend<R>, call: &ShareCall) -> Reply {
+        if !is_coordinator(frontend, &call.filter) {
+            return unavailable("this broker does not coordinate the shared subscription");
+        }
+        let Some(dispatcher) = frontend.shares.get_or_start(&call.filter) else {
+            return Reply::Share(ShareReply::QuotaExceeded);
+        };
+        let reply = dispatcher.handle(frontend, call).await;
+        reply.map_or_else(
+            || unavailable("the dispatcher has stopped or cannot save"),
+            Reply::Share,
+        )
+    }
+
+    fn get_or_start(&self, filter: &str) -> Option<Arc<Dispatcher>> {
+        let mut running = lock(&self.running);
+        if !running.contains_key(filter) && running.len() < DISPATCHERS_MAX {
+            let dispatcher = Arc::new(Dispatcher::new(filter));
+            running.insert(filter.to_owned(), Arc::clone(&dispatcher));
+            lock(&self.starting).push(dispatcher);
+            self.changed.notify((TopicId::NONE, 0));
+        }
+        running.get(filter).cloned()
+    }
+}
+
+/// The key under which the group of the shared `filter` is stored.
+fn key_of(filter: &str) -> String {
+    format!("{INTERNAL_KEY_PREFIX}{filter}")
+}
+
+/// The part of the valid shared `filter` that topic names are matched against.
+pub(crate) fn topic_filter(filter: &str) -> &str {
+    filter.splitn(3, '/').nth(2).unwrap_or_default()
+}
+
+fn is_coordinator<R: Runtime>(frontend: &MqttFrontend<R>, filter: &str) -> bool {
+    matches!(
+        frontend.store.coordinators.shard(&key_of(filter)),
+        Ok(Some(_))
+    )
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("the lock is not poisoned")
+}

@@ -1,0 +1,314 @@
+//! Lists, describes and deletes the stored sessions of the whole cluster, from any broker.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::access::{ReadFailure, Router};
+use highwater_metadata::state::SESSIONS_TOPIC;
+use highwater_partition::PartitionKey;
+use highwater_protocol_mqtt::QoS;
+use highwater_protocol_peer::{Call, MqttCall, Reply};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::{BrokerId, Offset, SessionInfo};
+
+use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
+use super::{SessionHandle, describe};
+use crate::mapping::Message;
+use crate::trie::{Matches, SubscriptionTrie};
+use crate::{MqttFrontend, takeover, topics};
+
+/// How long one step of a request may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The backlogs of one request are counted for this long at most.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The size of one read from the log.
+const READ_BYTES: u32 = 512 << 10;
+
+/// A stored session as of its last snapshot, which is up to a second old while it is connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionDescription {
+    /// The client id.
+    pub client_id: String,
+    /// The broker of the current or last connection.
+    pub broker: BrokerId,
+    /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.
+    pub disconnected_ms: Option<i64>,
+    /// For how many seconds the session outlives its connection; `u32::MAX` is forever.
+    pub expiry_s: u32,
+    /// The number of connections that the session has had.
+    pub epoch: u32,
+    /// Whether a will is stored.
+    pub has_will: bool,
+    /// The topic filters with their granted QoS.
+    pub subscriptions: Vec<(String, u8)>,
+    /// The messages to the client that are not acknowledged.
+    pub in_flight_count: u32,
+    /// The QoS 2 publishes of the client that wait for PUBREL.
+    pub unreleased_count: u32,
+    /// The QoS 1 and 2 messages that were not sent yet, without those of shared subscriptions.
+    pub backlog: u64,
+    /// Whether `backlog` is exact. If not, the log was too long or unavailable, and it is a lower
+    /// bound.
+    pub is_backlog_exact: bool,
+    /// How many offsets were deleted before the session read them. Not all need have matched.
+    pub deleted_offsets: u64,
+}
+
+/// A session coordinator did not respond. Retry later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CoordinatorUnavailable;
+
+/// A session whose backlog is being counted.
+struct Counted {
+    description: SessionDescription,
+    subscriptions: Vec<StoredSubscription>,
+    progress: Progress,
+}
+
+impl<R: Runtime> MqttFrontend<R> {
+    /// Returns the next stored sessions after the client id `after`, in order: a few thousand, and
+    /// none after the last page.
+    ///
+    /// # Errors
+    /// [`CoordinatorUnavailable`].
+    pub async fn list_sessions(
+        &self,
+        router: &Router<R>,
+        after: &str,
+    ) -> Result<Vec<SessionDescription>, CoordinatorUnavailable> {
+        let metadata = self.broker.metadata().state();
+        let Some(topic) = metadata.topic(SESSIONS_TOPIC) else {
+            return Ok(Vec::new());
+        };
+        let (mut sessions, mut after) = (Vec::<SessionInfo>::new(), after.to_owned());
+        while sessions.is_empty() {
+            // A partition may have more sessions after its page, so the result ends at the first
+            // end of a page.
+            let mut ends = BTreeSet::new();
+            for partition in 0..topic.partitions.len() as u32 {
+                let call = Call::Mqtt(MqttCall::ListSessions {
+                    partition,
+                    after: after.clone(),
+                });
+                let Reply::Sessions(page) = router
+                    .call_leader((topic.id, partition), call, TIMEOUT)
+                    .await
+                else {
+                    return Err(CoordinatorUnavailable);
+                };
+                ends.extend(page.last().map(|it| it.client_id.clone()));
+                sessions.extend(page);
+            }
+            let Some(end) = ends.pop_first() else { break };
+            // A connection with a will and no expiry has a record too.
+            sessions.retain(|it| it.client_id <= end && it.expiry_s > 0);
+            after = end;
+        }
+        sessions.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
+        Ok(with_backlogs(router, sessions).await)
+    }
+
+    /// Returns the stored session of `client_id`, if there is one.
+    ///
+    /// # Errors
+    /// [`CoordinatorUnavailable`].
+    pub async fn describe_session(
+        &self,
+        router: &Router<R>,
+        client_id: &str,
+    ) -> Result<Option<SessionDescription>, CoordinatorUnavailable> {
+        let session = self.find_session(router, client_id).await?;
+        Ok(with_backlogs(router, session.into_iter().collect())
+            .await
+            .pop())
+    }
+
+    /// Ends the stored session of `client_id` as a clean start does: its connection is closed and
+    /// its will is published. Returns whether there was one.
+    ///
+    /// # Errors
+    /// [`CoordinatorUnavailable`]; the session may be deleted all the same.
+    pub async fn delete_session(
+        &self,
+        router: &Router<R>,
+        client_id: &str,
+    ) -> Result<bool, CoordinatorUnavailable> {
+        if self.find_session(router, client_id).await?.is_none() {
+            return Ok(false);
+        }
+        let (runtime, client_id) = (self.broker.runtime(), Arc::<str>::from(client_id));
+        let delete = async {
+            let (registration, previous) = self
+                .registry
+                .register(Arc::clone(&client_id), runtime.wall_ms());
+            if let Some(ended) = previous {
+                // The sender is never used: dropping it is the signal.
+                let _ = ended.await;
+            }
+            takeover::claim(router, &self.missed_claims, &registration)
+                .await
+                .then_some(())?;
+            let mut handle = SessionHandle::new(&self.store, client_id, 0).await?;
+            handle
+                .acquire(router, (true, None), || registration.is_held())
+                .await
+                .ok()
+        };
+        let deleted = timeout(runtime, 2 * TIMEOUT, delete).await.flatten();
+        deleted.map(|_| true).ok_or(CoordinatorUnavailable)
+    }
+
+    async fn find_session(
+        &self,
+        router: &Router<R>,
+        client_id: &str,
+    ) -> Result<Option<SessionInfo>, CoordinatorUnavailable> {
+        if client_id.contains('\0') {
+            return Ok(None);
+        }
+        let session = describe((&self.store, router), client_id).await;
+        Ok(session
+            .ok_or(CoordinatorUnavailable)?
+            .filter(|it| it.expiry_s > 0))
+    }
+}
+
+/// Describes `sessions`. Their backlogs are counted in one pass over the log.
+async fn with_backlogs<R: Runtime>(
+    router: &Router<R>,
+    sessions: Vec<SessionInfo>,
+) -> Vec<SessionDescription> {
+    let mut sessions: Vec<Counted> = sessions.into_iter().map(Counted::new).collect();
+    let mut trie = SubscriptionTrie::default();
+    for (at, session) in (0..).zip(&sessions) {
+        for (index, subscription) in session.subscriptions.iter().enumerate() {
+            trie.insert(&subscription.filter, at, index);
+        }
+    }
+    let deadline = router.broker().runtime().mono() + COUNT_TIMEOUT;
+    for partition in topics::message_partitions(router.broker()) {
+        let starts: Vec<Offset> = sessions.iter().map(|it| it.start(partition)).collect();
+        let reached = count(router, (partition, &starts, deadline), &trie, &mut sessions).await;
+        for (session, start) in sessions.iter_mut().zip(starts) {
+            session.description.is_backlog_exact &= reached || start == Offset::MAX;
+        }
+    }
+    sessions.into_iter().map(|it| it.description).collect()
+}
+
+/// Counts the backlogs in `partition`. Returns whether the end of the log was reached.
+async fn count<R: Runtime>(
+    router: &Router<R>,
+    (partition, starts, deadline): (PartitionKey, &[Offset], Duration),
+    trie: &SubscriptionTrie<usize>,
+    sessions: &mut [Counted],
+) -> bool {
+    let Some(mut from) = starts.iter().copied().min().filter(|it| *it < Offset::MAX) else {
+        return true;
+    };
+    let Some(end) = router.committed_end(partition).await else {
+        return false;
+    };
+    let runtime = router.broker().runtime();
+    while from < end && runtime.mono() < deadline {
+        match router
+            .read(partition, from, READ_BYTES, topics::RETRY_BACKOFF)
+            .await
+        {
+            Ok(records) => {
+                let (mut matches, now_ms) = (Matches::default(), runtime.wall_ms());
+                for frame in records.frames() {
+                    let is_due = |it: &Message<'_>| {
+                        it.fields.qos > 0 && it.fields.expiry_ms.is_none_or(|at| at >= now_ms)
+                    };
+                    let Some(message) = Message::from_record(&frame).filter(is_due) else {
+                        continue;
+                    };
+                    trie.find(message.topic, &mut matches);
+                    for of_session in matches.values.chunk_by(|a, b| a.0 == b.0) {
+                        let session = &mut sessions[of_session[0].0 as usize];
+                        let gets = |(_, index): &(u64, &usize)| {
+                            session.gets(**index, (partition, frame.offset), &message)
+                        };
+                        session.description.backlog += u64::from(of_session.iter().any(gets));
+                    }
+                }
+                from = records.end();
+            }
+            Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
+                for (session, own) in sessions.iter_mut().zip(starts) {
+                    session.description.deleted_offsets += start.0.saturating_sub(own.max(&from).0);
+                }
+                from = start;
+            }
+            Err(_) => return false,
+        }
+        yield_now().await;
+    }
+    from >= end
+}
+
+impl Counted {
+    fn new(session: SessionInfo) -> Self {
+        let decoded = decode_subscriptions(&session.subscriptions)
+            .ok()
+            .zip(Progress::decode(&session.progress).ok());
+        let is_backlog_exact = decoded.is_some();
+        let (subscriptions, progress) = decoded.unwrap_or_default();
+        let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
+        let description = SessionDescription {
+            client_id: session.client_id,
+            broker: session.owner.node,
+            disconnected_ms: session.disconnected_ms,
+            expiry_s: session.expiry_s,
+            epoch: session.epoch,
+            has_will: session.has_will,
+            subscriptions: subscriptions.iter().map(granted).collect(),
+            in_flight_count: progress.in_flight.len() as u32,
+            unreleased_count: progress.ledger.unreleased_count() as u32,
+            backlog: 0,
+            is_backlog_exact,
+            deleted_offsets: progress.deleted_offsets,
+        };
+        Self {
+            description,
+            subscriptions,
+            progress,
+        }
+    }
+
+    /// The first offset of `partition` that can be in the backlog; `Offset::MAX` if there is none.
+    fn start(&self, partition: PartitionKey) -> Offset {
+        let starts = self
+            .subscriptions
+            .iter()
+            .map(|it| self.start_of(it, partition));
+        starts.min().unwrap_or(Offset::MAX)
+    }
+
+    fn start_of(&self, subscription: &StoredSubscription, partition: PartitionKey) -> Offset {
+        match &subscription.source {
+            Source::Log(starts) if subscription.options.qos > QoS::AtMostOnce => starts
+                .of(partition)
+                .max(self.progress.positions.of(partition)),
+            _ => Offset::MAX,
+        }
+    }
+
+    /// Whether the subscription at `index`, whose filter matches, still gets `message`.
+    fn gets(
+        &self,
+        index: usize,
+        (partition, offset): (PartitionKey, Offset),
+        message: &Message<'_>,
+    ) -> bool {
+        let subscription = &self.subscriptions[index];
+        let is_own = message.fields.client_id == Some(self.description.client_id.as_bytes());
+        offset >= self.start_of(subscription, partition)
+            && !(subscription.options.no_local && is_own)
+    }
+}

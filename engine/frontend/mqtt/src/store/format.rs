@@ -1,0 +1,395 @@
+//! The encoded parts of a stored session: its subscriptions, its progress and its will. Specified
+//! in `docs/format/sessions.md`; the version is that of the record that holds them.
+
+use std::rc::Rc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_coordinator::coding::{Input, put_bytes};
+use highwater_coordinator::machine::RecordError;
+use highwater_partition::PartitionKey;
+use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
+use highwater_types::{Offset, TopicId};
+
+use super::ledger::Ledger;
+use crate::mapping::OwnedPublish;
+use crate::offsets::StartOffsets;
+use crate::references::{Reference, Ticket};
+
+/// One topic filter of a stored session.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct StoredSubscription {
+    pub(crate) filter: Box<str>,
+    /// Without the retain handling, which only affects the SUBSCRIBE.
+    pub(crate) options: SubscriptionOptions,
+    /// The subscription identifier.
+    pub(crate) id: Option<u32>,
+    pub(crate) source: Source,
+}
+
+/// Where the messages of a subscription come from.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The log, from these offsets or from [`Progress::positions`], whichever is later.
+    Log(Rc<StartOffsets>),
+    /// The dispatcher of a shared subscription, to the member with this id.
+    Member(u64),
+}
+
+/// The part of a session that changes with its messages.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Every matching record below these offsets was sent.
+    pub(crate) positions: StartOffsets,
+    /// How many offsets were deleted before the session read them.
+    pub(crate) deleted_offsets: u64,
+    pub(crate) last_packet_id: u16,
+    /// The unacknowledged messages in the order of sending, each with whether it has had its PUBREC.
+    pub(crate) in_flight: Vec<(Reference, bool)>,
+    /// The reads of retained messages: filter, last topic name sent, offsets of the SUBSCRIBE.
+    pub(crate) scans: Vec<(String, String, Rc<StartOffsets>)>,
+    /// For each member id, the serial below which its assignments were sent.
+    pub(crate) members: Vec<(u64, u64)>,
+    pub(crate) ledger: Ledger,
+}
+
+/// Encodes `subscriptions`, without the start offsets that the session's `positions` have reached.
+pub(crate) fn encode_subscriptions(
+    subscriptions: impl IntoIterator<Item = StoredSubscription>,
+    positions: &StartOffsets,
+) -> Bytes {
+    let (mut out, mut previous) = (BytesMut::new(), None);
+    put_list(&mut out, subscriptions, |out, it| {
+        let SubscriptionOptions {
+            qos,
+            no_local,
+            retain_as_published,
+            ..
+        } = it.options;
+        let is_shared = matches!(it.source, Source::Member(_));
+        put_bytes(out, it.filter.as_bytes());
+        out.put_u8(
+            qos.level()
+                | u8::from(no_local) << 2
+                | u8::from(retain_as_published) << 3
+                | u8::from(is_shared) << 4,
+        );
+        out.put_u32(it.id.unwrap_or(0));
+        match it.source {
+            Source::Log(starts) => put_starts(out, starts, &mut previous, positions),
+            Source::Member(id) => out.put_u64(id),
+        }
+    });
+    out.freeze()
+}
+
+/// Empty `bytes` are no subscriptions.
+pub(crate) fn decode_subscriptions(bytes: &Bytes) -> Result<Vec<StoredSubscription>, RecordError> {
+    if bytes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (mut input, mut previous) = (Input(bytes.clone()), Rc::default());
+    let subscriptions = list(&mut input, |input| {
+        let (filter, flags) = (text(input)?.into(), input.u8()?);
+        Ok(StoredSubscription {
+            filter,
+            options: SubscriptionOptions {
+                no_local: flags & 1 << 2 != 0,
+                retain_as_published: flags & 1 << 3 != 0,
+                ..SubscriptionOptions::new(qos(flags & 3)?)
+            },
+            id: Some(input.u32()?).filter(|id| *id > 0),
+            source: match flags & 1 << 4 {
+                0 => Source::Log(starts(input, &mut previous)?),
+                _ => Source::Member(input.u64()?),
+            },
+        })
+    })?;
+    input.end().map(|()| subscriptions)
+}
+
+impl Progress {
+    pub(crate) fn encode(&self) -> Bytes {
+        let (mut out, mut previous) = (BytesMut::with_capacity(128), None);
+        put_offsets(&mut out, self.positions.iter());
+        out.put_u64(self.deleted_offsets);
+        out.put_u16(self.last_packet_id);
+        put_list(&mut out, &self.in_flight, |out, (message, is_received)| {
+            let Reference {
+                packet_id,
+                qos,
+                retain,
+                ticket,
+                ..
+            } = *message;
+            out.put_u16(packet_id);
+            out.put_u8(
+                qos.level()
+                    | u8::from(retain) << 2
+                    | u8::from(*is_received) << 3
+                    | u8::from(ticket.is_some()) << 4,
+            );
+            put_partition(out, message.partition);
+            out.put_u64(message.offset.0);
+            if let Some(Ticket { member, serial }) = ticket {
+                out.put_u64(member);
+                out.put_u64(serial);
+            }
+        });
+        put_list(&mut out, &self.scans, |out, (filter, after, starts)| {
+            put_bytes(out, filter.as_bytes());
+            put_bytes(out, after.as_bytes());
+            put_starts(
+                out,
+                Rc::clone(starts),
+                &mut previous,
+                &StartOffsets::default(),
+            );
+        });
+        put_list(&mut out, &self.members, |out, (member, sent_below)| {
+            out.put_u64(*member);
+            out.put_u64(*sent_below);
+        });
+        self.ledger.encode(&mut out);
+        out.freeze()
+    }
+
+    /// Empty `bytes` are the progress of a new session.
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Self, RecordError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        let (input, mut previous) = (&mut Input(bytes.clone()), Rc::default());
+        let progress = Self {
+            positions: offsets(input)?,
+            deleted_offsets: input.u64()?,
+            last_packet_id: input.u16()?,
+            in_flight: list(input, in_flight)?,
+            scans: list(input, |input| {
+                Ok((text(input)?, text(input)?, starts(input, &mut previous)?))
+            })?,
+            members: list(input, |input| Ok((input.u64()?, input.u64()?)))?,
+            ledger: Ledger::decode(input)?,
+        };
+        input.end().map(|()| progress)
+    }
+
+    /// The serial below which the assignments of `member` were sent.
+    pub(crate) fn sent_below(&self, member: u64) -> u64 {
+        self.members
+            .iter()
+            .find(|(id, _)| *id == member)
+            .map_or(0, |(_, serial)| *serial)
+    }
+}
+
+fn in_flight(input: &mut Input) -> Result<(Reference, bool), RecordError> {
+    let (packet_id, flags) = (input.u16()?, input.u8()?);
+    let message = Reference {
+        packet_id,
+        qos: qos(flags & 3)?,
+        retain: flags & 1 << 2 != 0,
+        partition: partition(input)?,
+        offset: Offset(input.u64()?),
+        ticket: match flags & 1 << 4 {
+            0 => None,
+            _ => Some(Ticket {
+                member: input.u64()?,
+                serial: input.u64()?,
+            }),
+        },
+    };
+    Ok((message, flags & 1 << 3 != 0))
+}
+
+pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_u8(will.qos.level() | u8::from(will.retain) << 2);
+    for part in [
+        will.topic.as_bytes(),
+        will.properties.as_bytes(),
+        will.payload,
+    ] {
+        put_bytes(&mut out, part);
+    }
+    out.freeze()
+}
+
+pub(super) fn decode_will(bytes: &Bytes) -> Result<OwnedPublish, RecordError> {
+    let mut input = Input(bytes.clone());
+    let flags = input.u8()?;
+    let will = OwnedPublish {
+        qos: qos(flags & 3)?,
+        retain: flags & 1 << 2 != 0,
+        topic: text(&mut input)?.into(),
+        properties: input.bytes()?[..].into(),
+        payload: input.bytes()?[..].into(),
+    };
+    input.end().map(|()| will)
+}
+
+/// Writes the offsets of `starts` that are above `floor`. The filters of one SUBSCRIBE share their
+/// offsets, so one byte stands for those of the `previous` filter.
+fn put_starts(
+    out: &mut BytesMut,
+    starts: Rc<StartOffsets>,
+    previous: &mut Option<Rc<StartOffsets>>,
+    floor: &StartOffsets,
+) {
+    let is_new = previous.as_ref().is_none_or(|previous| *previous != starts);
+    out.put_u8(is_new.into());
+    if is_new {
+        put_offsets(
+            out,
+            starts
+                .iter()
+                .filter(|(partition, start)| *start > floor.of(*partition)),
+        );
+    }
+    *previous = Some(starts);
+}
+
+fn starts(
+    input: &mut Input,
+    previous: &mut Rc<StartOffsets>,
+) -> Result<Rc<StartOffsets>, RecordError> {
+    if input.u8()? != 0 {
+        *previous = Rc::new(offsets(input)?);
+    }
+    Ok(Rc::clone(previous))
+}
+
+/// Writes the number of `items`, and then each with `put`.
+pub(crate) fn put_list<T>(
+    out: &mut BytesMut,
+    items: impl IntoIterator<Item = T>,
+    mut put: impl FnMut(&mut BytesMut, T),
+) {
+    let (at, mut count) = (out.len(), 0u32);
+    out.put_u32(0);
+    for item in items {
+        put(out, item);
+        count += 1;
+    }
+    out[at..at + 4].copy_from_slice(&count.to_be_bytes());
+}
+
+pub(crate) fn list<T>(
+    input: &mut Input,
+    mut item: impl FnMut(&mut Input) -> Result<T, RecordError>,
+) -> Result<Vec<T>, RecordError> {
+    (0..input.u32()?).map(|_| item(input)).collect()
+}
+
+pub(crate) fn put_offsets(
+    out: &mut BytesMut,
+    offsets: impl IntoIterator<Item = (PartitionKey, Offset)>,
+) {
+    put_list(out, offsets, |out, (partition, offset)| {
+        put_partition(out, partition);
+        out.put_u64(offset.0);
+    });
+}
+
+pub(crate) fn offsets(input: &mut Input) -> Result<StartOffsets, RecordError> {
+    (0..input.u32()?)
+        .map(|_| Ok((partition(input)?, Offset(input.u64()?))))
+        .collect()
+}
+
+pub(crate) fn put_partition(out: &mut BytesMut, (topic, index): PartitionKey) {
+    out.put_slice(&topic.0);
+    out.put_u32(index);
+}
+
+pub(crate) fn partition(input: &mut Input) -> Result<PartitionKey, RecordError> {
+    Ok((TopicId(input.id()?), input.u32()?))
+}
+
+pub(crate) fn text(input: &mut Input) -> Result<String, RecordError> {
+    String::from_utf8(input.bytes()?.into()).map_err(|_| RecordError::Corrupt)
+}
+
+fn qos(level: u8) -> Result<QoS, RecordError> {
+    QoS::from_level(level).ok_or(RecordError::Corrupt)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(offsets: &[u64]) -> Rc<StartOffsets> {
+        let partitions = (0..).map(|index| (TopicId([1; 16]), index));
+        Rc::new(
+            partitions
+                .zip(offsets.iter().copied().map(Offset))
+                .collect(),
+        )
+    }
+
+    fn subscriptions(starts: &Rc<StartOffsets>) -> Vec<StoredSubscription> {
+        let sources = [
+            Source::Log(Rc::clone(starts)),
+            Source::Member(5),
+            Source::Log(Rc::clone(starts)),
+        ];
+        let subscription = |(source, id): (Source, u32)| StoredSubscription {
+            filter: "a/#".into(),
+            options: SubscriptionOptions {
+                no_local: id == 1,
+                retain_as_published: id == 2,
+                ..SubscriptionOptions::new(QoS::ExactlyOnce)
+            },
+            id: Some(id).filter(|id| *id > 0),
+            source,
+        };
+        sources.into_iter().zip(0..).map(subscription).collect()
+    }
+
+    #[test]
+    fn subscriptions_keep_only_the_start_offsets_that_are_ahead_of_the_session() {
+        let bytes = encode_subscriptions(subscriptions(&at(&[8, 3])), &at(&[7, 3]));
+        assert_eq!(decode_subscriptions(&bytes), Ok(subscriptions(&at(&[8]))));
+        assert!((1..bytes.len()).all(|cut| decode_subscriptions(&bytes.slice(..cut)).is_err()));
+    }
+
+    #[test]
+    fn progress_round_trips_and_every_strict_prefix_is_rejected() {
+        let message = Reference {
+            packet_id: 4,
+            qos: QoS::ExactlyOnce,
+            retain: true,
+            partition: (TopicId([2; 16]), 1),
+            offset: Offset(6),
+            ticket: None,
+        };
+        let ticket = Some(Ticket {
+            member: 5,
+            serial: 2,
+        });
+        let progress = Progress {
+            positions: (*at(&[7, 3])).clone(),
+            deleted_offsets: 9,
+            last_packet_id: 4,
+            in_flight: vec![
+                (message, true),
+                (
+                    Reference {
+                        ticket,
+                        retain: false,
+                        ..message
+                    },
+                    false,
+                ),
+            ],
+            scans: vec![
+                ("#".into(), "a".into(), at(&[1])),
+                ("b".into(), String::new(), at(&[1])),
+            ],
+            members: vec![(5, 3)],
+            ledger: Ledger::default(),
+        };
+        let bytes = progress.encode();
+        assert_eq!(Progress::decode(&bytes), Ok(progress));
+        assert!((1..bytes.len()).all(|cut| Progress::decode(&bytes.slice(..cut)).is_err()));
+    }
+}

@@ -1,0 +1,232 @@
+//! Stored sessions and wills: runs the session coordinator on the partitions of `__mqtt_sessions`.
+//!
+//! ```text
+//!  connection --SessionHandle: acquire, save--> leader of the client id's partition --> its log
+//!                                                  '--> WillPublisher --> mqtt.messages
+//! ```
+
+pub(crate) mod admin;
+pub(crate) mod format;
+mod handle;
+pub(crate) mod ledger;
+mod wills;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use highwater_broker::Broker;
+use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
+use highwater_coordinator::machine::Signal;
+use highwater_coordinator::sessions::{Call, Event, INTERNAL_KEY_PREFIX, SessionCoordinator};
+use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
+use highwater_metadata::state::SESSIONS_TOPIC;
+use highwater_protocol_peer::Reply;
+use highwater_runtime::task::yield_now;
+use highwater_runtime::{Runtime, info};
+use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest};
+
+pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe};
+use wills::WillPublisher;
+
+use crate::topics::unavailable;
+
+/// The connections of a broker count as lost once it has been fenced for this long. It has closed
+/// them two seconds earlier, if it is running.
+const FENCED_GRACE: Duration = Duration::from_secs(10);
+
+/// The same if another incarnation of the broker is registered. The local metadata may be behind
+/// that of the previous coordinator.
+const RESTARTED_GRACE: Duration = Duration::from_secs(1);
+
+/// A page of sessions ends after this many, or after this many bytes.
+const PAGE_SESSIONS: usize = 4_096;
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The session coordinators of a broker.
+pub(crate) struct SessionStore<R: Runtime> {
+    broker: Arc<Broker<R>>,
+    pub(crate) coordinators: Coordinators<R, Sessions>,
+    sessions_max: usize,
+    connections: AtomicU64,
+}
+
+/// The coordinator service for sessions.
+#[derive(Default)]
+pub(crate) struct Sessions(WillPublisher);
+
+impl Service for Sessions {
+    type Machine = SessionCoordinator;
+    type Error = CoordinatorError;
+
+    const TOPIC: &'static str = SESSIONS_TOPIC;
+
+    fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings {
+        &settings.mqtt_sessions_topic
+    }
+
+    fn config<R: Runtime>(_: &Broker<R>) {}
+
+    fn error(error: CoordinatorError) -> CoordinatorError {
+        error
+    }
+
+    fn on_load<R: Runtime>(_: &Broker<R>, _: &SessionCoordinator) -> Option<Event> {
+        Some(Signal::Tick.into())
+    }
+
+    async fn call<R: Runtime>(
+        &self,
+        broker: &Arc<Broker<R>>,
+        _: LeaderEpoch,
+        call: &Call,
+    ) -> Option<Event> {
+        match call {
+            Call::PrepareWills(wills) => self
+                .0
+                .prepare(broker, wills)
+                .await
+                .map(Event::WillsPrepared),
+            Call::PublishWills(batches) => self
+                .0
+                .publish(broker, batches)
+                .await
+                .map(|()| Event::WillsPublished),
+        }
+    }
+}
+
+impl<R: Runtime> SessionStore<R> {
+    pub(crate) fn new(broker: &Arc<Broker<R>>) -> Self {
+        Self {
+            coordinators: Coordinators::new(Arc::clone(broker), Sessions::default()),
+            sessions_max: broker.settings().mqtt.sessions_max,
+            broker: Arc::clone(broker),
+            connections: AtomicU64::new(0),
+        }
+    }
+
+    /// The sum of `count` over the partitions that this broker coordinates and has loaded.
+    pub(crate) fn count(&self, count: fn(&SessionCoordinator) -> usize) -> usize {
+        let shards = self.coordinators.shards().unwrap_or_default();
+        shards
+            .iter()
+            .filter_map(|shard| shard.read(count).ok())
+            .sum()
+    }
+
+    fn new_connection_id(&self) -> ConnectionId {
+        ConnectionId {
+            node: self.broker.metadata().broker(),
+            incarnation: self.broker.runtime().incarnation(),
+            number: self.connections.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    /// Handles `MqttCall::Session`.
+    pub(crate) async fn handle_request(&self, client_id: &str, request: SessionRequest) -> Reply {
+        let mut has_room = true;
+        if let SessionRequest::Acquire(acquire) = &request {
+            let ConnectionId {
+                node, incarnation, ..
+            } = acquire.connection;
+            // The connection would count as lost right away.
+            if self.grace(node, incarnation).is_some() {
+                return unavailable("the connection's broker is fenced or not registered");
+            }
+            has_room = acquire.expiry_s == 0
+                || client_id.starts_with(INTERNAL_KEY_PREFIX)
+                || self.count(SessionCoordinator::stored_count) < self.sessions_max;
+        }
+        let shard = match self.coordinators.shard(client_id) {
+            Ok(Some(shard)) => shard,
+            Ok(None) => return unavailable(CoordinatorError::Unavailable),
+            Err(error) => return unavailable(error),
+        };
+        let client_id = client_id.into();
+        let event = |token| Event::Request {
+            token,
+            client_id,
+            request,
+            has_room,
+        };
+        shard
+            .submit_write(event)
+            .await
+            .map_or_else(unavailable, Reply::Session)
+    }
+
+    /// Handles `MqttCall::ListSessions`.
+    pub(crate) fn handle_list(&self, partition: u32, after: &str) -> Reply {
+        let page = |coordinator: &SessionCoordinator| {
+            let mut len = 0;
+            let sessions = coordinator.sessions_after(after).take(PAGE_SESSIONS);
+            let page = sessions.take_while(|it| {
+                let added = it.client_id.len() + it.subscriptions.len() + it.progress.len();
+                let has_room = len < PAGE_BYTES;
+                len += added;
+                has_room
+            });
+            page.collect()
+        };
+        let sessions = self
+            .coordinators
+            .shard_at(partition)
+            .and_then(|shard| shard.read(page));
+        sessions.map_or_else(unavailable, Reply::Sessions)
+    }
+
+    /// How long until the connections of a broker count as lost; `None` if it is live.
+    fn grace(&self, node: BrokerId, incarnation: u64) -> Option<Duration> {
+        if node == self.broker.metadata().broker() {
+            return (incarnation != self.broker.runtime().incarnation()).then_some(Duration::ZERO);
+        }
+        match self.broker.metadata().state().broker(node) {
+            Some(it) if it.incarnation == incarnation => it.fenced.then_some(FENCED_GRACE),
+            _ => Some(RESTARTED_GRACE),
+        }
+    }
+
+    /// Ends the connections of the brokers that are lost, which starts their wills. `suspects`
+    /// holds since when each broker has not been live, between calls.
+    pub(crate) async fn end_lost_connections(
+        &self,
+        suspects: &mut BTreeMap<(BrokerId, u64), Duration>,
+    ) {
+        let runtime = self.broker.runtime();
+        // Planted bug: the connections of a lost broker stay open.
+        if runtime.planted_bug("bug.lost-broker-ignored") {
+            return;
+        }
+        let before = std::mem::take(suspects);
+        // Without a lease this returns nothing, because the metadata may be stale.
+        for shard in self.coordinators.shards().unwrap_or_default() {
+            let owners = || {
+                shard
+                    .read(|it| it.owners().collect::<Vec<_>>())
+                    .unwrap_or_default()
+            };
+            for owner @ (node, incarnation) in owners() {
+                let Some(grace) = self.grace(node, incarnation) else {
+                    continue;
+                };
+                let since = before.get(&owner).copied().unwrap_or(runtime.mono());
+                suspects.insert(owner, since);
+                if runtime.mono() < since + grace {
+                    continue;
+                }
+                runtime.mark("mqtt.broker-lost");
+                info!(
+                    runtime,
+                    "{}: ending the MQTT connections of broker {node}, which has restarted or is fenced",
+                    shard.partition().name()
+                );
+                while owners().contains(&owner) && self.grace(node, incarnation).is_some() {
+                    shard.event(Event::BrokerLost(node, incarnation));
+                    yield_now().await;
+                }
+            }
+        }
+    }
+}

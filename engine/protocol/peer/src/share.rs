@@ -1,0 +1,86 @@
+//! The calls between the members of an MQTT shared subscription and its dispatcher.
+
+use highwater_types::{Offset, TopicId};
+
+/// A member's request. Every request may be repeated or arrive late.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareCall {
+    /// The whole filter, `$share/GROUP/FILTER`, which identifies the group.
+    pub filter: String,
+    /// The member's progress.
+    pub report: MemberReport,
+    /// What the member asks for.
+    pub action: ShareAction,
+}
+
+/// What a member has done with its assignments, which are numbered by serials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberReport {
+    /// The member id, drawn at SUBSCRIBE.
+    pub member: u64,
+    /// The epoch of the member's session, which increases with each connection.
+    pub epoch: u32,
+    /// The member has received every assignment below this serial.
+    pub received_below: u64,
+    /// The member has sent every assignment below this serial to its client, or has dropped it.
+    pub sent_below: u64,
+    /// The serials that were sent and are not acknowledged, in ascending order.
+    pub unacknowledged: Vec<u64>,
+}
+
+/// The kind of a [`ShareCall`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShareAction {
+    /// Adds or updates the member. The response is sent when that is durable.
+    Join {
+        /// The member's properties.
+        member: ShareMember,
+        /// The current end offset of each partition. A new group starts there.
+        starts: Vec<((TopicId, u32), Offset)>,
+    },
+    /// Waits up to this many milliseconds for assignments that the member has not received.
+    Poll(u32),
+    /// The member's connection has ended, and its stored session continues.
+    Disconnect,
+    /// The member's subscription or session has ended.
+    Leave,
+}
+
+/// The properties of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareMember {
+    /// The client id.
+    pub client_id: String,
+    /// The granted QoS: 0, 1 or 2.
+    pub qos: u8,
+    /// How many unacknowledged assignments the member takes.
+    pub window: u16,
+    /// The session expiry in seconds; `None` if the session is not stored.
+    pub expiry_s: Option<u32>,
+}
+
+/// The response to a [`ShareCall`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShareReply {
+    /// Success. Only a poll returns assignments, in the order of their serials.
+    Assigned(Vec<Assignment>),
+    /// The dispatcher has removed the member. Join again.
+    NotMember,
+    /// The member's session has a later connection, or this one counts as lost. Close it.
+    Fenced,
+    /// The group has too many members, or the broker too many groups.
+    QuotaExceeded,
+}
+
+/// A record that one member must deliver. The member reads it from the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// Increases with each assignment to the member.
+    pub serial: u64,
+    /// The record's topic and partition.
+    pub partition: (TopicId, u32),
+    /// The record's offset.
+    pub offset: Offset,
+    /// The QoS with which it is delivered.
+    pub qos: u8,
+}

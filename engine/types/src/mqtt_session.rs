@@ -1,0 +1,127 @@
+//! The requests to the MQTT session coordinator, and its responses. The coordinator does not
+//! interpret the subscriptions, the progress or the will: `docs/format/sessions.md` describes them.
+
+use bytes::Bytes;
+
+use crate::BrokerId;
+
+/// Identifies one client connection among all that a cluster ever has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConnectionId {
+    /// The broker that accepted the connection.
+    pub node: BrokerId,
+    /// That broker's incarnation id.
+    pub incarnation: u64,
+    /// Unique within the incarnation.
+    pub number: u64,
+}
+
+/// A request about the session of one client id. Every request may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SessionRequest {
+    /// Makes a connection the session's owner, and fences the previous one.
+    Acquire(AcquireSession),
+    /// Stores the state of the session, or ends its connection.
+    Save(SaveSession),
+    /// Returns the session.
+    Describe,
+}
+
+/// The part of a CONNECT that concerns the session. Source: MQTT 5, 3.1.2.4 and 3.1.2.11.2.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AcquireSession {
+    /// The new owner.
+    pub connection: ConnectionId,
+    /// The current owner, from [`SessionResponse::OwnedBy`]. The comparison prevents a delayed
+    /// request from displacing a later connection.
+    pub previous: Option<ConnectionId>,
+    /// Whether an existing session ends.
+    pub clean_start: bool,
+    /// For how many seconds the session outlives its connection; `u32::MAX` is forever.
+    pub expiry_s: u32,
+    /// The connection's will.
+    pub will: Option<SessionWill>,
+}
+
+/// A will. Source: MQTT 5, 3.1.2.5.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionWill {
+    /// The will delay interval in seconds.
+    pub delay_s: u32,
+    /// The encoded message.
+    pub message: Bytes,
+}
+
+/// A snapshot of a session, from its owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SaveSession {
+    /// The owner.
+    pub connection: ConnectionId,
+    /// Increases with each snapshot of the connection, from 1. An older snapshot is ignored.
+    pub number: u64,
+    /// As in [`AcquireSession`].
+    pub expiry_s: u32,
+    /// The encoded subscriptions; `None` if they are unchanged.
+    pub subscriptions: Option<Bytes>,
+    /// The encoded positions and in-flight messages; `None` if they are unchanged.
+    pub progress: Option<Bytes>,
+    /// Set in the connection's last snapshot.
+    pub end: Option<ConnectionEnd>,
+}
+
+/// What happens to the will when a connection ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionEnd {
+    /// The will is published after its delay.
+    WithWill,
+    /// The will is discarded.
+    WithoutWill,
+}
+
+/// The response to a [`SessionRequest`]. It reflects durable state only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SessionResponse {
+    /// The connection owns the session.
+    Acquired {
+        /// The number of connections that the session has had, including this one.
+        epoch: u32,
+        /// The subscriptions and the progress, if an earlier session is resumed.
+        resumed: Option<(Bytes, Bytes)>,
+    },
+    /// Acquire again, with this connection as [`AcquireSession::previous`].
+    OwnedBy(ConnectionId),
+    /// The snapshot is durable, and no will of this client id is due.
+    Saved,
+    /// A will of this client id is due and not committed yet. A snapshot is durable; a session was
+    /// not acquired. Repeat the request to wait for the will.
+    WillPending,
+    /// The connection does not own the session any more. Close it.
+    Fenced,
+    /// The coordinator's broker has `mqtt.max.sessions` stored sessions.
+    TooManySessions,
+    /// The session, if it exists.
+    Described(Option<Box<SessionInfo>>),
+    /// The coordinator cannot write. The request may still take effect. Retry after a backoff.
+    Unavailable,
+}
+
+/// A session as its coordinator has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionInfo {
+    /// The client id.
+    pub client_id: String,
+    /// The current or last connection.
+    pub owner: ConnectionId,
+    /// As in [`SessionResponse::Acquired`].
+    pub epoch: u32,
+    /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.
+    pub disconnected_ms: Option<i64>,
+    /// As in [`AcquireSession`].
+    pub expiry_s: u32,
+    /// Whether a will is stored.
+    pub has_will: bool,
+    /// The encoded subscriptions; empty if none were saved.
+    pub subscriptions: Bytes,
+    /// The encoded progress; empty if none was saved.
+    pub progress: Bytes,
+}
