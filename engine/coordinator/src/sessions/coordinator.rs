@@ -1,17 +1,18 @@
 //! The state machine for the sessions of one partition.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionInfo,
-    SessionRequest, SessionResponse,
+    AcquireSession, BrokerId, ConnectionEnd, SaveSession, SessionInfo, SessionRequest,
+    SessionResponse,
 };
 
 use super::journal::{Effects, Journal};
 use super::record::Key;
+use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::{Waiter, Wills};
 use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
 use crate::machine::{Effect, Machine, Now, Signal, Token};
@@ -22,34 +23,9 @@ const SESSIONS_PER_EVENT: usize = 1_000;
 /// The coordinator of the sessions in one partition of `__mqtt_sessions`.
 #[derive(Debug, Default)]
 pub struct SessionCoordinator {
-    sessions: BTreeMap<Arc<str>, Session>,
-    /// The connected sessions, by the broker and incarnation of their owner.
-    connected: BTreeMap<(BrokerId, u64), BTreeSet<Arc<str>>>,
-    /// The [`Session::timer`] deadlines, in monotonic ms.
-    timers: BTreeSet<(u64, Arc<str>)>,
-    stored_count: usize,
-    offline_count: usize,
+    sessions: SessionTable,
     wills: Wills,
     journal: Journal,
-}
-
-/// A session that outlives its connection, or whose connection has a will.
-#[derive(Debug)]
-pub(super) struct Session {
-    pub(super) owner: ConnectionId,
-    pub(super) epoch: u32,
-    /// The [`SaveSession::number`] of the owner's newest snapshot.
-    pub(super) snapshot: u64,
-    pub(super) expiry_s: u32,
-    /// Whether the owner has resumed the session, and not created it.
-    pub(super) is_resumed: bool,
-    /// When the last connection ended, by the wall clock; `None` while it is open.
-    pub(super) disconnected_ms: Option<i64>,
-    pub(super) subscriptions: Bytes,
-    pub(super) progress: Bytes,
-    /// While disconnected: when the connection ended and the next deadline, in monotonic ms. The
-    /// former is negative if it was before this process started.
-    pub(super) timer: Option<(i64, u64)>,
 }
 
 impl Machine for SessionCoordinator {
@@ -76,6 +52,7 @@ impl Machine for SessionCoordinator {
             },
             Event::BrokerLost(node, incarnation) => {
                 let owned = self
+                    .sessions
                     .connected
                     .get(&(node, incarnation))
                     .into_iter()
@@ -91,6 +68,7 @@ impl Machine for SessionCoordinator {
             Event::Signal(Signal::Tick | Signal::Reachable) => {
                 self.wills.expire_waiters(now.mono_ms, journal);
                 let due = self
+                    .sessions
                     .timers
                     .iter()
                     .take_while(|(at_ms, _)| *at_ms <= now.mono_ms);
@@ -101,13 +79,13 @@ impl Machine for SessionCoordinator {
             Event::Signal(Signal::Unload) => return,
         }
         self.wills.start_round(effects);
-        let value = |key: &Key| key.value(&self.sessions, &self.wills);
+        let value = |key: &Key| key.value(&self.sessions.by_id, &self.wills);
         self.journal.flush(now.mono_ms, value, effects);
-        self.check();
+        self.sessions.check();
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        let timer = self.timers.first().map(|(at_ms, _)| *at_ms);
+        let timer = self.sessions.timers.first().map(|(at_ms, _)| *at_ms);
         [timer, self.wills.wait_until_ms, self.journal.retry_at_ms]
             .into_iter()
             .flatten()
@@ -119,48 +97,49 @@ impl Machine for SessionCoordinator {
 
 impl SessionCoordinator {
     /// Creates the coordinator after a replay. Send it a [`Signal::Tick`] to resume its wills.
-    pub(super) fn new(mut sessions: BTreeMap<Arc<str>, Session>, wills: Wills, now: Now) -> Self {
+    pub(super) fn new(sessions: BTreeMap<Arc<str>, Session>, wills: Wills, now: Now) -> Self {
         let mut this = Self {
             wills,
             ..Self::default()
         };
-        for (client_id, session) in &mut sessions {
+        for (client_id, mut session) in sessions {
             // A wall clock that is behind must not extend the intervals.
             let elapsed_ms = session
                 .disconnected_ms
                 .map(|at| now.wall_ms.saturating_sub(at).max(0));
             session.timer = elapsed_ms.map(|it| (now.mono_ms.cast_signed() - it, 0));
-            this.index(client_id, session);
+            this.sessions
+                .insert(&client_id, session, this.wills.delay_s(&client_id));
         }
         let orphans = this
             .wills
             .stored
             .keys()
-            .filter(|id| !sessions.contains_key(*id));
+            .filter(|id| !this.sessions.by_id.contains_key(*id));
         for client_id in orphans.cloned().collect::<Vec<_>>() {
             this.wills.set_due(&client_id);
         }
         if let Some(batches) = this.wills.round.as_ref().and_then(|it| it.batches.clone()) {
             this.journal.call(Call::PublishWills(batches));
         }
-        Self { sessions, ..this }
+        this
     }
 
     /// The number of client sessions that outlive their connection.
     #[must_use]
     pub fn stored_count(&self) -> usize {
-        self.stored_count
+        self.sessions.stored_count
     }
 
     /// The number of client sessions without a connection.
     #[must_use]
     pub fn offline_count(&self) -> usize {
-        self.offline_count
+        self.sessions.offline_count
     }
 
     /// The brokers, with their incarnation ids, that have connections with a session here.
     pub fn owners(&self) -> impl Iterator<Item = (BrokerId, u64)> {
-        self.connected.keys().copied()
+        self.sessions.connected.keys().copied()
     }
 
     /// The client sessions after `client_id`, in order. They may include changes that are not
@@ -168,6 +147,7 @@ impl SessionCoordinator {
     pub fn sessions_after(&self, client_id: &str) -> impl Iterator<Item = SessionInfo> {
         let after = self
             .sessions
+            .by_id
             .range::<str, _>((Bound::Excluded(client_id), Bound::Unbounded));
         let clients = after.filter(|(id, _)| !id.starts_with(INTERNAL_KEY_PREFIX));
         clients.map(|(id, session)| self.describe(id, session))
@@ -189,7 +169,7 @@ impl SessionCoordinator {
     /// Responds while appends fail. Clients that store nothing can still connect, to a full disk
     /// for example.
     fn without_writing(&self, client_id: &Arc<str>, request: &SessionRequest) -> SessionResponse {
-        let is_unknown = !self.sessions.contains_key(client_id)
+        let is_unknown = !self.sessions.by_id.contains_key(client_id)
             && !self.wills.is_pending(client_id)
             && !self.journal.is_dirty(&Key::Session(Arc::clone(client_id)));
         match request {
@@ -213,7 +193,7 @@ impl SessionCoordinator {
         has_room: bool,
     ) {
         // One copy of the client id serves all indexes.
-        let known = self.sessions.get_key_value(&client_id);
+        let known = self.sessions.by_id.get_key_value(&client_id);
         let client_id = known.map_or(client_id, |(id, _)| Arc::clone(id));
         self.advance(now, &client_id);
         let (response, waiter) = match request {
@@ -223,7 +203,7 @@ impl SessionCoordinator {
             ),
             SessionRequest::Save(save) => (self.save(now, &client_id, save), Waiter::Save),
             SessionRequest::Describe => {
-                let session = self.sessions.get(&client_id);
+                let session = self.sessions.by_id.get(&client_id);
                 let described = session.map(|it| Box::new(self.describe(&client_id, it)));
                 return self
                     .journal
@@ -254,9 +234,10 @@ impl SessionCoordinator {
         } = acquire;
         let was_stored = self
             .sessions
+            .by_id
             .get(client_id)
             .is_some_and(|it| it.expiry_s > 0);
-        match self.sessions.get(client_id) {
+        match self.sessions.by_id.get(client_id) {
             Some(session) if session.owner == connection => return session.acquired(),
             Some(session) if Some(session.owner) != previous => {
                 return SessionResponse::OwnedBy(session.owner);
@@ -275,7 +256,7 @@ impl SessionCoordinator {
         if self.wills.is_pending(client_id) {
             return SessionResponse::WillPending;
         }
-        let old = self.take(client_id);
+        let old = self.sessions.remove(client_id);
         if old.is_none() && expiry_s == 0 && will.is_none() {
             return SessionResponse::Acquired {
                 epoch: 1,
@@ -307,6 +288,7 @@ impl SessionCoordinator {
     fn save(&mut self, now: Now, client_id: &Arc<str>, save: SaveSession) -> SessionResponse {
         let owned = self
             .sessions
+            .by_id
             .get(client_id)
             .filter(|it| it.owner == save.connection);
         let is_saved = match owned {
@@ -318,7 +300,9 @@ impl SessionCoordinator {
             Some(_) => false,
             // The first attempt of this request may have ended the session.
             None => {
-                save.end.is_some() && save.expiry_s == 0 && !self.sessions.contains_key(client_id)
+                save.end.is_some()
+                    && save.expiry_s == 0
+                    && !self.sessions.by_id.contains_key(client_id)
             }
         };
         match is_saved {
@@ -331,7 +315,10 @@ impl SessionCoordinator {
     }
 
     fn apply(&mut self, now: Now, client_id: &Arc<str>, save: &SaveSession) {
-        let mut session = self.take(client_id).expect("the caller has checked");
+        let mut session = self
+            .sessions
+            .remove(client_id)
+            .expect("the caller has checked");
         (session.snapshot, session.expiry_s) = (save.number, save.expiry_s);
         // The copies do not keep the buffer of a whole peer connection alive.
         if let Some(progress) = &save.progress {
@@ -353,7 +340,10 @@ impl SessionCoordinator {
 
     /// Starts the will delay and the expiry interval of a connected session.
     fn disconnect(&mut self, now: Now, client_id: &Arc<str>) {
-        let mut session = self.take(client_id).expect("the session is connected");
+        let mut session = self
+            .sessions
+            .remove(client_id)
+            .expect("the session is connected");
         session.disconnected_ms = Some(now.wall_ms.max(0));
         session.timer = Some((now.mono_ms.cast_signed(), 0));
         self.store(client_id, session);
@@ -364,6 +354,7 @@ impl SessionCoordinator {
     fn advance(&mut self, now: Now, client_id: &Arc<str>) {
         let timer = self
             .sessions
+            .by_id
             .get(client_id)
             .and_then(|it| Some((it.timer?, it.expiry_s)));
         let Some(((since_ms, _), expiry_s)) = timer.filter(|((_, at_ms), _)| *at_ms <= now.mono_ms)
@@ -374,14 +365,13 @@ impl SessionCoordinator {
             return self.end(client_id);
         }
         self.wills.set_due(client_id);
-        let mut session = self.take(client_id).expect("it has a timer");
-        self.index(client_id, &mut session);
-        self.sessions.insert(Arc::clone(client_id), session);
+        let session = self.sessions.remove(client_id).expect("it has a timer");
+        self.sessions.insert(client_id, session, None);
     }
 
     /// Deletes the session, if it exists. Its will is due then (3.1.2.5).
     fn end(&mut self, client_id: &Arc<str>) {
-        let Some(session) = self.take(client_id) else {
+        let Some(session) = self.sessions.remove(client_id) else {
             return;
         };
         self.wills.set_due(client_id);
@@ -392,88 +382,9 @@ impl SessionCoordinator {
         }
     }
 
-    fn store(&mut self, client_id: &Arc<str>, mut session: Session) {
-        self.index(client_id, &mut session);
-        self.sessions.insert(Arc::clone(client_id), session);
+    fn store(&mut self, client_id: &Arc<str>, session: Session) {
+        self.sessions
+            .insert(client_id, session, self.wills.delay_s(client_id));
         self.journal.mark_dirty(Key::Session(Arc::clone(client_id)));
-    }
-
-    /// Adds `session` to the counts, and to the connected sessions or the timers.
-    fn index(&mut self, client_id: &Arc<str>, session: &mut Session) {
-        let (stored, offline) = session.counts(client_id);
-        self.stored_count += stored;
-        self.offline_count += offline;
-        let Some((since_ms, at_ms)) = &mut session.timer else {
-            let owned = self
-                .connected
-                .entry((session.owner.node, session.owner.incarnation));
-            owned.or_default().insert(Arc::clone(client_id));
-            return;
-        };
-        let delay_s = self.wills.delay_s(client_id).unwrap_or(u32::MAX);
-        *at_ms = deadline_ms(*since_ms, session.expiry_s.min(delay_s));
-        if *at_ms < u64::MAX {
-            self.timers.insert((*at_ms, Arc::clone(client_id)));
-        }
-    }
-
-    /// Removes a session, and undoes [`SessionCoordinator::index`].
-    fn take(&mut self, client_id: &Arc<str>) -> Option<Session> {
-        let session = self.sessions.remove(client_id)?;
-        let (stored, offline) = session.counts(client_id);
-        self.stored_count -= stored;
-        self.offline_count -= offline;
-        let broker = (session.owner.node, session.owner.incarnation);
-        if let Some((_, at_ms)) = session.timer {
-            self.timers.remove(&(at_ms, Arc::clone(client_id)));
-        } else if let Some(owned) = self.connected.get_mut(&broker)
-            && owned.remove(client_id)
-            && owned.is_empty()
-        {
-            self.connected.remove(&broker);
-        }
-        Some(session)
-    }
-
-    fn check(&self) {
-        let connected: usize = self.connected.values().map(BTreeSet::len).sum();
-        let (indexed, all) = (connected + self.timers.len(), self.sessions.len());
-        assert!(indexed <= all, "{indexed} of {all} sessions are indexed");
-        let (offline, stored) = (self.offline_count, self.stored_count);
-        assert!(
-            offline.max(stored) <= all,
-            "of {all} sessions, {offline} are offline and {stored} stored"
-        );
-    }
-}
-
-impl Session {
-    /// The response to the owner's request to acquire the session.
-    fn acquired(&self) -> SessionResponse {
-        let state = || (self.subscriptions.clone(), self.progress.clone());
-        match self.disconnected_ms {
-            Some(_) => SessionResponse::Fenced,
-            None => SessionResponse::Acquired {
-                epoch: self.epoch,
-                resumed: self.is_resumed.then(state),
-            },
-        }
-    }
-
-    /// What the session adds to the numbers of stored and of offline sessions.
-    fn counts(&self, client_id: &str) -> (usize, usize) {
-        let count = |holds: bool| usize::from(holds && !client_id.starts_with(INTERNAL_KEY_PREFIX));
-        (
-            count(self.expiry_s > 0),
-            count(self.disconnected_ms.is_some()),
-        )
-    }
-}
-
-/// The end of an interval that began at `since_ms`. `u32::MAX` seconds never end (3.1.2.11.2).
-fn deadline_ms(since_ms: i64, interval_s: u32) -> u64 {
-    match interval_s {
-        u32::MAX => u64::MAX,
-        _ => u64::try_from(since_ms + i64::from(interval_s) * 1_000).unwrap_or(0),
     }
 }

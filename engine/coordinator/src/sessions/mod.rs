@@ -12,6 +12,7 @@
 mod coordinator;
 mod journal;
 mod record;
+mod table;
 #[cfg(test)]
 mod tests;
 mod wills;

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionWill};
 
 use super::SessionCoordinator;
-use super::coordinator::Session;
+use super::table::Session;
 use super::wills::{Round, Wills};
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};

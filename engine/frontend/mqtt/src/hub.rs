@@ -19,6 +19,7 @@ use crate::offsets::StartOffsets;
 use crate::publisher::{Blocked, Publisher};
 use crate::semaphore::Semaphore;
 use crate::session::{Session, Subscription};
+use crate::store::SessionHandle;
 use crate::tailer::Tailer;
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
@@ -93,6 +94,20 @@ impl<R: Runtime> Hub<R> {
     /// Creates the log topics if they are missing. Returns whether they exist.
     pub(crate) async fn ensure_topics(&self) -> bool {
         topics::ensure(&self.frontend.broker, &self.topic_creation).await
+    }
+
+    /// See [`SessionHandle::new`]. One caller at a time creates the topic.
+    pub(crate) async fn session_handle(
+        &self,
+        client_id: Arc<str>,
+        expiry_s: u32,
+    ) -> Option<SessionHandle> {
+        let store = &self.frontend.store;
+        let _permit = match store.coordinators.partition(&client_id) {
+            Some(_) => None,
+            None => Some(self.topic_creation.acquire().await),
+        };
+        SessionHandle::new(store, client_id, expiry_s).await
     }
 
     /// See [`Publisher::publish`].

@@ -259,7 +259,7 @@ fields!(MemberReport {
 tagged!(ShareAction {
     1 Join { member, starts },
     2 Poll(wait_ms),
-    3 Disconnect,
+    3 Disconnect(expiry_s),
     4 Leave,
 });
 
@@ -272,9 +272,8 @@ fields!(ShareMember {
 
 tagged!(ShareReply {
     1 Assigned(assignments),
-    2 NotMember,
-    3 Fenced,
-    4 QuotaExceeded,
+    2 Fenced,
+    3 QuotaExceeded,
 });
 
 fields!(Assignment {

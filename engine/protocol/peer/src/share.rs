@@ -40,8 +40,8 @@ pub enum ShareAction {
     },
     /// Waits up to this many milliseconds for assignments that the member has not received.
     Poll(u32),
-    /// The member's connection has ended, and its stored session continues.
-    Disconnect,
+    /// The member's connection has ended, and its stored session expires in this many seconds.
+    Disconnect(u32),
     /// The member's subscription or session has ended.
     Leave,
 }
@@ -64,9 +64,8 @@ pub struct ShareMember {
 pub enum ShareReply {
     /// Success. Only a poll returns assignments, in the order of their serials.
     Assigned(Vec<Assignment>),
-    /// The dispatcher has removed the member. Join again.
-    NotMember,
-    /// The member's session has a later connection, or this one counts as lost. Close it.
+    /// The member's session has a later connection, or the dispatcher has removed the member and may
+    /// have ended the group. Close the connection.
     Fenced,
     /// The group has too many members, or the broker too many groups.
     QuotaExceeded,

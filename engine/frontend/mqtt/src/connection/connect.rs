@@ -179,7 +179,7 @@ async fn admit<R: Runtime>(
         let new = timeout(
             runtime,
             SESSION_TIMEOUT,
-            SessionHandle::new(&frontend.store, client_id, options.expiry_s),
+            hub.session_handle(client_id, options.expiry_s),
         );
         let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
         resumed = match acquire(hub, connect, &mut new, &registration).await {

@@ -92,9 +92,10 @@ pub(super) fn accept<R: Runtime>(
         }
         // Planted bug: a publish that may be stored counts as new.
         Some(State::Numbered(partition, _))
-            if exists(partition) && !hub.runtime().planted_bug("bug.qos2-in-doubt-renumbered") =>
+            if exists(partition)
+                && !hub.runtime().planted_bug("bug.qos2-unconfirmed-renumbered") =>
         {
-            hub.runtime().mark("mqtt.qos2-in-doubt");
+            hub.runtime().mark("mqtt.qos2-unconfirmed");
             partition
         }
         _ => {
@@ -212,11 +213,11 @@ async fn number<R: Runtime>(
     messages: &mut Vec<Message>,
 ) -> Result<Option<Producer>, End> {
     let (hub, ledger) = (&connection.hub, &stored.ledger);
-    let in_doubt = ledger
+    let unconfirmed = ledger
         .borrow()
         .producer(partition)
-        .filter(|(_, is_in_doubt)| *is_in_doubt);
-    if let Some((producer, _)) = in_doubt {
+        .filter(|(_, is_unconfirmed)| *is_unconfirmed);
+    if let Some((producer, _)) = unconfirmed {
         let next = loop {
             match hub.router.next_sequence(partition, producer).await {
                 Some(next) => break next,

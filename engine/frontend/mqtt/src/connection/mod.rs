@@ -204,7 +204,7 @@ impl<R: Runtime> Connection<R> {
                     return Poll::Ready(End::Closed(ReasonCode::SERVER_BUSY));
                 }
                 if let Some(reason) = self.session.close_reason.get() {
-                    if self.is_failed.get() || reason == ReasonCode::SESSION_TAKEN_OVER {
+                    if self.is_failed.get() {
                         return Poll::Ready(End::Closed(reason));
                     }
                     let why = format_args!("{reason}: the subscriber cannot be served any more");

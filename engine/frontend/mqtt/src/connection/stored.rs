@@ -234,7 +234,7 @@ impl<R: Runtime> Connection<R> {
     pub(super) async fn release(&self, end: ConnectionEnd) {
         let (hub, runtime) = (&self.hub, self.hub.runtime());
         let Some(handle) = &self.handle else {
-            return self.leave_groups(true).await;
+            return self.leave_groups(0).await;
         };
         let snapshot = self
             .stored
@@ -251,7 +251,7 @@ impl<R: Runtime> Connection<R> {
         }
         // Otherwise the dispatchers look up what the stored session has sent.
         if released.is_ok() || self.stored.is_none() {
-            self.leave_groups(request.expiry_s == 0).await;
+            self.leave_groups(request.expiry_s).await;
         }
         if saved == Ok(true) {
             let published = async { while handle.save(&hub.router, &request).await == Ok(true) {} };
@@ -259,14 +259,14 @@ impl<R: Runtime> Connection<R> {
         }
     }
 
-    async fn leave_groups(&self, has_session_ended: bool) {
+    async fn leave_groups(&self, expiry_s: u32) {
         let memberships = self.session.memberships.borrow().clone();
         if memberships.is_empty() {
             return;
         }
         let leave = async {
             for membership in memberships {
-                membership.disconnect(&self.hub, has_session_ended).await;
+                membership.disconnect(&self.hub, expiry_s).await;
             }
         };
         timeout(self.hub.runtime(), LEAVE_TIMEOUT, leave).await;

@@ -222,10 +222,8 @@ async fn join<R: Runtime>(
             connection.remove_membership(&membership);
             return Ok(ReasonCode::QUOTA_EXCEEDED);
         }
-        // The task of an existing member joins again by itself.
-        Some(Ok(()) | Err(JoinError::QuotaExceeded)) => {}
-        Some(Err(JoinError::Fenced)) => return Err(End::Closed(ReasonCode::SESSION_TAKEN_OVER)),
-        None => return Err(connection.dispatcher_unavailable()),
+        Some(Ok(())) => {}
+        Some(Err(_)) | None => return Err(connection.dispatcher_unavailable()),
     }
     Ok(ReasonCode(options.0.qos.level()))
 }

@@ -125,8 +125,8 @@ impl Dispatcher {
                 let ends = starts.iter().copied().collect();
                 self.update(|group| group.join(runtime.mono(), report, member, &ends))?
             }
-            ShareAction::Disconnect => self
-                .update(|group| group.disconnect(runtime.mono(), report))
+            ShareAction::Disconnect(expiry_s) => self
+                .update(|group| group.disconnect(runtime.mono(), report, *expiry_s))
                 .map(Ok)?,
             ShareAction::Leave => self
                 .update(|group| group.leave(runtime.mono(), report))

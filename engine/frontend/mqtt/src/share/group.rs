@@ -7,6 +7,7 @@
 //! A QoS 2 record that may have been sent is never returned, so no two members get it.
 
 mod format;
+mod member;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use highwater_protocol_peer::{Assignment, MemberReport, ShareMember, ShareReply}
 use highwater_types::Offset;
 
 use crate::offsets::StartOffsets;
+use member::{Assigned, Member};
 
 /// Every round of assignments writes all members, which limits their number.
 const MEMBERS_MAX: usize = 1_024;
@@ -48,34 +50,11 @@ pub(super) struct ShareGroup {
     returned: BTreeMap<(PartitionKey, Offset), u8>,
     members: BTreeMap<u64, Member>,
     last_served: u64,
+    ticked_at: Option<Duration>,
     /// Increases with each change that must be durable before a member learns of it.
     pub(super) version: u64,
     /// Whether there is another change, which may be saved later.
     pub(super) is_dirty: bool,
-}
-
-#[derive(Debug)]
-struct Member {
-    properties: ShareMember,
-    epoch: u32,
-    is_connected: bool,
-    next_serial: u64,
-    assigned: BTreeMap<u64, Assigned>,
-    /// The member cannot know of the assignments from this serial on.
-    handed_below: u64,
-    /// Whether it has called within [`SILENT`].
-    is_responsive: bool,
-    seen_at: Duration,
-    checked_at: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Assigned {
-    record: (PartitionKey, Offset),
-    /// The record's own QoS, and that of this delivery.
-    qos: u8,
-    granted: u8,
-    version: u64,
 }
 
 /// What the session coordinator has of a member.
@@ -157,11 +136,8 @@ impl ShareGroup {
         let member = self
             .members
             .get_mut(&report.member)
-            .ok_or(ShareReply::NotMember)?;
-        if report.epoch > member.epoch {
-            return Err(ShareReply::NotMember);
-        }
-        if report.epoch < member.epoch || !member.is_connected {
+            .ok_or(ShareReply::Fenced)?;
+        if report.epoch != member.epoch || !member.is_connected {
             return Err(ShareReply::Fenced);
         }
         (member.seen_at, member.is_responsive) = (now, true);
@@ -174,19 +150,19 @@ impl ShareGroup {
     }
 
     /// Handles the last report of a connection. What was sent stays with the member's session.
-    pub(super) fn disconnect(&mut self, now: Duration, report: &MemberReport) {
+    pub(super) fn disconnect(&mut self, now: Duration, report: &MemberReport, expiry_s: u32) {
         if self.report(now, report).is_ok() {
             self.take_back(report.member, report.sent_below);
-            self.members
-                .entry(report.member)
-                .and_modify(|it| it.is_connected = false);
+            self.members.entry(report.member).and_modify(|it| {
+                (it.is_connected, it.properties.expiry_s) = (false, Some(expiry_s))
+            });
             self.version += 1;
         }
     }
 
     /// Handles the last report of a member.
     pub(super) fn leave(&mut self, now: Duration, report: &MemberReport) {
-        self.disconnect(now, report);
+        self.disconnect(now, report, 0);
         if self
             .members
             .get(&report.member)
@@ -224,6 +200,14 @@ impl ShareGroup {
 
     /// Handles the members that have stopped polling.
     pub(super) fn tick(&mut self, now: Duration) {
+        // The members could not reach a dispatcher that was paused.
+        if self
+            .ticked_at
+            .replace(now)
+            .is_some_and(|at| now >= at + SILENT)
+        {
+            self.members.values_mut().for_each(|it| it.seen_at = now);
+        }
         let silent = self
             .members
             .iter_mut()
@@ -377,28 +361,5 @@ impl ShareGroup {
             .handed_below
             .max(assignments.last().map_or(0, |it| it.serial + 1));
         assignments
-    }
-}
-
-impl Member {
-    /// A member that may know of every serial below `next_serial`.
-    fn new(properties: ShareMember, next_serial: u64, now: Duration) -> Self {
-        Self {
-            properties,
-            epoch: 0,
-            is_connected: true,
-            next_serial,
-            assigned: BTreeMap::new(),
-            handed_below: next_serial,
-            is_responsive: false,
-            seen_at: now,
-            checked_at: None,
-        }
-    }
-
-    fn has_room(&self) -> bool {
-        self.is_connected
-            && self.is_responsive
-            && self.assigned.len() < self.properties.window.into()
     }
 }

@@ -140,17 +140,16 @@ impl Membership {
         {
             ShareReply::Assigned(_) => Ok(()),
             ShareReply::QuotaExceeded => Err(JoinError::QuotaExceeded),
-            ShareReply::NotMember | ShareReply::Fenced => Err(JoinError::Fenced),
+            ShareReply::Fenced => Err(JoinError::Fenced),
         }
     }
 
-    /// Tells the dispatcher that the connection has ended, and whether its session has too. The
+    /// Tells the dispatcher that the connection has ended, and for how long its session stays. The
     /// state of a stored session must be durable, because what it has not sent goes to others.
-    pub(crate) async fn disconnect<R: Runtime>(&self, hub: &Hub<R>, has_session_ended: bool) {
-        let action = if has_session_ended {
-            ShareAction::Leave
-        } else {
-            ShareAction::Disconnect
+    pub(crate) async fn disconnect<R: Runtime>(&self, hub: &Hub<R>, expiry_s: u32) {
+        let action = match expiry_s {
+            0 => ShareAction::Leave,
+            _ => ShareAction::Disconnect(expiry_s),
         };
         self.call_until_reply(hub, action).await;
     }
@@ -159,7 +158,7 @@ impl Membership {
     /// started (3.10.4), so the group must not repeat them.
     pub(crate) async fn unsubscribe<R: Runtime>(&self, hub: &Hub<R>) {
         self.unacknowledged.take();
-        self.disconnect(hub, true).await;
+        self.disconnect(hub, 0).await;
     }
 
     /// Starts polling. With `ends`, the member joins first.
@@ -175,7 +174,8 @@ impl Membership {
             if let Either::Second(()) =
                 select_biased(stopped, this.run(&own_hub, &session, ends)).await
             {
-                session.close(ReasonCode::SESSION_TAKEN_OVER);
+                own_hub.runtime().mark("mqtt.share-member-fenced");
+                session.close(ReasonCode::SERVER_BUSY);
             }
         });
     }
@@ -185,18 +185,17 @@ impl Membership {
         &self,
         hub: &Hub<R>,
         session: &Session,
-        mut join_at: Option<Rc<StartOffsets>>,
+        join_at: Option<Rc<StartOffsets>>,
     ) {
         let runtime = hub.runtime();
-        loop {
-            if let Some(ends) = &join_at {
-                match self.join(hub, ends).await {
-                    Ok(()) => join_at = None,
-                    Err(JoinError::QuotaExceeded) => runtime.sleep(REJOIN_BACKOFF).await,
-                    Err(JoinError::Fenced) => return,
-                }
-                continue;
+        while let Some(ends) = &join_at {
+            match self.join(hub, ends).await {
+                Ok(()) => break,
+                Err(JoinError::QuotaExceeded) => runtime.sleep(REJOIN_BACKOFF).await,
+                Err(JoinError::Fenced) => return,
             }
+        }
+        loop {
             // The dispatcher must learn of acknowledgements before the member's window is full.
             let reported = self.outstanding_count();
             let is_urgent = 2 * reported >= self.properties.window.into();
@@ -209,10 +208,6 @@ impl Membership {
             {
                 Either::First(Some(ShareReply::Assigned(assignments))) => {
                     self.queue(session, &assignments)
-                }
-                Either::First(Some(ShareReply::NotMember)) => {
-                    runtime.mark("mqtt.share-rejoined");
-                    join_at = hub.fetch_start_offsets().await.map(Rc::new);
                 }
                 Either::First(Some(ShareReply::Fenced)) => return,
                 Either::First(Some(ShareReply::QuotaExceeded)) => {

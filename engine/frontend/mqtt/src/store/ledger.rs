@@ -46,7 +46,7 @@ pub(crate) enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sequence {
     producer: ProducerIdAndEpoch,
-    /// The numbers from here up to `next` are in doubt.
+    /// The numbers from here up to `next` are unconfirmed.
     stored_below: i32,
     next: i32,
 }
@@ -82,7 +82,7 @@ impl Ledger {
         Some(self.unreleased.get(&packet_id)?.1)
     }
 
-    /// The producer of `partition`, and whether some of its numbers are in doubt.
+    /// The producer of `partition`, and whether some of its numbers are unconfirmed.
     pub(crate) fn producer(&self, partition: PartitionKey) -> Option<(ProducerIdAndEpoch, bool)> {
         let sequence = self.producers.get(&partition)?;
         Some((sequence.producer, sequence.stored_below < sequence.next))
@@ -126,7 +126,7 @@ impl Ledger {
     }
 
     /// Starts a new sequence in `partition`, whose first batch fences delayed ones of the old
-    /// sequence. The numbers in doubt count as not stored.
+    /// sequence. The unconfirmed numbers count as not stored.
     pub(crate) fn restart(&mut self, partition: PartitionKey) {
         for (_, state) in self.unreleased.values_mut() {
             if matches!(*state, State::Numbered(key, _) if key == partition) {
@@ -150,7 +150,7 @@ impl Ledger {
 
     /// Numbers the unstored publishes `packet_ids` as one batch for `partition`, and returns its
     /// producer fields. Returns `None`, and changes nothing, unless the batch continues the stored
-    /// records: the client has skipped or reordered publishes that are in doubt.
+    /// records: the client has skipped or reordered publishes that are unconfirmed.
     pub(crate) fn number(
         &mut self,
         partition: PartitionKey,
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_publish_never_takes_or_passes_a_number_that_is_in_doubt() {
+    fn a_publish_never_takes_or_passes_a_number_that_is_unconfirmed() {
         for packet_ids in [&[4][..], &[2], &[1, 4], &[1, 3, 2]] {
             let mut ledger = resumed();
             ledger.accept(4, 7);

@@ -263,6 +263,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     ]
     .into_iter()
     .chain(front_end_samples())
+    .chain(super::sessions::samples())
     .collect()
 }
 

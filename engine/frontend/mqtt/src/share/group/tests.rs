@@ -66,7 +66,8 @@ fn members_get_records_in_turn() {
 #[test]
 fn a_disconnect_returns_the_unsent_records_and_the_end_of_the_session_those_of_qos_1() {
     let mut group = loaded_group(Some(9));
-    group.disconnect(START, &report(1, 1, 2, &[0, 1]));
+    group.disconnect(START, &report(1, 1, 2, &[0, 1]), 500);
+    assert_eq!(group.expiry_s(), 500 + EXPIRY_MARGIN_S);
     assert_eq!(handed(&mut group, 2), [2, 3]);
     assert_eq!(
         group.report(START, &report(1, 1, 4, &[])),
@@ -84,6 +85,14 @@ fn a_member_that_vanishes_keeps_every_qos_2_record_that_it_may_have_sent() {
         .expect("it is a member");
     group.tick(MEMBER_TIMEOUT);
     assert_eq!(handed(&mut group, 2), [0, 2]);
+}
+
+#[test]
+fn a_pause_of_the_dispatcher_removes_no_member() {
+    let mut group = loaded_group(None);
+    group.tick(START);
+    group.tick(2 * MEMBER_TIMEOUT);
+    assert!(group.has_member(1));
 }
 
 #[test]

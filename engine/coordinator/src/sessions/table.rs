@@ -1,0 +1,132 @@
+//! The sessions of one partition, indexed by the broker of their connection and by their deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_types::{BrokerId, ConnectionId, SessionResponse};
+
+use super::INTERNAL_KEY_PREFIX;
+
+/// The sessions by client id. Change a session by removing and inserting it.
+#[derive(Debug, Default)]
+pub(super) struct SessionTable {
+    pub(super) by_id: BTreeMap<Arc<str>, Session>,
+    /// The connected sessions, by the broker and incarnation of their owner.
+    pub(super) connected: BTreeMap<(BrokerId, u64), BTreeSet<Arc<str>>>,
+    /// The [`Session::timer`] deadlines, in monotonic ms.
+    pub(super) timers: BTreeSet<(u64, Arc<str>)>,
+    pub(super) stored_count: usize,
+    pub(super) offline_count: usize,
+}
+
+/// A session that outlives its connection, or whose connection has a will.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) owner: ConnectionId,
+    pub(super) epoch: u32,
+    /// The number of the owner's newest snapshot.
+    pub(super) snapshot: u64,
+    pub(super) expiry_s: u32,
+    /// Whether the owner has resumed the session, and not created it.
+    pub(super) is_resumed: bool,
+    /// When the last connection ended, by the wall clock; `None` while it is open.
+    pub(super) disconnected_ms: Option<i64>,
+    pub(super) subscriptions: Bytes,
+    pub(super) progress: Bytes,
+    /// While disconnected: when the connection ended and the next deadline, in monotonic ms. The
+    /// former is negative if it was before this process started.
+    pub(super) timer: Option<(i64, u64)>,
+}
+
+impl SessionTable {
+    /// Adds a session. Its deadline is its expiry, or the end of `will_delay_s` if that is earlier.
+    pub(super) fn insert(
+        &mut self,
+        client_id: &Arc<str>,
+        mut session: Session,
+        will_delay_s: Option<u32>,
+    ) {
+        let (stored, offline) = session.counts(client_id);
+        self.stored_count += stored;
+        self.offline_count += offline;
+        if let Some((since_ms, at_ms)) = &mut session.timer {
+            *at_ms = deadline_ms(
+                *since_ms,
+                session.expiry_s.min(will_delay_s.unwrap_or(u32::MAX)),
+            );
+            if *at_ms < u64::MAX {
+                self.timers.insert((*at_ms, Arc::clone(client_id)));
+            }
+        } else {
+            let owned = self
+                .connected
+                .entry((session.owner.node, session.owner.incarnation));
+            owned.or_default().insert(Arc::clone(client_id));
+        }
+        let replaced = self.by_id.insert(Arc::clone(client_id), session);
+        assert!(
+            replaced.is_none(),
+            "a session is removed before it is inserted again"
+        );
+    }
+
+    pub(super) fn remove(&mut self, client_id: &Arc<str>) -> Option<Session> {
+        let session = self.by_id.remove(client_id)?;
+        let (stored, offline) = session.counts(client_id);
+        self.stored_count -= stored;
+        self.offline_count -= offline;
+        let broker = (session.owner.node, session.owner.incarnation);
+        if let Some((_, at_ms)) = session.timer {
+            self.timers.remove(&(at_ms, Arc::clone(client_id)));
+        } else if let Some(owned) = self.connected.get_mut(&broker)
+            && owned.remove(client_id)
+            && owned.is_empty()
+        {
+            self.connected.remove(&broker);
+        }
+        Some(session)
+    }
+
+    pub(super) fn check(&self) {
+        let connected: usize = self.connected.values().map(BTreeSet::len).sum();
+        let (indexed, all) = (connected + self.timers.len(), self.by_id.len());
+        assert!(indexed <= all, "{indexed} of {all} sessions are indexed");
+        let (offline, stored) = (self.offline_count, self.stored_count);
+        assert!(
+            offline.max(stored) <= all,
+            "of {all} sessions, {offline} are offline and {stored} stored"
+        );
+    }
+}
+
+impl Session {
+    /// The response to the owner's request to acquire the session.
+    pub(super) fn acquired(&self) -> SessionResponse {
+        let state = || (self.subscriptions.clone(), self.progress.clone());
+        match self.disconnected_ms {
+            Some(_) => SessionResponse::Fenced,
+            None => SessionResponse::Acquired {
+                epoch: self.epoch,
+                resumed: self.is_resumed.then(state),
+            },
+        }
+    }
+
+    /// What the session adds to the numbers of stored and of offline sessions.
+    fn counts(&self, client_id: &str) -> (usize, usize) {
+        let count = |holds: bool| usize::from(holds && !client_id.starts_with(INTERNAL_KEY_PREFIX));
+        (
+            count(self.expiry_s > 0),
+            count(self.disconnected_ms.is_some()),
+        )
+    }
+}
+
+/// The end of an interval that began at `since_ms`. `u32::MAX` seconds never end (3.1.2.11.2).
+pub(super) fn deadline_ms(since_ms: i64, interval_s: u32) -> u64 {
+    match interval_s {
+        u32::MAX => u64::MAX,
+        _ => u64::try_from(since_ms + i64::from(interval_s) * 1_000).unwrap_or(0),
+    }
+}
