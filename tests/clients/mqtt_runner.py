@@ -4,6 +4,7 @@ import os
 import sys
 
 from cases.mqtt import cross, external, failures, features, hostile, mosquitto, packets, protocol  # noqa: F401 - they register cases
+from cases.mqtt import websocket  # noqa: F401
 from cases.mqtt.world import CASES
 from runner import parser_of, run_concurrently, select, summarise
 

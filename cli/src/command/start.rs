@@ -45,6 +45,9 @@ pub struct StartArgs {
     /// Listen address for MQTT clients [default: 127.0.0.1:1883 if it is free; none with --kafka].
     #[arg(short, long, value_name = "HOST:PORT")]
     mqtt: Option<String>,
+    /// Listen address for MQTT over WebSocket [default: none].
+    #[arg(long, value_name = "HOST:PORT")]
+    mqtt_ws: Option<String>,
     /// Address advertised to clients [default: the listen address].
     #[arg(short, long, value_name = "HOST:PORT")]
     advertised: Option<String>,
@@ -60,7 +63,7 @@ pub struct StartArgs {
     /// Use a temporary data directory that is removed on exit.
     #[arg(long)]
     ephemeral: bool,
-    /// Run 2 to 9 brokers in this process, on consecutive ports starting at --kafka and --mqtt.
+    /// Run 2 to 9 brokers in this process, on consecutive ports starting at each listen address.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(2..=9))]
     nodes: Option<u8>,
     /// Format of the log on standard error.
@@ -130,6 +133,11 @@ impl StartArgs {
         let flags = [
             ("--kafka", "listeners", self.kafka.clone()),
             ("--mqtt", "mqtt.listeners", self.mqtt.clone()),
+            (
+                "--mqtt-ws",
+                "mqtt.websocket.listeners",
+                self.mqtt_ws.clone(),
+            ),
             (
                 "--advertised",
                 "advertised.listeners",

@@ -69,6 +69,7 @@ impl<R: Runtime> Server<R> {
             match protocol {
                 Protocol::Kafka => Box::pin(self.kafka.clone().serve(runtime.clone(), listener)),
                 Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve::<L>(listener)),
+                Protocol::MqttWebSocket => Box::pin(Rc::clone(&hub).serve_websocket::<L>(listener)),
             }
         };
         let mut loops: Vec<_> = listeners.into_iter().map(accept).collect();

@@ -92,6 +92,7 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
         .kafka
         .iter()
         .chain(&node.bound.mqtt)
+        .chain(&node.bound.mqtt_ws)
         .any(|bound| !bound.ip().is_loopback())
     {
         text.push_str(
@@ -115,7 +116,10 @@ fn mqtt(text: &mut String, label: &str, bound: &Bound) {
     for address in &bound.mqtt {
         let _ = writeln!(text, "  {label}  {address}   versions 3.1, 3.1.1 and 5");
     }
-    if bound.mqtt.is_empty() {
+    for address in &bound.mqtt_ws {
+        let _ = writeln!(text, "  {label}  ws://{address}   over WebSocket");
+    }
+    if bound.mqtt.is_empty() && bound.mqtt_ws.is_empty() {
         let why = bound
             .mqtt_skipped
             .as_deref()

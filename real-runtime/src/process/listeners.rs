@@ -19,6 +19,7 @@ pub(super) struct Bound {
     /// Not empty.
     pub kafka: Vec<SocketAddr>,
     pub mqtt: Vec<SocketAddr>,
+    pub mqtt_ws: Vec<SocketAddr>,
     /// Why the default MQTT address is not served, if it was wanted.
     pub mqtt_skipped: Option<String>,
 }
@@ -60,6 +61,7 @@ pub(super) async fn bind(
         match protocol {
             Protocol::Kafka => bound.kafka.push(listener.local_addr()),
             Protocol::Mqtt => bound.mqtt.push(listener.local_addr()),
+            Protocol::MqttWebSocket => bound.mqtt_ws.push(listener.local_addr()),
         }
     }
     Ok((listeners, bound))

@@ -16,12 +16,6 @@ use super::{ProcessError, TAIL_BYTES, listeners, start_error};
 use crate::disk::RealDisk;
 use crate::runtime::{self, RealRuntime};
 
-/// The setting that holds the listen addresses of each protocol.
-const LISTENER_SETTINGS: [(Protocol, &str); 2] = [
-    (Protocol::Kafka, "listeners"),
-    (Protocol::Mqtt, "mqtt.listeners"),
-];
-
 /// A command for a broker's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BrokerCommand {
@@ -69,7 +63,7 @@ impl LocalBroker {
             ("cluster.nodes", nodes.to_owned()),
             ("data_dir", dir.display().to_string()),
         ];
-        for (protocol, key) in LISTENER_SETTINGS {
+        for (protocol, key) in Protocol::SETTINGS {
             let listeners = known.listeners.iter().filter(|it| it.protocol == protocol);
             let addresses: Vec<Address> = listeners.map(|it| it.address.clone()).collect();
             if !addresses.is_empty() {
@@ -125,8 +119,8 @@ impl LocalBroker {
 
     /// Pins the ports that the OS assigned, so that clients find the broker again after a restart.
     pub(super) fn keep_port(&mut self, info: &BrokerInfo) {
-        let bound = [&info.bound.kafka, &info.bound.mqtt];
-        for ((_, key), bound) in LISTENER_SETTINGS.into_iter().zip(bound) {
+        let bound = [&info.bound.kafka, &info.bound.mqtt, &info.bound.mqtt_ws];
+        for ((_, key), bound) in Protocol::SETTINGS.into_iter().zip(bound) {
             let Some(bound) = bound
                 .first()
                 .filter(|_| self.plan.settings.value(key).is_some())
@@ -165,7 +159,7 @@ fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
     let port = port.ok_or_else(|| {
         ProcessError::usage(format!(
             "the port of broker {number} is out of range when starting at {}: choose a lower port \
-             with --kafka or --mqtt.",
+             with --kafka, --mqtt or --mqtt-ws.",
             address.port
         ))
     })?;

@@ -29,11 +29,14 @@ impl ReadyFile {
     pub(super) fn write(&self, bound: &[&Bound]) -> Result<(), ProcessError> {
         let brokers: Vec<_> = bound.iter().map(|it| it.kafka.first()).collect();
         let mqtt: Vec<_> = bound.iter().map(|it| it.mqtt.first()).collect();
+        let mqtt_ws: Vec<_> = bound.iter().map(|it| it.mqtt_ws.first()).collect();
         let content = json!({
             "kafka": brokers.first(),
             "brokers": brokers,
             "mqtt": mqtt.first(),
             "mqtt_brokers": mqtt,
+            "mqtt_ws": mqtt_ws.first(),
+            "mqtt_ws_brokers": mqtt_ws,
             "pid": process::id(),
         });
         let mut beside = self.0.clone().into_os_string();

@@ -18,6 +18,7 @@ pub(super) fn listen_failed(listener: &Listener, error: &NetError) -> ProcessErr
         match listener.protocol {
             Protocol::Kafka => ("Kafka", "--kafka HOST:PORT"),
             Protocol::Mqtt => ("MQTT", "--mqtt HOST:PORT"),
+            Protocol::MqttWebSocket => ("MQTT over WebSocket", "--mqtt-ws HOST:PORT"),
         },
     );
     let (why, fix) = explain_listen_error(error, address.port, flag);

@@ -20,6 +20,7 @@
 //! | `share` | shared subscriptions: their dispatchers and members |
 //! | `retained` | the copy of retained messages, its index and its queries |
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
+//! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
 
@@ -47,6 +48,7 @@ mod tailer;
 mod takeover;
 mod topics;
 mod trie;
+mod websocket;
 
 pub use frontend::MqttFrontend;
 pub use hub::Hub;

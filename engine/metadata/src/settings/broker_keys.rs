@@ -277,6 +277,13 @@ pub static BROKER_KEYS: &[Key] = &[
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
     key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
+    key(
+        "mqtt.websocket.listeners",
+        Kind::Listeners,
+        None,
+        "The addresses to listen on for MQTT over WebSocket. Port 0 picks a free port.",
+    )
+    .at_start(),
     key("node.id", int(1), Some("1"), "The broker's id in its cluster. It must not change.")
         .aliases(&["broker.id"])
         .at_start(),

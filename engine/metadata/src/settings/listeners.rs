@@ -10,13 +10,24 @@ pub enum Protocol {
     Kafka,
     /// MQTT 3.1, 3.1.1 and 5 over TCP.
     Mqtt,
+    /// MQTT over WebSocket.
+    MqttWebSocket,
+}
+
+impl Protocol {
+    /// Every protocol, with the setting that holds its listen addresses.
+    pub const SETTINGS: [(Self, &str); 3] = [
+        (Self::Kafka, "listeners"),
+        (Self::Mqtt, "mqtt.listeners"),
+        (Self::MqttWebSocket, "mqtt.websocket.listeners"),
+    ];
 }
 
 /// An address on which a broker serves one client protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// The name: `PLAINTEXT` for the addresses in `listeners`, `MQTT` for those in
-    /// `mqtt.listeners`.
+    /// `mqtt.listeners`, `MQTT_WS` for those in `mqtt.websocket.listeners`.
     pub name: String,
     /// The protocol.
     pub protocol: Protocol,
@@ -31,6 +42,7 @@ impl Listener {
         let name = match protocol {
             Protocol::Kafka => "PLAINTEXT",
             Protocol::Mqtt => "MQTT",
+            Protocol::MqttWebSocket => "MQTT_WS",
         };
         Self {
             name: name.to_owned(),

@@ -155,7 +155,7 @@ pub struct BrokerSettings {
     pub group_size_max: u32,
     /// `internal.listener`.
     pub internal_listener: Option<Address>,
-    /// `listeners`, then `mqtt.listeners`.
+    /// `listeners`, then `mqtt.listeners`, then `mqtt.websocket.listeners`.
     pub listeners: Vec<Listener>,
     /// `log.flush.interval.ms`.
     pub flush_interval_ms: u64,
@@ -334,17 +334,14 @@ impl Layers<'_> {
             group_session_timeout_ms_min: count("group.min.session.timeout.ms"),
             group_size_max: narrow(self.number("group.max.size")),
             internal_listener: listeners("internal.listener").into_iter().next(),
-            listeners: [
-                (Protocol::Kafka, "listeners"),
-                (Protocol::Mqtt, "mqtt.listeners"),
-            ]
-            .into_iter()
-            .flat_map(|(protocol, key)| {
-                listeners(key)
-                    .into_iter()
-                    .map(move |address| Listener::new(protocol, address))
-            })
-            .collect(),
+            listeners: Protocol::SETTINGS
+                .into_iter()
+                .flat_map(|(protocol, key)| {
+                    listeners(key)
+                        .into_iter()
+                        .map(move |address| Listener::new(protocol, address))
+                })
+                .collect(),
             mqtt: MqttSettings {
                 client_id_header: flag("mqtt.client.id.header"),
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,

@@ -1,0 +1,114 @@
+//! MQTT over WebSocket. Source: RFC 6455; MQTT 5, chapter 6.
+//!
+//! ```text
+//!  socket --> WebSocketReader --> connection --> WebSocketWriter --> Output --> socket
+//!                   +------ Ping ------> pong loop --------------------^
+//! ```
+//! The adapter streams: it unmasks payloads in the connection's read buffer, and never collects a
+//! frame or a message. So frames and packets need not be aligned, a frame's declared length costs
+//! no memory, and the limits of a TCP connection apply unchanged.
+
+mod frame;
+mod handshake;
+mod stream;
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use highwater_runtime::task::{select_biased, timeout};
+use highwater_runtime::{Listener, Reader, Runtime, Writer};
+
+use crate::{Hub, connection};
+use handshake::Rejection;
+
+/// How long a client may take to send its upgrade request.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a rejected connection discards input, so that a reset does not destroy the response.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The buffer space for one read of the upgrade request.
+const READ_BYTES: usize = 2 << 10;
+
+impl<R: Runtime> Hub<R> {
+    /// Serves the WebSocket connections of `listener` until the broker stops.
+    pub async fn serve_websocket<L: Listener>(self: Rc<Self>, listener: L) {
+        let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
+        let serve = move |reader, writer, peer| serve(Rc::clone(&self), reader, writer, peer);
+        broker.accept(runtime, listener, serve).await;
+    }
+}
+
+/// Upgrades one connection, and serves MQTT on it until either side closes it.
+async fn serve<R: Runtime, I: Reader, O: Writer>(
+    hub: Rc<Hub<R>>,
+    mut reader: I,
+    mut writer: O,
+    peer: SocketAddr,
+) {
+    let Some(early) = Box::pin(upgrade(&hub, &mut reader, &mut writer, peer)).await else {
+        return;
+    };
+    let (reader, writer, output) = stream::split(reader, writer, early);
+    let connection = Box::pin(connection::serve(Rc::clone(&hub), reader, writer, peer));
+    select_biased(connection, output.send_pongs()).await;
+    if let Some(error) = output.frame_error() {
+        hub.frontend.client_log.unsupported(peer, "", error.text());
+    }
+}
+
+/// Responds to the upgrade request. Returns the bytes that followed it, or `None` if the connection
+/// must be closed.
+async fn upgrade<R: Runtime>(
+    hub: &Hub<R>,
+    reader: &mut impl Reader,
+    writer: &mut impl Writer,
+    peer: SocketAddr,
+) -> Option<Bytes> {
+    let runtime = hub.runtime();
+    let request = timeout(runtime, HANDSHAKE_TIMEOUT, read_request(reader)).await;
+    let rejection = match request.unwrap_or(Some(Err(Rejection::TimedOut)))? {
+        Ok((response, early)) => {
+            let mut parts = vec![response.into()];
+            let written = timeout(runtime, HANDSHAKE_TIMEOUT, writer.write_all(&mut parts)).await;
+            return written?.ok().map(|()| early);
+        }
+        Err(rejection) => rejection,
+    };
+    hub.frontend
+        .client_log
+        .unsupported(peer, "", rejection.text());
+    let respond = async {
+        let mut parts = vec![rejection.response().into()];
+        writer.write_all(&mut parts).await?;
+        writer.shutdown().await?;
+        stream::discard(reader, &mut BytesMut::with_capacity(READ_BYTES)).await
+    };
+    // The connection is closed either way.
+    timeout(runtime, LINGER, respond).await;
+    None
+}
+
+/// Returns the response to the upgrade request and the bytes that followed the request, or `None`
+/// if the client has closed the connection.
+async fn read_request(reader: &mut impl Reader) -> Option<Result<(String, Bytes), Rejection>> {
+    let mut input = BytesMut::new();
+    loop {
+        reader.readable().await.ok()?;
+        let seen = input.len();
+        input.reserve(READ_BYTES);
+        reader.read(&mut input).await.ok().filter(|len| *len > 0)?;
+        // A request that arrives byte by byte is parsed once per line.
+        let is_too_large = input.len() >= handshake::REQUEST_BYTES_MAX;
+        if seen > 0 && !is_too_large && !input[seen..].contains(&b'\n') {
+            continue;
+        }
+        if let Some(result) = handshake::accept(&input).transpose() {
+            let rest = |len| Bytes::copy_from_slice(&input[len..]);
+            return Some(result.map(|(response, len)| (response, rest(len))));
+        }
+    }
+}
