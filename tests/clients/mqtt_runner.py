@@ -4,16 +4,17 @@ import os
 import sys
 
 from cases.mqtt import cross, external, failures, features, hostile, mosquitto, packets, protocol  # noqa: F401 - they register cases
-from cases.mqtt import websocket  # noqa: F401
-from cases.mqtt.world import CASES
+from cases.mqtt import limits, qos2, reconnecting, scale, sessions, shared, websocket, wills  # noqa: F401
+from cases.mqtt.world import CASES, SLOW_CASES
 from runner import parser_of, run_concurrently, select, summarise
 
 
 def main():
-    parser = parser_of("Drives MQTT and Kafka clients against brokers that it starts.", jobs=4)
+    parser = parser_of("Drives MQTT and Kafka clients against brokers that it starts.", jobs=8)
     parser.add_argument("binary", type=os.path.abspath, help="the highwater binary")
+    parser.add_argument("--slow", action="store_true", help="run the cases that take minutes, instead of the others")
     arguments = parser.parse_args()
-    chosen = select(CASES, arguments)
+    chosen = select(SLOW_CASES if arguments.slow else CASES, arguments)
     if packets.SKIPPED:
         print(f"skipped: {packets.SKIPPED}", flush=True)
     return summarise(len(chosen), run_concurrently(chosen, arguments.binary, arguments.jobs))

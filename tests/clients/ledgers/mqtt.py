@@ -8,23 +8,26 @@ import time
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBSCRIBE, SUBACK = range(1, 10)
 DISCONNECT = 14
 NO_PROPERTIES = b"\0"
+NEVER_EXPIRES = b"\x05\x11\xff\xff\xff\xff"
 # Longer than any fault, and than the 30 s after which the broker closes a connection that cannot commit.
 TIMEOUT_S = 45
 
 
 class Client:
-    """One connection with a clean start and no keep alive. A lost or rejected connection raises
+    """One connection without keep alive; a clean start unless `is_stored`. A lost or rejected connection raises
     `ConnectionError`; a broker that stays silent raises `TimeoutError`."""
 
-    def __init__(self, port, client_id):
+    def __init__(self, port, client_id, is_stored=False):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input, self.output = bytearray(), bytearray()
         try:
-            self.send(CONNECT, string("MQTT") + b"\x05\x02\0\0" + NO_PROPERTIES + string(client_id))
+            session = b"\0\0\0" + NEVER_EXPIRES if is_stored else b"\x02\0\0" + NO_PROPERTIES
+            self.send(CONNECT, string("MQTT") + b"\x05" + session + string(client_id))
             kind, _, body = self.response()
             if kind != CONNACK or body[1] != 0:
                 raise ConnectionError(f"CONNECT got packet type {kind}: {body.hex()}")
+            self.session_present = bool(body[0])
         except OSError:
             self.socket.close()
             raise
@@ -39,20 +42,20 @@ class Client:
         """Queues a packet; the next `receive` writes it."""
         self.output += bytes([kind << 4 | flags]) + varint(len(body)) + body
 
-    def publish(self, packet_id, topic, payload, qos, retain=False):
+    def publish(self, packet_id, topic, payload, qos, retain=False, is_dup=False):
         """Queues a PUBLISH with QoS 1 or 2."""
         self.send(PUBLISH, string(topic) + struct.pack(">H", packet_id) + NO_PROPERTIES + payload.encode(),
-                  qos << 1 | retain)
+                  is_dup << 3 | qos << 1 | retain)
 
     def release(self, packet_id):
         self.send(PUBREL, struct.pack(">H", packet_id), 2)
 
-    def subscribe(self, topic_filter, retained):
-        """Subscribes with QoS 0, with or without the retained messages, and waits for SUBACK."""
-        options = b"\0" if retained else b"\x20"
+    def subscribe(self, topic_filter, retained, qos=0):
+        """Subscribes, with or without the retained messages, and waits for SUBACK."""
+        options = bytes([qos | (0 if retained else 0x20)])
         self.send(SUBSCRIBE, b"\0\1" + NO_PROPERTIES + string(topic_filter) + options, 2)
         kind, _, body = self.response()
-        if kind != SUBACK or body[-1] != 0:
+        if kind != SUBACK or body[-1] != qos:
             raise ConnectionError(f"SUBSCRIBE got packet type {kind}: {body.hex()}")
 
     def response(self):
@@ -93,11 +96,12 @@ def parse_ack(body):
     return int.from_bytes(body[:2], "big"), body[2] if len(body) > 2 else 0
 
 
-def parse_publish(body):
-    """Returns the topic and the payload of a PUBLISH with QoS 0."""
-    end = 2 + int.from_bytes(body[:2], "big")
-    length, start = read_varint(body, end)
-    return body[2:end].decode(), body[start + length:].decode()
+def parse_publish(body, has_packet_id=False):
+    """Returns the topic, the payload and the packet identifier of a PUBLISH; that is 0 with QoS 0."""
+    topic_end = 2 + int.from_bytes(body[:2], "big")
+    id_end = topic_end + 2 * has_packet_id
+    length, start = read_varint(body, id_end)
+    return body[2:topic_end].decode(), body[start + length:].decode(), int.from_bytes(body[topic_end:id_end], "big")
 
 
 def string(text):

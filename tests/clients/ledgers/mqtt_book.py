@@ -1,5 +1,6 @@
 """The ledger of MQTT messages, and its verification against `mqtt.messages` and the retained messages."""
 
+import collections
 import threading
 from typing import NamedTuple
 
@@ -9,6 +10,8 @@ TOPIC = "mqtt.messages"
 FILTER = "ledger/#"
 # Published to find the end of the retained messages; not part of the ledger.
 MARKER_TOPIC, MARKER = "ledger/marker", "marker"
+# The publisher with a stored session. It keeps the payload of a message that it sends again.
+STORED = "stored"
 
 
 class Message(NamedTuple):
@@ -41,6 +44,7 @@ class MqttBook:
         self.sent = {}  # payload -> Message
         self.acked = []  # Messages with a PUBACK or PUBREC, in that order
         self.delivered = set()  # payloads that a subscriber received
+        self.received = []  # payloads that the stored session received at QoS 2, in that order
 
     def record_sent(self, message):
         with self.lock:
@@ -54,11 +58,16 @@ class MqttBook:
         with self.lock:
             self.delivered.add(payload)
 
+    def record_received(self, payload):
+        with self.lock:
+            self.received.append(payload)
+
     def copy(self):
         """Returns a snapshot of the ledger."""
         other = MqttBook()
         with self.lock:
             other.sent, other.acked, other.delivered = dict(self.sent), list(self.acked), set(self.delivered)
+            other.received = list(self.received)
         return other
 
 
@@ -89,6 +98,22 @@ def check_messages(before, after, log):
             raise Broken(f"an acknowledged MQTT message is lost: {message.payload!r} of {message.topic}")
     for payload in before.delivered - stored:
         raise Broken(f"a delivered MQTT message is lost: a subscriber received {payload!r}")
+    check_received(before.received, log)
+
+
+def check_received(received, log):
+    """The stored session received a prefix of the stored publisher's messages in each partition."""
+    unread = {where: collections.deque(payload for _, payload in records if payload.startswith(STORED))
+              for where, records in log.items() if where[0] == TOPIC}
+    seen = set()
+    for payload in received:
+        if payload in seen:
+            raise Broken(f"a stored session received a QoS 2 message twice: {payload!r}")
+        seen.add(payload)
+        partition = next((one for one in unread.values() if one and one[0] == payload), None)
+        if partition is None:
+            raise Broken(f"a stored session received {payload!r}, which is not the next message of any partition")
+        partition.popleft()
 
 
 def check_retained(before, after, retained):

@@ -1,4 +1,4 @@
-"""The MQTT workload: on every broker, a publisher for each of QoS 1 and 2 and a subscriber."""
+"""The MQTT workload: on every broker, a publisher for each of QoS 1 and 2 and a subscriber; and two stored sessions."""
 
 import collections
 import time
@@ -6,6 +6,7 @@ import time
 from . import mqtt
 from .book import Broken
 from .mqtt_book import FILTER, MARKER, MARKER_TOPIC, TOPIC, Message, MqttBook
+from .mqtt_sessions import StoredSubscriber
 
 BURST = 5  # messages per write
 IN_FLIGHT_MAX = 200  # below the broker's receive maximum
@@ -30,6 +31,10 @@ class MqttLoad:
                 name = f"m{node}q{qos}"
                 publisher = Publisher(name, qos, self.load.rate / 4, self.book, self.load.end)
                 self.load.spawn(publisher.run, broker.mqtt_port)
+        stored = StoredSubscriber(self.load.rate / 4, self.book, self.load.end)
+        ports = [broker.mqtt_port for broker in self.brokers.values()]
+        self.load.spawn(stored.run, ports)
+        self.load.spawn(stored.publisher.run, ports[::-1])
 
     def subscribe(self, node):
         """Records what is delivered: a subscriber must not see a message that a failover loses."""
@@ -49,10 +54,11 @@ class MqttLoad:
 
     def summary(self):
         """Describes the finished run, and requires that it tested something."""
-        if not self.book.acked or not self.book.delivered:
+        if not (self.book.acked and self.book.delivered and self.book.received):
             raise Broken("no MQTT message was acknowledged and delivered: the run proves nothing")
         return (f"{len(self.book.acked)} MQTT messages acknowledged, "
-                f"{len(self.book.sent) - len(self.book.acked)} sent again")
+                f"{len(self.book.sent) - len(self.book.acked)} sent again, "
+                f"{len(self.book.received)} received by a stored session")
 
 
 class Publisher:
@@ -150,7 +156,7 @@ def receive_retained(client, book):
         kind, flags, body = (client.receive(0.1) if end else client.response()) or (None, 0, b"")
         if kind != mqtt.PUBLISH:
             continue
-        topic, payload = mqtt.parse_publish(body)
+        topic, payload, _ = mqtt.parse_publish(body)
         if topic == MARKER_TOPIC:
             end = end or time.monotonic() + mqtt.TIMEOUT_S
         elif not flags & 1:

@@ -1,6 +1,6 @@
 """Self-test of the MQTT checks: corrupts a valid ledger in several ways and requires each to be detected."""
 
-from .mqtt_book import MARKER, TOPIC, Message, MqttBook, check_messages, check_retained
+from .mqtt_book import MARKER, STORED, TOPIC, Message, MqttBook, check_messages, check_retained
 from .planted import require_detected
 
 
@@ -22,6 +22,10 @@ def example():
                 book.record_delivered(message.payload)
                 if message.retain:
                     retained[message.topic] = message.payload
+    for number in (1, 2, 3):
+        book.record_sent(message := Message(STORED, 0, number))
+        payloads.append(message.payload)
+        book.record_received(message.payload)
     return book, {(TOPIC, 0): list(enumerate(payloads))}, {1: retained}
 
 
@@ -64,6 +68,14 @@ def forge_message(book, log, _retained):
     records.append((records[-1][0] + 1, "m9q1-1-0"))
 
 
+def receive_twice(book, _log, _retained):
+    book.received.append(book.received[0])
+
+
+def skip_received(book, _log, _retained):
+    del book.received[0]
+
+
 def lose_retained(book, _log, retained):
     del retained[max(retained)][book.acked[0].topic]
 
@@ -85,6 +97,7 @@ def retain_in_other_topic(book, _log, retained):
 
 DAMAGE = [(lose_message, "acknowledged MQTT message is lost"), (lose_delivered_message, "delivered"),
           (double_message, "doubled"), (swap_messages, "order"), (forge_message, "never sent"),
+          (receive_twice, "twice"), (skip_received, "not the next"),
           (lose_retained, "retained message is lost"), (retain_older, "stale"),
           (retain_without_flag, "not published there"), (retain_in_other_topic, "not published there")]
 

@@ -1,5 +1,7 @@
 """What the cases do with any MQTT client, in terms of `publish`, `subscribe` and `next`."""
 
+import os
+
 from ..model import equal
 from .wire import Message
 
@@ -28,12 +30,14 @@ class Client:
         With one partition, these are all live messages that were acknowledged before the call, so
         a case can show that a message was not delivered without waiting for a timeout.
         """
-        topic = MARKER + self.client_id
-        self.subscribe(topic, qos=2)
-        self.publish(Message(topic, b"marker", qos=2))
+        # Unique, because a stored session may get an earlier marker again.
+        marker = Message(MARKER + self.client_id, os.urandom(8), qos=2)
+        self.subscribe(marker.topic, qos=2)
+        self.publish(marker)
         messages = []
-        while (message := self.next()).topic != topic:
-            messages.append(message)
+        while (message := self.next()).payload != marker.payload:
+            if message.topic != marker.topic:
+                messages.append(message)
         return messages
 
     def expect(self, messages, ordered=True):
@@ -50,6 +54,11 @@ def same(got, want, what):
         if one != other:
             equal(one, other, f"{what}, number {index}")
     equal(got[len(want):], want[len(got):], f"{what}, after {min(len(got), len(want))} equal ones")
+
+
+def without_repeats(messages):
+    """The first copy of each message, for deliveries that are at least once."""
+    return list({(one.topic, one.payload): one for one in messages}.values())
 
 
 def numbered(topic, count, qos=1, size=0):

@@ -8,7 +8,7 @@ from kafka.partitioner import murmur2
 
 from ..model import CODECS, Record, equal, eventually, in_threads
 from .client import numbered, same
-from .kafka import ANY_PARTITION, MESSAGES, RETAINED
+from .kafka import ANY_PARTITION, MESSAGES, RETAINED, SESSIONS
 from .wire import Message
 from .world import case
 
@@ -44,9 +44,10 @@ def by_topic(messages):
 
 @claim
 def the_topics_are_created_at_the_first_connect(world):
-    equal({MESSAGES, RETAINED} & set(world.kafka().topics()), set(), "topics before the first CONNECT")
+    partitions = {MESSAGES: 1, RETAINED: 1, SESSIONS: 4}
+    equal(partitions.keys() & set(world.kafka().topics()), set(), "topics before the first CONNECT")
     world.connect()
-    eventually(lambda: {MESSAGES: 1, RETAINED: 1}.items() <= world.kafka().topics().items(), "both topics")
+    eventually(lambda: partitions.items() <= world.kafka().topics().items(), "the three topics")
 
 
 @claim

@@ -4,7 +4,7 @@ import time
 from dataclasses import replace
 
 from ..model import equal
-from .client import numbered
+from .client import numbered, same
 from .paho import Paho, wait
 from .wire import Message
 from .world import case
@@ -203,15 +203,21 @@ def an_empty_client_id_gets_a_unique_one(world):
 
 
 @claim
-def the_connack_announces_the_limits_and_no_stored_session(world):
+def the_connack_announces_the_limits_and_accepts_the_session_expiry(world):
     client = Paho(world, clean=False, session_expiry=3600, login=("user", "password"))
-    equal((client.code, client.connack),
-          (0, {"session_expiry": 0, "shared_available": 0, "receive_maximum": 1024, "topic_alias_maximum": 64,
-               "maximum_packet_size": 16 << 20}), "CONNACK")
-    equal(client.subscribe("$share/group/t"), 0x9E, "SUBACK of a shared subscription")
-    equal(Paho(world, version=4).subscribe("$share/group/t"), 0x80, "SUBACK of a shared subscription in 3.1.1")
-    # paho reports return code 3 as its MQTT 5 equivalent.
-    equal(Paho(world, version=4, clean=False).code, 0x88, "CONNACK of a persistent 3.1.1 session")
+    # What an absent property means.
+    implied = {"session_expiry": 3600, "shared_available": 1}
+    equal((client.code, implied | client.connack),
+          (0, implied | {"receive_maximum": 1024, "topic_alias_maximum": 64, "maximum_packet_size": 16 << 20}),
+          "CONNACK")
+
+
+@claim
+def a_shared_subscription_is_granted_in_every_version(world):
+    members, sent = [subscriber(world, f"$share/v{one}/t/+", version=one) for one in (3, 4, 5)], numbered("t/1", 30, 2)
+    Paho(world).publish(*sent)
+    for member in members:
+        same(member.take(len(sent)), sent, "messages")
 
 
 @claim

@@ -247,7 +247,7 @@ def filters_and_wills_cannot_take_unbounded_memory(world):
         equal(world.socket().connect("large-will", will=will), 0x97, "CONNACK for a large will")
 
 
-@claim
+@case("hostile", settings=("mqtt.max.subscriptions=100000",))
 def unsubscribing_does_not_visit_the_pending_retained_reads(world):
     client = with_full_window(world)
     equal(set(client.subscribe(*map(str, range(60_000)))), {1}, "reason codes of SUBACK")

@@ -7,7 +7,7 @@ from .. import confluent
 from ..model import eventually
 from .client import MARKER
 
-MESSAGES, RETAINED = "mqtt.messages", "__mqtt_retained"
+MESSAGES, RETAINED, SESSIONS = "mqtt.messages", "__mqtt_retained", "__mqtt_sessions"
 # Lets librdkafka's default partitioner choose.
 ANY_PARTITION = -1
 

@@ -24,8 +24,8 @@ def command(world, tool, *arguments, version="mqttv5"):
 
 
 @contextlib.contextmanager
-def running(arguments):
-    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+def running(arguments, **options):
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, **options) as process:
         try:
             yield process
         finally:
@@ -110,14 +110,13 @@ def rr_gets_its_response_from_a_kafka_service(world):
     in_threads([request, respond])
 
 
-def bridge(world, version):
-    """A bridge in both directions. It would forward each message back and forth without no-local."""
+@contextlib.contextmanager
+def edge_broker(world, address, *settings):
+    """Runs a mosquitto that bridges `b/#` in both directions. Yields a subscriber of it, once the bridge works."""
     port, config = free_ports(1)[0], world.directory / "mosquitto.conf"
-    config.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\nconnection highwater\n"
-                      f"address {world.address()}\nbridge_protocol_version {version}\ncleansession true\n"
-                      "remote_clientid edge\nnotifications false\ntopic b/# both 2\n")
-    central = world.subscriber("b/up")
-    central.publish(Message("b/ready", b"x", retain=True))
+    config.write_text("\n".join([f"listener {port} 127.0.0.1", "allow_anonymous true", "connection highwater",
+                                 f"address {address}", "remote_clientid edge", "topic b/# both 2", *settings, ""]))
+    world.connect().publish(Message("b/ready", b"x", retain=True))
     with running([MOSQUITTO, "-c", config]):
         def listening():
             with contextlib.suppress(ConnectionError):
@@ -127,7 +126,14 @@ def bridge(world, version):
         edge.connect("local")
         # With retain-as-published.
         edge.subscribe("b/#", qos=2 | 8)
-        equal(edge.next(), Message("b/ready", b"x", retain=True), "the retained message")
+        equal(edge.take(1), [Message("b/ready", b"x", retain=True)], "the retained message")
+        yield edge
+
+
+def bridge(world, version):
+    """A bridge in both directions. It would forward each message back and forth without no-local."""
+    central = world.subscriber("b/up")
+    with edge_broker(world, world.address(), f"bridge_protocol_version {version}") as edge:
         up = [Message("b/up", b"%d" % number, 1) for number in range(20)]
         edge.publish(*up)
         equal(central.take(20), up, "messages from the bridge")

@@ -162,7 +162,7 @@ def exceptions():
     for line in (HERE / "packet-exceptions.txt").read_text().splitlines():
         if line.startswith("reason: "):
             reason, difference = line.removeprefix("reason: "), None
-            assert re.match(r"MQTT (3\.1|3\.1\.1|5\.0), \S|step [56]\b", reason), f"no clause or step: {line}"
+            assert re.match(r"MQTT (3\.1|3\.1\.1|5\.0), \S", reason), f"no clause: {line}"
         elif line.startswith("difference: "):
             difference = line.removeprefix("difference: ")
         elif line.startswith("case: "):

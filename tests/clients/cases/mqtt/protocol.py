@@ -142,6 +142,7 @@ def outbound_topic_aliases_stay_within_the_clients_maximum(world):
 
 @claim
 def a_silent_client_is_closed_after_one_and_a_half_keep_alives_unless_it_is_0(world):
+    """rumqttd rejects a keep alive of 0."""
     reader, unlimited = world.subscriber("w", keep_alive=0), world.connect(keep_alive=0)
     begun = time.monotonic()
     silent = world.connect(keep_alive=1, will=Message("w", b"timed out"))
@@ -192,7 +193,7 @@ def a_connect_that_cannot_be_served_gets_its_reason_code(world):
     world.connect("x" * 1024)
     for version, client_id, options, reason in (
         (5, "x" * 1025, {}, 0x85), (5, "a", {"authentication_method": "SCRAM-SHA-256"}, 0x8C),
-        (4, "a", {"clean": False}, 3), (3, "a", {"clean": False}, 3), (4, "", {"clean": False}, 2),
+        (4, "", {"clean": False}, 2),
     ):
         client = world.socket(version)
         equal(client.connect(client_id, **options), reason, f"CONNACK for version {version} with {options}")

@@ -27,7 +27,7 @@ class Raw(Client):
         self.version, self.buffer, self.packet_id = version, bytearray(), 0
         self.client_id = self.connack = None
         self.messages, self.responses = collections.deque(), collections.deque()
-        self.acknowledges = True
+        self.acknowledges, self.may_resume = True, False
 
     # Packets
 
@@ -54,14 +54,18 @@ class Raw(Client):
         if got.name == "DISCONNECT":
             raise Closed(got.reasons[0])
         if got.name == "PUBLISH":
-            assert not got.flags & 8, f"DUP is set within one connection: {got.message.topic}"
+            assert self.may_resume or not got.message.dup, f"DUP is set in a new session: {got.message.topic}"
             self.messages.append(got.message)
-            if self.acknowledges and got.message.qos:
-                self.send(wire.ack("PUBACK" if got.message.qos == 1 else "PUBREC", got.packet_id))
+            if self.acknowledges:
+                self.acknowledge(got.message)
         elif got.name == "PUBREL" and self.acknowledges:
             self.send(wire.ack("PUBCOMP", got.packet_id))
         else:
             self.responses.append(got)
+
+    def acknowledge(self, *messages):
+        self.send(b"".join(wire.ack("PUBACK" if one.qos == 1 else "PUBREC", one.packet_id)
+                           for one in messages if one.qos))
 
     def response(self, name=None):
         """The next packet that is not a PUBLISH; it must be of the type `name`, if given."""
@@ -84,7 +88,7 @@ class Raw(Client):
 
     def connect(self, client_id, **options):
         """Sends CONNECT with the options of `wire.connect`; returns the reason code of the CONNACK."""
-        self.client_id = client_id
+        self.client_id, self.may_resume = client_id, not options.get("clean", True)
         self.send(wire.connect(client_id, self.version, **options))
         self.connack = self.response("CONNACK")
         return self.connack.reasons[0]
@@ -93,6 +97,10 @@ class Raw(Client):
         """Returns the reason codes of the SUBACK."""
         self.send(wire.subscribe(filters, qos, self.next_id(), self.version))
         return self.response("SUBACK").reasons
+
+    def unsubscribe(self, topic_filter):
+        self.send(wire.unsubscribe(topic_filter, self.next_id(), self.version))
+        return self.response("UNSUBACK").reasons
 
     def publish(self, *messages):
         """Publishes 500 messages at a time and waits until all are committed.
@@ -132,9 +140,9 @@ class Raw(Client):
             self.socket.close()
             return reason
 
-    def disconnect(self):
-        self.send(wire.DISCONNECT)
-        self.closed_with()
+    def disconnect(self, **properties):
+        self.send(wire.disconnect(**properties))
+        equal(self.closed_with(), None, "the response to DISCONNECT")
 
     def drop(self):
         """Ends the connection with a TCP reset."""

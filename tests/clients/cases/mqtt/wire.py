@@ -32,6 +32,7 @@ class Message:
     retain: bool = False
     properties: dict = dataclasses.field(default_factory=dict)
     packet_id: int = dataclasses.field(default=0, compare=False, repr=False)
+    dup: bool = dataclasses.field(default=False, compare=False, repr=False)
 
 
 @dataclasses.dataclass
@@ -99,16 +100,20 @@ def ack(name, packet_id):
     return packet(NAMES.index(name) << 4 | (2 if name == "PUBREL" else 0), struct.pack(">H", packet_id))
 
 
-def subscribe(filters, options, packet_id, version=5):
+def subscribe(filters, options, packet_id, version=5, **values):
     body = b"".join(string(one) + bytes([options]) for one in filters)
-    return packet(0x82, struct.pack(">H", packet_id) + properties({}, version) + body)
+    return packet(0x82, struct.pack(">H", packet_id) + properties(values, version) + body)
 
 
 def unsubscribe(topic_filter, packet_id, version=5):
     return packet(0xA2, struct.pack(">H", packet_id) + properties({}, version) + string(topic_filter))
 
 
-PINGREQ, DISCONNECT = packet(0xC0), packet(0xE0)
+def disconnect(**values):
+    return packet(0xE0, b"\0" + properties(values, 5) if values else b"")
+
+
+PINGREQ, DISCONNECT = packet(0xC0), disconnect()
 
 
 class Fields:
@@ -175,7 +180,8 @@ def decode(raw, version):
         topic, qos = fields.string(), got.flags >> 1 & 3
         got.packet_id = fields.number("H") if qos else 0
         values = fields.properties() if version == 5 else {}
-        got.message = Message(topic, fields.take(fields.left()), qos, bool(got.flags & 1), values, got.packet_id)
+        got.message = Message(topic, fields.take(fields.left()), qos, bool(got.flags & 1), values, got.packet_id,
+                              bool(got.flags & 8))
     elif got.name in ("SUBACK", "UNSUBACK"):
         got.packet_id = fields.number("H")
         got.properties = fields.properties() if version == 5 else {}

@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import random
+import resource
 import shutil
 import signal
 import tempfile
@@ -17,8 +18,8 @@ from ..model import Case, equal
 from .kafka import Kafka
 from .raw import Raw
 
-CASES = []
-TIMEOUT_S = 150
+CASES, SLOW_CASES = [], []
+TIMEOUT_S, SLOW_TIMEOUT_S = 150, 1500
 
 
 class World:
@@ -73,8 +74,8 @@ class World:
     # Clients
 
     def address(self, node=None):
-        """The MQTT address of `node`. By default the nodes take turns, so consecutive clients differ."""
-        node = node or next(self.turn)
+        """The MQTT address of `node`. By default the running nodes take turns, so consecutive clients differ."""
+        node = node or next(one for one in self.turn if not self.cluster or self.brokers[one - 1].alive())
         if self.cluster:
             return f"127.0.0.1:{self.brokers[node - 1].mqtt_port}"
         return json.loads(self.brokers[0].ready.read_text())["mqtt_brokers"][node - 1]
@@ -97,6 +98,18 @@ class World:
         equal(client.subscribe(*filters, qos=qos), [qos] * len(filters), "reason codes of SUBACK")
         return client
 
+    def session(self, client_id, *filters, qos=2, present=False, **options):
+        """Connects with a stored session, and checks whether the broker had one."""
+        client = self.connect(client_id, **{"clean": False, "session_expiry": 3600} | options)
+        # MQTT 3.1 has no such flag.
+        equal(client.connack.session_present, present and client.version > 3, f"session present for {client_id}")
+        if filters:
+            equal(client.subscribe(*filters, qos=qos), [qos & 3] * len(filters), "reason codes of SUBACK")
+        return client
+
+    def resume(self, client_id, *filters, **options):
+        return self.session(client_id, *filters, present=True, **options)
+
     def kafka(self):
         """A Kafka client for the brokers that run now."""
         return Kafka(",".join(broker.bootstrap for broker in self.brokers if broker.alive()))
@@ -110,13 +123,15 @@ class Run:
     count: int
     settings: tuple
     processes: bool
+    timeout_s: int
 
     def __call__(self, binary):
         # The broker's memory limits apply to each core, so every machine runs a case on two cores.
         cores = sorted(os.sched_getaffinity(0))
         os.sched_setaffinity(0, random.sample(cores, min(2, len(cores))))
-        signal.signal(signal.SIGALRM, time_out)
-        signal.alarm(TIMEOUT_S)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+        signal.signal(signal.SIGALRM, self.time_out)
+        signal.alarm(self.timeout_s)
         world = World(binary, self.count, self.settings, self.processes)
         try:
             world.start()
@@ -129,19 +144,22 @@ class Run:
         finally:
             world.end()
 
+    def time_out(self, *_):
+        raise AssertionError(f"no result within {self.timeout_s} s")
 
-def time_out(*_):
-    raise AssertionError(f"no result within {TIMEOUT_S} s")
 
+def case(client, nodes=(1, 3), settings=(), processes=False, name=None, slow=False):
+    """Registers the decorated function, which takes a `World`, once for each cluster size in `nodes`.
 
-def case(client, nodes=(1, 3), settings=(), processes=False, name=None):
-    """Registers the decorated function, which takes a `World`, once for each cluster size in `nodes`."""
+    A `slow` case runs only with `--slow`.
+    """
+    cases, timeout_s = (SLOW_CASES, SLOW_TIMEOUT_S) if slow else (CASES, TIMEOUT_S)
 
     def register(function):
         for count in nodes:
             claim = f"{name or function.__name__}[{count} node{'s' * (count > 1)}]"
-            run = Run(function, count, settings, processes and count > 1)
-            CASES.append(Case(client, claim, run, TIMEOUT_S + 30))
+            run = Run(function, count, settings, processes and count > 1, timeout_s)
+            cases.append(Case(client, claim, run, timeout_s + 30))
         return function
 
     return register
