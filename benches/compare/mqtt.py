@@ -1,9 +1,10 @@
-"""The MQTT rows: Highwater with its defaults beside mosquitto with its defaults.
+"""The MQTT rows: Highwater with its defaults beside mosquitto, which has persistence in the session rows only.
 
 Every measurement gets a newly started broker, and the other broker does not run meanwhile.
 """
 
 import contextlib
+import getpass
 import resource
 import socket
 import subprocess
@@ -20,6 +21,14 @@ FAST_SUBSCRIBERS = 20
 # Messages a second by durability, as in the end-to-end rows of Kafka.
 RATES = {"fsync": 200, "replicated": 1_000}
 DIRECTIONS = (("mqtt", "kafka"), ("kafka", "mqtt"))
+# Numbers of sessions that resume with BACKLOG messages each; the goal for the rate applies to the last.
+RESUMED_SESSIONS = (500, 1_000, 2_000)
+BACKLOG = 100
+TOPICS = {"own": (), "common": ("--common-topics",)}
+OFFLINE_SESSIONS = 100_000
+# The sessions of the baseline, and those that resume after a restart: enough for every coordinator partition.
+PROBED_SESSIONS = 16
+IDLE_SECONDS = 5
 
 WARMUP_SECONDS = 0.3
 
@@ -41,11 +50,19 @@ class Mosquitto(Broker):
     def __init__(self, binary, directory, load):
         super().__init__(directory, load)
         self.binary = binary
+        self.lines = ()
         self.mqtt = f"127.0.0.1:{self.port}"
+
+    def persist(self):
+        """Saves sessions at a clean stop and drops no queued message. The window to a client is Highwater's."""
+        # Started by root, mosquitto would change to a user that cannot write here.
+        self.lines = (f"user {getpass.getuser()}", "persistence true", f"persistence_location {self.directory}/",
+                      "max_queued_messages 1000000", "max_inflight_messages 128", "set_tcp_nodelay true",
+                      "connection_messages false")
 
     def start(self):
         config = self.directory / "mosquitto.conf"
-        config.write_text(f"listener {self.port} 127.0.0.1\nallow_anonymous true\n")
+        config.write_text("\n".join([f"listener {self.port} 127.0.0.1", "allow_anonymous true", *self.lines, ""]))
         with open(self.directory / "log", "ab") as log:
             process = subprocess.Popen([self.binary, "-c", config], stdout=log, stderr=log)
         self.pid = process.pid
@@ -57,7 +74,7 @@ class Mosquitto(Broker):
         raise Failed(f"mosquitto did not start: {(self.directory / 'log').read_text()[-400:]}")
 
 
-def brokers(bench):
+def brokers(bench, persistent=False):
     """Stops the brokers of the Kafka rows and returns Highwater and, if it is installed, mosquitto."""
     bench.stop()
     # Inherited by the brokers and the generator; the usual soft limit is 1,024.
@@ -66,6 +83,8 @@ def brokers(bench):
     sides = [MqttHighwater(bench.options.highwater, bench.directory / "highwater-mqtt", bench.load)]
     if bench.options.mosquitto:
         sides.append(Mosquitto(bench.options.mosquitto, bench.directory / "mosquitto", bench.load))
+        if persistent:
+            sides[-1].persist()
     return sides
 
 
@@ -132,4 +151,46 @@ def mqtt_stalled(bench):
                     "--subscribers", FAST_SUBSCRIBERS, "--stalled", stalled)
 
 
-ROWS = (mqtt_fan_out, mqtt_publish, mqtt_idle, mqtt_kafka, mqtt_stalled)
+def mqtt_resume(bench):
+    """Offline sessions with 100 messages each resume: messages a second, and broker CPU at three sizes."""
+    sides = brokers(bench, persistent=True)
+    for topics, flags in TOPICS.items():
+        for count in RESUMED_SESSIONS:
+            arguments = ("--sessions", count, "--messages", BACKLOG, *flags)
+            for side in bench.turns(sides):
+                with started(side):
+                    bench.load("mqtt", "store", "--mqtt", side.mqtt, *arguments)
+                    time.sleep(WARMUP_SECONDS)
+                    measure(bench, f"mqtt_resume_{topics}_{count}", side, "resume", *arguments)
+
+
+def offline(bench, side, count):
+    """Returns the cost of `count` offline sessions: while idle, and in a restart until sessions resume."""
+    with started(side):
+        created = bench.load("mqtt", "store", "--mqtt", side.mqtt, "--sessions", count, "--messages", 0)
+        # Longer than Highwater's interval for saving sessions.
+        time.sleep(1.5)
+        before = side.usage()
+        time.sleep(IDLE_SECONDS)
+        figures = side.usage()
+        figures |= {"cpu_s": round(figures["cpu_s"] - before["cpu_s"], 2), "sessions_s": created["messages_s"]}
+        # The clean stop comes first, because mosquitto saves its sessions only then.
+        for name, end in (("restart_s", side.stop), ("crash_restart_s", side.kill)):
+            end()
+            begun = time.monotonic()
+            side.start()
+            bench.load("mqtt", "resume", "--mqtt", side.mqtt, "--sessions", PROBED_SESSIONS, "--messages", 0)
+            figures[name] = round(time.monotonic() - begun, 3)
+        return figures | {"restarted_rss_mib": side.usage()["rss_mib"]}
+
+
+def mqtt_offline(bench):
+    """100,000 offline sessions beside 16: memory, idle CPU, and the time from a restart until sessions resume."""
+    for side in brokers(bench, persistent=True) * bench.options.rounds:
+        few, many = (offline(bench, side, count) for count in (PROBED_SESSIONS, OFFLINE_SESSIONS))
+        added = {f"added_{name}": round(many[name] - few[name], 3)
+                 for name in ("rss_mib", "cpu_s", "restart_s", "crash_restart_s")}
+        bench.record("mqtt_offline", side, many | added)
+
+
+ROWS = (mqtt_fan_out, mqtt_publish, mqtt_idle, mqtt_kafka, mqtt_stalled, mqtt_resume, mqtt_offline)

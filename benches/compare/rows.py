@@ -298,4 +298,4 @@ SHOWN = {"mb_s", "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mre
          "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
          "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
          "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib",
-         "transactions_s", "retries", "broker_cpu_us", "broker_cpu_s", "extra_anon_mib"}
+         "transactions_s", "retries", "broker_cpu_us", "broker_cpu_s", "extra_anon_mib", "restart_s"}

@@ -149,13 +149,53 @@ MQTT_LINES = [
         )
     ],
     ("mqtt_stalled", "p99_ratio", "p99 beside a stalled subscriber / p99 without", "", ("value", "<=", 1.2)),
+    *[
+        line
+        for topics in mqtt.TOPICS
+        for fewest, *_, most in [mqtt.RESUMED_SESSIONS]
+        for row in [f"mqtt_resume_{topics}"]
+        for line in (
+            (f"{row}_{most}", "messages_s", f"{most:,} sessions resume {mqtt.BACKLOG} messages, {topics} topics: rate",
+             "messages/s", ("ratio", ">=", 0.5)),
+            *((f"{row}_{count}", "broker_cpu_s_mrec", f"the same, {count:,} sessions: broker CPU", "s/M messages", None)
+              for count in mqtt.RESUMED_SESSIONS),
+            (row, "cpu_ratio", f"the same: CPU a message with {most:,} / with {fewest:,}", "", ("value", "<=", 1.5)),
+        )
+    ],
+    *[
+        ("mqtt_offline", *line)
+        for line in (
+            ("rss_mib", f"{mqtt.OFFLINE_SESSIONS:,} offline sessions: memory (VmRSS)", "MiB", None),
+            ("added_rss_mib", f"the same: more than with {mqtt.PROBED_SESSIONS} sessions", "MiB", ("value", "<=", 150)),
+            ("anon_mib", "the same: RssAnon", "MiB", None),
+            ("restarted_rss_mib", "the same: VmRSS after a restart", "MiB", None),
+            ("sessions_s", "the same: created", "sessions/s", None),
+            ("cpu_s", f"the same: CPU in {mqtt.IDLE_SECONDS} idle seconds", "s", None),
+            # One clock tick is the resolution.
+            ("added_cpu_s", f"the same: more than with {mqtt.PROBED_SESSIONS} sessions", "s", ("value", "<=", 0.01)),
+            ("restart_s", "the same: clean restart until sessions resume", "s", None),
+            ("added_restart_s", f"the same: more than with {mqtt.PROBED_SESSIONS} sessions", "s", ("value", "<=", 2)),
+            ("added_crash_restart_s", "the same, after kill -9", "s", ("value", "<=", 2)),
+        )
+    ],
 ]
+
+# (row, metric) of a quotient -> the metric that is divided, the row of the dividend and that of the divisor
+QUOTIENTS = {
+    ("mqtt_stalled", "p99_ratio"): ("p99_ms", "mqtt_stalled_1", "mqtt_stalled_0"),
+    **{
+        (row, "cpu_ratio"):
+            ("broker_cpu_s_mrec", f"{row}_{mqtt.RESUMED_SESSIONS[-1]}", f"{row}_{mqtt.RESUMED_SESSIONS[0]}")
+        for row in (f"mqtt_resume_{topics}" for topics in mqtt.TOPICS)
+    },
+}
 
 
 def values(result, row, side, figure):
-    if (row, figure) == ("mqtt_stalled", "p99_ratio"):
-        without, beside = (values(result, f"{row}_{stalled}", side, "p99_ms") for stalled in (0, 1))
-        return [stalled / alone for alone, stalled in zip(without, beside)]
+    if (row, figure) in QUOTIENTS:
+        divided, *rows = QUOTIENTS[row, figure]
+        dividends, divisors = (values(result, one, side, divided) for one in rows)
+        return [dividend / divisor for dividend, divisor in zip(dividends, divisors) if divisor]
     return [
         measured[figure]
         for measured in result["measurements"]

@@ -1,4 +1,5 @@
-//! Workloads for any MQTT broker. All clients use MQTT 3.1.1 with a clean session.
+//! Workloads for any MQTT broker. All clients use MQTT 3.1.1, with a clean session except in
+//! [`sessions`].
 
 pub mod client;
 pub mod e2e;
@@ -6,3 +7,4 @@ pub mod fan_out;
 pub mod idle;
 pub mod poll;
 pub mod publish;
+pub mod sessions;

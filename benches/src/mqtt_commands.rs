@@ -9,8 +9,9 @@ use highwater_benches::e2e::{Receiver, Sender};
 use highwater_benches::mqtt::e2e::{
     Publisher, StalledSubscriber, Subscribers, TOPIC, publish_backlog,
 };
-use highwater_benches::mqtt::{fan_out, idle, publish};
+use highwater_benches::mqtt::{fan_out, idle, publish, sessions};
 use highwater_benches::report::Report;
+use highwater_benches::throughput::Throughput;
 use highwater_benches::{LoadError, cluster, e2e};
 
 use crate::arguments::{Acks, SpanArguments};
@@ -64,6 +65,29 @@ enum MqttLoad {
     },
     /// Measure open-loop latency between MQTT and Kafka clients
     E2e(E2eArguments),
+    /// Create offline sessions in an empty broker and publish their backlog
+    Store(SessionArguments),
+    /// Resume the sessions of `store`, given the same arguments, and count their messages
+    Resume(SessionArguments),
+}
+
+#[derive(Args, Debug)]
+struct SessionArguments {
+    /// Number of sessions
+    #[arg(long, default_value_t = 2_000)]
+    sessions: u64,
+    /// QoS 1 messages for each session
+    #[arg(long, default_value_t = 100)]
+    messages: u64,
+    /// Give all sessions the same messages, instead of a topic of their own
+    #[arg(long)]
+    common_topics: bool,
+    /// Clients that are connected at a time
+    #[arg(long, default_value_t = 64)]
+    concurrency: usize,
+    /// Process id of a local broker; repeat for each broker
+    #[arg(long = "broker-pid", value_name = "PID")]
+    broker_pids: Vec<u32>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -116,8 +140,7 @@ impl MqttArguments {
                     payload_bytes,
                 };
                 let outcome = fan_out::run(&plan, &span.span())?;
-                let mut report = Report::new("mqtt fan-out");
-                outcome.deliveries.report(&mut report);
+                let mut report = throughput_report("mqtt fan-out", &outcome.deliveries);
                 report.count("lost", outcome.lost);
                 Ok(report)
             }
@@ -133,8 +156,7 @@ impl MqttArguments {
                     payload_bytes,
                 };
                 let outcome = publish::run(&plan, &span.span())?;
-                let mut report = Report::new("mqtt publish");
-                outcome.acknowledged.report(&mut report);
+                let mut report = throughput_report("mqtt publish", &outcome.acknowledged);
                 latencies(&mut report, PLAIN, &outcome.latencies);
                 Ok(report)
             }
@@ -147,8 +169,37 @@ impl MqttArguments {
                 broker: broker_pid,
             }),
             MqttLoad::E2e(ref load) => load.run(address, payload_bytes),
+            MqttLoad::Store(ref load) => {
+                let plan = load.plan(address, payload_bytes);
+                let created = sessions::store(&plan, &load.broker_pids)?;
+                Ok(throughput_report("mqtt store", &created))
+            }
+            MqttLoad::Resume(ref load) => {
+                let plan = load.plan(address, payload_bytes);
+                let delivered = sessions::resume(&plan, &load.broker_pids)?;
+                Ok(throughput_report("mqtt resume", &delivered))
+            }
         }
     }
+}
+
+impl SessionArguments {
+    fn plan(&self, address: SocketAddr, payload_bytes: usize) -> sessions::Plan {
+        sessions::Plan {
+            address,
+            sessions: self.sessions,
+            messages: self.messages,
+            has_common_topics: self.common_topics,
+            concurrency: self.concurrency,
+            payload_bytes,
+        }
+    }
+}
+
+fn throughput_report(title: &'static str, throughput: &Throughput) -> Report {
+    let mut report = Report::new(title);
+    throughput.report(&mut report);
+    report
 }
 
 fn run_idle(plan: &idle::Plan) -> Result<Report, LoadError> {

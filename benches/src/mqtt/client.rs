@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, RawFd};
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{
-    Connect, FixedHeader, Packet, PacketType, Properties, Publish, QoS, ReasonCode, Sender,
+    Ack, Connect, FixedHeader, Packet, PacketType, Properties, Publish, QoS, ReasonCode, Sender,
     Subscribe, SubscribeFilters, SubscriptionOptions, Version,
 };
 
@@ -19,6 +19,9 @@ const VERSION: Version = Version::V311;
 /// Longer than any run, so that no client has to send PINGREQ. Not 0, because a broker keeps no
 /// timer for a client without a keep alive.
 const KEEP_ALIVE_S: u16 = 3_600;
+
+/// The whole DISCONNECT packet of MQTT 3.1.1.
+const DISCONNECT: [u8; 2] = [0xE0, 0];
 
 /// Initial size of the receive buffer; it grows to hold the largest packet.
 const INPUT_BYTES: usize = 4_096;
@@ -38,6 +41,21 @@ pub fn encode_publish(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &
         payload,
     };
     Packet::Publish(publish).encode(VERSION, out);
+}
+
+/// Appends the PUBACK for `packet` to `out`.
+///
+/// # Errors
+/// [`LoadError::UnexpectedPacket`] unless `packet` is a PUBLISH with QoS 1.
+pub fn encode_puback(packet: Packet<'_>, out: &mut BytesMut) -> Result<(), LoadError> {
+    match packet {
+        Packet::Publish(publish) if publish.qos == QoS::AtLeastOnce => {
+            let ack = Ack::new(publish.packet_id, ReasonCode::SUCCESS);
+            Packet::PubAck(ack).encode(VERSION, out);
+            Ok(())
+        }
+        other => Err(unexpected(PacketType::Publish, other)),
+    }
 }
 
 /// Returns the packet identifier of a connection's message `number`: 1 to 65,535, then 1 again.
@@ -94,24 +112,67 @@ impl Client {
     /// # Errors
     /// [`LoadError::Rejected`] if the broker does not accept the connection.
     pub fn connect(address: SocketAddr, name: &str) -> Result<Self, LoadError> {
-        let mut client = Self::new(open(address)?);
         let client_id = format!("{name}-{}", std::process::id());
+        Ok(Self::handshake(address, &client_id, true)?.0)
+    }
+
+    /// Connects without clean session and waits for the CONNACK.
+    ///
+    /// # Errors
+    /// As [`Client::connect`]; [`LoadError::WrongData`] if session present is not `is_present`.
+    pub fn connect_stored(
+        address: SocketAddr,
+        client_id: &str,
+        is_present: bool,
+    ) -> Result<Self, LoadError> {
+        match Self::handshake(address, client_id, false)? {
+            (client, found) if found == is_present => Ok(client),
+            (_, found) => Err(LoadError::WrongData(format!(
+                "session present is {found} for {client_id}"
+            ))),
+        }
+    }
+
+    /// Returns the connection and the CONNACK's session present flag.
+    fn handshake(
+        address: SocketAddr,
+        client_id: &str,
+        clean_start: bool,
+    ) -> Result<(Self, bool), LoadError> {
+        let mut client = Self::new(open(address)?);
         let connect = Connect {
             version: VERSION,
             is_bridge: false,
-            clean_start: true,
+            clean_start,
             keep_alive_s: KEEP_ALIVE_S,
             properties: Properties::EMPTY,
-            client_id: &client_id,
+            client_id,
             will: None,
             username: None,
             password: None,
         };
-        match client.call(Packet::Connect(connect))? {
-            Packet::ConnAck(ack) => accepted(PacketType::Connect, ack.reason)?,
+        let (reason, is_present) = match client.call(Packet::Connect(connect))? {
+            Packet::ConnAck(ack) => (ack.reason, ack.session_present),
             other => return Err(unexpected(PacketType::ConnAck, other)),
+        };
+        accepted(PacketType::Connect, reason)?;
+        Ok((client, is_present))
+    }
+
+    /// Sends DISCONNECT and waits until the broker closes the connection. The local port then does
+    /// not stay in TIME_WAIT, so a run may use more connections than there are ports.
+    ///
+    /// # Errors
+    /// [`LoadError::WrongData`] if the broker sends anything more.
+    pub fn disconnect(mut self) -> Result<(), LoadError> {
+        self.send(&DISCONNECT)?;
+        let read = self.stream.read(&mut [0]).map_err(LoadError::io(RECEIVE))?;
+        match read + self.end - self.start {
+            0 => Ok(()),
+            _ => Err(LoadError::WrongData(
+                "a packet follows the last expected one".to_owned(),
+            )),
         }
-        Ok(client)
     }
 
     fn new(stream: TcpStream) -> Self {
@@ -136,8 +197,13 @@ impl Client {
     /// # Errors
     /// [`LoadError::Rejected`] if the broker does not grant the subscription.
     pub fn subscribe(&mut self, filter: &str) -> Result<(), LoadError> {
+        self.subscribe_at(filter, QoS::AtMostOnce)
+    }
+
+    /// Like [`Client::subscribe`], at `qos`.
+    pub fn subscribe_at(&mut self, filter: &str, qos: QoS) -> Result<(), LoadError> {
         let mut filters = BytesMut::new();
-        let options = SubscriptionOptions::new(QoS::AtMostOnce);
+        let options = SubscriptionOptions::new(qos);
         SubscribeFilters::put(filter, options, &mut filters);
         let subscribe = Subscribe {
             packet_id: 1,
@@ -185,12 +251,15 @@ impl Client {
         }
     }
 
-    /// Reads from the socket once, waiting if it is empty, and calls `see` with every whole packet.
+    /// Calls `see` with every whole packet. If there is none, first reads from the socket once,
+    /// waiting if it is empty.
     pub fn receive_each(
         &mut self,
         mut see: impl FnMut(Packet<'_>) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
-        self.fill()?;
+        if self.buffered_packet_len()?.is_none() {
+            self.fill()?;
+        }
         while let Some(len) = self.buffered_packet_len()? {
             see(self.decode(len)?)?;
         }

@@ -75,8 +75,13 @@ fn round_trip(world: &World, codec: &str) {
     let value = |i: usize| format!("value-{i}-{}", "x".repeat(i % 300));
     for i in 0..1000 {
         let (key, value) = (format!("k{}", i % 7), value(i));
-        let record = BaseRecord::to(&topic).partition(0).key(&key).payload(&value);
-        producer.send(record.timestamp(1_700_000_000_000 + i as i64)).expect("it queues");
+        let record = BaseRecord::to(&topic)
+            .partition(0)
+            .key(&key)
+            .payload(&value);
+        producer
+            .send(record.timestamp(1_700_000_000_000 + i as i64))
+            .expect("it queues");
     }
     world.flush(&producer);
     let got = world.read(&topic, 1000);
@@ -84,7 +89,10 @@ fn round_trip(world: &World, codec: &str) {
         assert_eq!(record.offset(), i as i64);
         assert_eq!(record.key(), Some(format!("k{}", i % 7).as_bytes()));
         assert_eq!(record.payload(), Some(value(i).as_bytes()));
-        assert_eq!(record.timestamp().to_millis(), Some(1_700_000_000_000 + i as i64));
+        assert_eq!(
+            record.timestamp().to_millis(),
+            Some(1_700_000_000_000 + i as i64)
+        );
     }
 }
 
@@ -92,26 +100,38 @@ fn headers_keep_their_order_and_nulls(world: &World) {
     let topic = world.topic("headers", 1);
     let producer = world.producer(&[]);
     let bytes: Vec<u8> = (0..=255).collect();
-    let sent: [(&str, Option<&[u8]>); 4] =
-        [("many", Some(b"1")), ("null", None), ("many", Some(&bytes)), ("empty", Some(b""))];
-    let headers = sent.iter().fold(OwnedHeaders::new(), |headers, (key, value)| {
-        headers.insert(Header { key, value: *value })
-    });
+    let sent: [(&str, Option<&[u8]>); 4] = [
+        ("many", Some(b"1")),
+        ("null", None),
+        ("many", Some(&bytes)),
+        ("empty", Some(b"")),
+    ];
+    let headers = sent
+        .iter()
+        .fold(OwnedHeaders::new(), |headers, (key, value)| {
+            headers.insert(Header { key, value: *value })
+        });
     let record: BaseRecord<'_, (), str> = BaseRecord::to(&topic).payload("v").headers(headers);
     producer.send(record).expect("it queues");
     world.flush(&producer);
     let got = world.read(&topic, 1);
     let headers = got[0].headers().expect("it has headers");
-    let got: Vec<(&str, Option<&[u8]>)> =
-        headers.iter().map(|header| (header.key, header.value)).collect();
+    let got: Vec<(&str, Option<&[u8]>)> = headers
+        .iter()
+        .map(|header| (header.key, header.value))
+        .collect();
     assert_eq!(got, sent);
 }
 
 fn null_and_empty_keys_and_values_stay_apart(world: &World) {
     let topic = world.topic("null", 1);
     let producer = world.producer(&[]);
-    let sent: [(Option<&str>, Option<&str>); 4] =
-        [(None, Some("v")), (Some(""), Some("v")), (Some("k"), None), (Some("k"), Some(""))];
+    let sent: [(Option<&str>, Option<&str>); 4] = [
+        (None, Some("v")),
+        (Some(""), Some("v")),
+        (Some("k"), None),
+        (Some("k"), Some("")),
+    ];
     for (key, value) in sent {
         let mut record: BaseRecord<'_, str, str> = BaseRecord::to(&topic).partition(0);
         record.key = key;
@@ -137,12 +157,18 @@ fn eight_producers_of_one_partition_agree_with_its_consumer(world: &World) {
                 scope.spawn(move || world.produce_and_tell(topic, who_values(who, EACH)))
             })
             .collect();
-        producers.into_iter().map(|one| one.join().expect("no producer fails")).collect()
+        producers
+            .into_iter()
+            .map(|one| one.join().expect("no producer fails"))
+            .collect()
     });
     let mut offsets = BTreeMap::new();
     for (offset, value) in told.into_iter().flatten() {
         let before = offsets.insert(offset, value);
-        assert_eq!(before, None, "two producers were acknowledged at offset {offset}");
+        assert_eq!(
+            before, None,
+            "two producers were acknowledged at offset {offset}"
+        );
     }
     let got = world.read(&topic, 8 * EACH);
     let got: BTreeMap<i64, String> = got
@@ -177,15 +203,21 @@ fn a_group_of_three_reads_each_record_once_and_resumes_at_its_commits(world: &Wo
     let first = world.consume_as_group(of, &group, 3, 600, || send(0, 600));
     assert_eq!(first, (0..600).map(|i| i.to_string()).collect());
     let second = world.consume_as_group(of, &group, 2, 300, || send(600, 900));
-    assert_eq!(second, (600..900).map(|i| i.to_string()).collect(), "it resumes at its commits");
+    assert_eq!(
+        second,
+        (600..900).map(|i| i.to_string()).collect(),
+        "it resumes at its commits"
+    );
 }
 
 fn offsets_are_found_by_time(world: &World) {
     let topic = world.topic("time", 1);
     let producer = world.producer(&[]);
     for i in 0..100i64 {
-        let record: BaseRecord<'_, (), str> =
-            BaseRecord::to(&topic).partition(0).payload("v").timestamp(1_700_000_000_000 + 10 * i);
+        let record: BaseRecord<'_, (), str> = BaseRecord::to(&topic)
+            .partition(0)
+            .payload("v")
+            .timestamp(1_700_000_000_000 + 10 * i);
         producer.send(record).expect("it queues");
     }
     world.flush(&producer);
@@ -194,9 +226,13 @@ fn offsets_are_found_by_time(world: &World) {
     asked
         .add_partition_offset(&topic, 0, Offset::Offset(1_700_000_000_000 + 415))
         .expect("a valid partition");
-    let found = consumer.offsets_for_times(asked, LIMIT).expect("the broker responds");
+    let found = consumer
+        .offsets_for_times(asked, LIMIT)
+        .expect("the broker responds");
     let found = found.find_partition(&topic, 0).expect("it was asked for");
     assert_eq!(found.offset(), Offset::Offset(42));
-    let (low, high) = consumer.fetch_watermarks(&topic, 0, LIMIT).expect("the broker responds");
+    let (low, high) = consumer
+        .fetch_watermarks(&topic, 0, LIMIT)
+        .expect("the broker responds");
     assert_eq!((low, high), (0, 100));
 }

@@ -33,7 +33,10 @@ impl ProducerContext for Told {
         let record = result.as_ref().expect("the broker takes every record");
         let value = record.payload().expect("every record has a value");
         let value = String::from_utf8_lossy(value).into_owned();
-        self.offsets.lock().expect("no panic").insert(record.offset(), value);
+        self.offsets
+            .lock()
+            .expect("no panic")
+            .insert(record.offset(), value);
     }
 }
 
@@ -53,7 +56,9 @@ impl World {
 
     /// Returns a unique name.
     pub fn fresh(&self, stem: &str) -> String {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("after 1970");
         format!("rdkafka-{stem}-{}", now.as_nanos())
     }
 
@@ -63,7 +68,9 @@ impl World {
             self.config(&[]).create().expect("an admin client");
         let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
         let made = block_on(admin.create_topics([&topic], &AdminOptions::new()));
-        made.expect("the broker responds")[0].as_ref().expect("the topic is created");
+        made.expect("the broker responds")[0]
+            .as_ref()
+            .expect("the topic is created");
         name
     }
 
@@ -77,8 +84,12 @@ impl World {
 
     pub fn consumer(&self, group: &str, pairs: &[(&str, &str)]) -> BaseConsumer {
         let mut config = self.config(pairs);
-        config.set("group.id", group).set("auto.offset.reset", "earliest");
-        config.set("enable.auto.commit", "false").set("session.timeout.ms", "6000");
+        config
+            .set("group.id", group)
+            .set("auto.offset.reset", "earliest");
+        config
+            .set("enable.auto.commit", "false")
+            .set("session.timeout.ms", "6000");
         config.create().expect("a consumer")
     }
 
@@ -88,7 +99,11 @@ impl World {
         consumer.subscribe(&[topic]).expect("it subscribes");
         let (mut got, end) = (Vec::new(), Instant::now() + LIMIT);
         while got.len() < count {
-            assert!(Instant::now() < end, "{} of {count} records came", got.len());
+            assert!(
+                Instant::now() < end,
+                "{} of {count} records came",
+                got.len()
+            );
             if let Some(record) = consumer.poll(Duration::from_millis(200)) {
                 got.push(record.expect("a good record").detach());
             }
@@ -98,7 +113,9 @@ impl World {
 
     /// Produces the values to partition 0 and returns them by acknowledged offset.
     pub fn produce_and_tell(&self, topic: &str, values: Vec<String>) -> BTreeMap<i64, String> {
-        let told = Told { offsets: Mutex::new(BTreeMap::new()) };
+        let told = Told {
+            offsets: Mutex::new(BTreeMap::new()),
+        };
         let config = self.config(&[("enable.idempotence", "true")]);
         let producer: BaseProducer<Told> = config.create_with_context(told).expect("a producer");
         for value in &values {
@@ -109,7 +126,11 @@ impl World {
         }
         producer.flush(LIMIT).expect("every record is delivered");
         let told = producer.context().offsets.lock().expect("no panic").clone();
-        assert_eq!(told.len(), values.len(), "every record has an offset of its own");
+        assert_eq!(
+            told.len(),
+            values.len(),
+            "every record has an offset of its own"
+        );
         told
     }
 
@@ -145,7 +166,9 @@ impl World {
                         let record = record.expect("a good record");
                         let value = record.payload().expect("every record has a value");
                         let value = String::from_utf8_lossy(value).into_owned();
-                        consumer.commit_message(&record, CommitMode::Sync).expect("it commits");
+                        consumer
+                            .commit_message(&record, CommitMode::Sync)
+                            .expect("it commits");
                         seen.lock().expect("no panic").push(value);
                     }
                 });

@@ -1,0 +1,153 @@
+//! Stored sessions: [`store`] leaves them offline with a backlog, and [`resume`] reads it.
+//!
+//! The two are separate runs, so that the broker can be measured or restarted between them.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
+use bytes::BytesMut;
+use highwater_protocol_mqtt::QoS;
+
+use super::client::{Client, check_puback, encode_puback, encode_publish, payload};
+use crate::LoadError;
+use crate::throughput::{Meter, Throughput};
+
+/// Number of topics that all sessions share.
+const COMMON_TOPICS: u64 = 10;
+
+/// Messages that the publisher sends before it waits for their PUBACKs.
+const PUBLISH_WINDOW: usize = 1_000;
+
+/// Parameters of both runs.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The broker's MQTT listener.
+    pub address: SocketAddr,
+    /// Number of sessions.
+    pub sessions: u64,
+    /// QoS 1 messages in the backlog of each session.
+    pub messages: u64,
+    /// Whether all sessions get the same messages. Otherwise each has a topic of its own, and these
+    /// topics are published to in turn.
+    pub has_common_topics: bool,
+    /// Clients that are connected at a time, at least 1; each is a thread.
+    pub concurrency: usize,
+    /// Bytes of a payload, at least 8: it starts with the message's position in the backlog.
+    pub payload_bytes: usize,
+}
+
+/// Creates the sessions, each with one subscription, and then publishes their backlog. The outcome
+/// counts sessions, and covers their creation only.
+///
+/// # Errors
+/// The first failure of a connection; [`LoadError::WrongData`] if a session exists already.
+pub fn store(plan: &Plan, brokers: &[u32]) -> Result<Throughput, LoadError> {
+    let meter = Meter::start(brokers)?;
+    for_each_session(plan, false, |number, client| {
+        let filter = match plan.has_common_topics {
+            true => "load/common/+".to_owned(),
+            false => own_topic(number),
+        };
+        client.subscribe_at(&filter, QoS::AtLeastOnce)
+    })?;
+    let created = meter.stop(plan.sessions)?;
+    publish_backlog(plan)?;
+    Ok(created)
+}
+
+/// Resumes every session and acknowledges its backlog. The outcome counts messages, and includes
+/// connecting and disconnecting.
+///
+/// # Errors
+/// The first failure of a connection; [`LoadError::WrongData`] if a session is not present;
+/// [`LoadError::OutOfOrder`] if a message is skipped, repeated or reordered.
+pub fn resume(plan: &Plan, brokers: &[u32]) -> Result<Throughput, LoadError> {
+    let meter = Meter::start(brokers)?;
+    for_each_session(plan, true, |_, client| read_backlog(client, plan.messages))?;
+    meter.stop(plan.sessions * plan.messages)
+}
+
+/// Connects each session, calls `work` with its number, and disconnects it.
+fn for_each_session(
+    plan: &Plan,
+    is_present: bool,
+    work: impl Fn(u64, &mut Client) -> Result<(), LoadError> + Sync,
+) -> Result<(), LoadError> {
+    if plan.concurrency == 0 || plan.payload_bytes < size_of::<u64>() {
+        let what = "sessions need a concurrency of 1 or more, and payloads of 8 bytes or more";
+        return Err(LoadError::Usage(what.to_owned()));
+    }
+    let next = AtomicU64::new(0);
+    let run = || loop {
+        let number = next.fetch_add(1, Ordering::Relaxed);
+        if number >= plan.sessions {
+            return Ok(());
+        }
+        let client_id = format!("session-{number}");
+        let mut client = Client::connect_stored(plan.address, &client_id, is_present)?;
+        work(number, &mut client)?;
+        client.disconnect()?;
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..plan.concurrency).map(|_| scope.spawn(run)).collect();
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().expect("a client does not panic"))
+    })
+}
+
+fn own_topic(session: u64) -> String {
+    format!("load/device/{session}")
+}
+
+fn publish_backlog(plan: &Plan) -> Result<(), LoadError> {
+    let topics_per_turn = match plan.has_common_topics {
+        true => 1,
+        false => plan.sessions,
+    };
+    let count = plan.messages * topics_per_turn;
+    let mut client = Client::connect(plan.address, "backlog")?;
+    let (mut out, mut payload) = (BytesMut::new(), vec![b'.'; plan.payload_bytes]);
+    for start in (0..count).step_by(PUBLISH_WINDOW) {
+        let numbers = start..count.min(start + PUBLISH_WINDOW as u64);
+        out.clear();
+        for number in numbers.clone() {
+            let position = number / topics_per_turn;
+            let topic = match plan.has_common_topics {
+                true => format!("load/common/{}", position % COMMON_TOPICS),
+                false => own_topic(number % topics_per_turn),
+            };
+            payload[..size_of::<u64>()].copy_from_slice(&position.to_be_bytes());
+            encode_publish(&topic, QoS::AtLeastOnce, number, &payload, &mut out);
+        }
+        client.send(&out)?;
+        for number in numbers {
+            check_puback(client.receive()?, number)?;
+        }
+    }
+    client.disconnect()
+}
+
+/// Acknowledges the messages of each read with one write.
+fn read_backlog(client: &mut Client, count: u64) -> Result<(), LoadError> {
+    let (mut expected, mut acks) = (0, BytesMut::new());
+    while expected < count {
+        acks.clear();
+        client.receive_each(|packet| {
+            let position = payload(packet)?.first_chunk().copied();
+            let received = position.map_or(u64::MAX, u64::from_be_bytes);
+            if received != expected {
+                return Err(LoadError::OutOfOrder {
+                    what: "backlog message",
+                    expected,
+                    received,
+                });
+            }
+            expected += 1;
+            encode_puback(packet, &mut acks)
+        })?;
+        client.send(&acks)?;
+    }
+    Ok(())
+}
