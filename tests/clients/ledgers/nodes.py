@@ -83,7 +83,9 @@ class Nodes:
             self.link(f"down {number}")
 
     def pause(self, number):
+        """Returns once every thread has stopped."""
         os.kill(self.brokers[number].pid, signal.SIGSTOP)
+        os.waitid(os.P_PID, self.brokers[number].pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def go_on(self, number):
         os.kill(self.brokers[number].pid, signal.SIGCONT)

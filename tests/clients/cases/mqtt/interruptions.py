@@ -51,7 +51,7 @@ RESTART = Interruption("a_clean_restart", restart, False)
 # Kills all nodes at once.
 KILL = Interruption("kill_9", kill_and_restart, True)
 # Kills node 1, which leads every partition, and does not start it again.
-FAILOVER = Interruption("a_failover", lambda world: world.cluster.kill(1), True)
+FAILOVER = Interruption("a_failover", lambda world: world.lose(1), True)
 EVERY = (RECONNECT, RESTART, KILL, FAILOVER)
 
 

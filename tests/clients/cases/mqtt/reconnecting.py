@@ -4,6 +4,7 @@ Each client is an echo service: it publishes the payload of every message of `in
 """
 
 import contextlib
+import itertools
 import os
 from functools import partial
 
@@ -92,9 +93,10 @@ def a_bridge_with_default_settings_resumes_without_a_loop(world, interrupt):
             edge.publish(*up[20:])
             central.publish(*down[20:])
         same(central.take(20), up[20:], "messages from the bridge")
-        # The bridge subscribes again, so the retained message arrives again.
-        got = [one for one in edge.take(41) + edge.drain() if one.topic != "b/ready"]
-        same(got, up[20:] + down[20:], "messages at the edge")
+        # The bridge subscribes again, so the retained message may arrive again.
+        got = (one for one in iter(edge.next, None) if one.topic != "b/ready")
+        same(list(itertools.islice(got, 40)), up[20:] + down[20:], "messages at the edge")
+        equal([one for one in edge.drain() if one.topic != "b/ready"], [], "further messages at the edge")
         central.expect([])
         equal(balancer.connection_count, 2, "connections of the bridge")
     stored = [(one.key.decode(), one.value) for one in world.kafka().records() if one.key in (b"b/up", b"b/down")]

@@ -375,7 +375,7 @@ def a_connection_keeps_its_session_when_the_coordinator_is_killed(world):
     lead_everything(world, 1)
     client, sent = world.session("device", "t", node=2), numbered("t", 100, 2)
     client.publish(*sent[:50])
-    world.cluster.kill(1)
+    world.lose(1)
     client.publish(*sent[50:])
     client.subscribe("added")
     client.expect(sent)

@@ -41,6 +41,7 @@ class World:
         self.turn, self.names = itertools.cycle(range(1, count + 1)), itertools.count(1)
         # Kept so that no connection is closed by the garbage collector.
         self.clients = []
+        self.lost_pids = set()
 
     # Processes
 
@@ -61,8 +62,13 @@ class World:
             self.cluster.stop(*(number for number, broker in self.cluster.brokers.items() if broker.alive()))
         else:
             self.brokers[0].stop()
-        for broker in self.brokers:
+        for broker in (broker for broker in self.brokers if broker.pid not in self.lost_pids):
             assert broker.process.wait() == 0, f"the broker exited with {broker.process.returncode}"
+
+    def lose(self, node):
+        """Kills a node of `cluster` that need not be started again."""
+        self.lost_pids.add(self.brokers[node - 1].pid)
+        self.cluster.kill(node)
 
     def end(self):
         if self.cluster:
