@@ -7,7 +7,7 @@ from ..model import equal
 from . import wire
 from .client import LIMIT_S, same, without_repeats
 from .cross import keyed
-from .interruptions import EVERY, FAILOVER, KILL, across
+from .interruptions import EVERY, FAILOVER, KILL, ONE_COORDINATOR, across, lead_everything
 from .kafka import ANY_PARTITION
 from .sessions import NO_LOCAL, end_signal, ids
 from .wire import Message
@@ -193,3 +193,19 @@ def a_busy_group_loses_nothing_and_repeats_no_qos_2_message(world, interrupt):
     got += [(index, one) for index, one in later if not (one.dup and (index, one.packet_id, one.payload) in known)]
     same(in_order(without_repeats(one for _, one in got)), sent, "messages of the group")
     same(in_order(one for _, one in got if one.qos == 2), sent[1::2], "QoS 2 messages")
+
+
+@case("shared", nodes=(3,), settings=ONE_COORDINATOR, processes=True)
+def the_other_members_take_over_from_a_member_whose_node_is_killed(world):
+    """That node also dispatches for the group. The other members stay connected."""
+    lead_everything(world, 1)
+    sent = jobs(60)
+    holding(world, world.subscriber(GROUP, node=1, receive_maximum=5), *sent[:5])
+    members = [world.subscriber(GROUP, node=node) for node in (2, 3)]
+    world.connect(node=2).publish(*sent[5:30])
+    world.lose(1)
+    world.connect().publish(*sent[30:])
+    got = []
+    while len(without_repeats(got)) < len(sent):
+        got.append(next_of_any(members)[1])
+    same(in_order(without_repeats(got)), sent, "messages of the other members")
