@@ -10,9 +10,9 @@ from runner import parser_of, run_concurrently, select, summarise
 
 
 def main():
-    parser = parser_of("Drives MQTT and Kafka clients against brokers that it starts.", jobs=8)
+    parser = parser_of("Drives MQTT and Kafka clients against brokers that it starts.", jobs=10)
     parser.add_argument("binary", type=os.path.abspath, help="the highwater binary")
-    parser.add_argument("--slow", action="store_true", help="run the cases that take minutes, instead of the others")
+    parser.add_argument("--slow", action="store_true", help="run the large cases and further cluster sizes instead")
     arguments = parser.parse_args()
     chosen = select(SLOW_CASES if arguments.slow else CASES, arguments)
     if packets.SKIPPED:

@@ -41,17 +41,20 @@ class Interruption:
     name: str
     apply: object
     is_crash: bool
+    # The cluster size of every run, and that of `--slow`.
+    nodes: tuple
+    slow_nodes: tuple = ()
 
     def __call__(self, world):
         self.apply(world)
 
 
-RECONNECT = Interruption("a_reconnect", reset_connections, False)
-RESTART = Interruption("a_clean_restart", restart, False)
+RECONNECT = Interruption("a_reconnect", reset_connections, False, (3,), (1,))
+RESTART = Interruption("a_clean_restart", restart, False, (3,), (1,))
 # Kills all nodes at once.
-KILL = Interruption("kill_9", kill_and_restart, True)
+KILL = Interruption("kill_9", kill_and_restart, True, (1,), (3,))
 # Kills node 1, which leads every partition, and does not start it again.
-FAILOVER = Interruption("a_failover", lambda world: world.lose(1), True)
+FAILOVER = Interruption("a_failover", lambda world: world.lose(1), True, (3,))
 EVERY = (RECONNECT, RESTART, KILL, FAILOVER)
 
 
@@ -73,8 +76,10 @@ def across(client, *interruptions, name=None):
 
     def register(function):
         for one in interruptions:
-            options = {"nodes": (3,), "settings": ONE_COORDINATOR, "processes": True} if one is FAILOVER else {}
-            case(client, name=f"{name or function.__name__}_across_{one.name}", **options)(Interrupted(function, one))
+            options = {"settings": ONE_COORDINATOR, "processes": True} if one is FAILOVER else {}
+            options["name"] = f"{name or function.__name__}_across_{one.name}"
+            for nodes, slow in ((one.nodes, False), (one.slow_nodes, True)):
+                case(client, nodes, slow=slow, **options)(Interrupted(function, one))
         return function
 
     return register

@@ -16,9 +16,9 @@ def sizes(small, large):
     """Registers a function of a `World` and a count. The count replaces the `n` in its name."""
 
     def register(function):
-        for count in (small, large):
+        for count, nodes in ((small, (1,)), (large, (1, 3))):
             name = f"_{function.__name__}_".replace("_n_", f"_{count}_").strip("_")
-            case("scale", name=name, slow=count == large)(partial(function, count=count))
+            case("scale", nodes, name=name, slow=count == large)(partial(function, count=count))
 
     return register
 
