@@ -4,7 +4,7 @@ mod harness;
 
 use harness::stdout_of;
 
-const COMMANDS: [&[&str]; 41] = [
+const COMMANDS: [&[&str]; 46] = [
     &[],
     &["start"],
     &["topic"],
@@ -18,6 +18,11 @@ const COMMANDS: [&[&str]; 41] = [
     &["consume"],
     &["pub"],
     &["sub"],
+    &["map"],
+    &["map", "list"],
+    &["map", "set"],
+    &["map", "delete"],
+    &["map", "test"],
     &["group"],
     &["group", "list"],
     &["group", "describe"],

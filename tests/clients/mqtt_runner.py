@@ -3,8 +3,9 @@
 import os
 import sys
 
-from cases.mqtt import cross, external, failures, features, hostile, mosquitto, packets, protocol  # noqa: F401 - they register cases
-from cases.mqtt import limits, qos2, reconnecting, scale, sessions, shared, websocket, wills  # noqa: F401
+# These modules register the cases.
+from cases.mqtt import cross, external, failures, features, hostile, limits, mapping, mosquitto  # noqa: F401
+from cases.mqtt import packets, protocol, qos2, reconnecting, scale, sessions, shared, websocket, wills  # noqa: F401
 from cases.mqtt.world import CASES, SLOW_CASES
 from runner import parser_of, run_concurrently, select, summarise
 

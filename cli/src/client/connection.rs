@@ -6,6 +6,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use highwater_protocol_peer::{AdminCall, Reply};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
 };
@@ -170,6 +171,21 @@ impl Connection {
         if FOR_CONTROLLER.iter().any(|api| *api as i16 == Q::KEY) {
             self.await_controller()?;
         }
+        self.receive(Q::Response::header_version(version))
+    }
+
+    /// Sends one of Highwater's own requests and waits for the response.
+    pub(super) fn call_admin(&mut self, call: &AdminCall) -> Result<Reply, ClientError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let frame = call.encode_request(self.correlation_id.cast_unsigned());
+        let sent = self.stream.write_all(&frame.concat());
+        sent.map_err(|error| self.broken(&error))?;
+        let reply = Reply::decode_admin_response(self.receive(0)?);
+        reply.map_err(|error| self.malformed(error.to_string()))
+    }
+
+    /// Reads the response to the last request and returns its body.
+    fn receive(&mut self, header_version: i16) -> Result<Bytes, ClientError> {
         let mut prefix = [0; 4];
         self.stream
             .read_exact(&mut prefix)
@@ -183,7 +199,7 @@ impl Connection {
             .read_exact(&mut frame)
             .map_err(|error| self.broken(&error))?;
         let mut frame = frame.freeze();
-        let header = ResponseHeader::decode(&mut frame, Q::Response::header_version(version))
+        let header = ResponseHeader::decode(&mut frame, header_version)
             .map_err(|error| self.malformed(error.to_string()))?;
         if header.correlation_id != self.correlation_id {
             let why = format!(

@@ -12,6 +12,7 @@ mod error;
 mod fetch;
 mod fetched;
 mod groups;
+mod mqtt_admin;
 mod producer;
 mod producer_state;
 mod replicas;

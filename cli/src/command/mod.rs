@@ -15,6 +15,7 @@ pub mod group;
 pub mod jsonl;
 mod lines;
 pub mod log;
+pub mod map;
 mod mqtt_args;
 pub mod output;
 pub mod place;
@@ -73,6 +74,9 @@ enum Command {
     Pub(publish::PublishArgs),
     /// Subscribe to MQTT topic filters and print the messages.
     Sub(subscribe::SubscribeArgs),
+    /// List, set, delete and test the rules that map MQTT topics to Kafka topics.
+    #[command(subcommand)]
+    Map(map::MapCommand),
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
@@ -135,6 +139,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Consume(args) => consume::run(&args),
         Command::Pub(args) => publish::run(&args),
         Command::Sub(args) => subscribe::run(&args),
+        Command::Map(command) => map::run(command),
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
         Command::Cluster(command) => cluster::run(command),

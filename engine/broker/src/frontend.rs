@@ -31,9 +31,9 @@ pub trait Frontend: Send + Sync + 'static {
     /// Handles `call` from a broker. Returns `None` if it does not belong to this front end.
     fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse>;
 
-    /// The offset from which this front end still needs the records of a partition of the topic
-    /// `name`. Retention and DeleteRecords wait until it has advanced.
-    fn retention_limit(&self, _name: &str, _partition: PartitionKey) -> Offset {
+    /// The offset from which this front end still needs the records of a partition. Retention
+    /// and DeleteRecords wait until it has advanced.
+    fn retention_limit(&self, _partition: PartitionKey) -> Offset {
         Offset::MAX
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Specified in `docs/format/metadata.md`; a change here changes that page and the version.
 
+mod mapping;
+
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
@@ -24,6 +26,7 @@ const BROKER_REGISTERED: u8 = 10;
 const BROKER_CHANGED: u8 = 11;
 const BROKER_REMOVED: u8 = 12;
 const SEGMENTS_SEALED: u8 = 13;
+const MAPPING_CHANGED: u8 = 14;
 
 /// The version that this code writes and reads.
 pub const VERSION: u8 = 4;
@@ -110,6 +113,10 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u64(start.0);
             put_segments(segments, out);
         }
+        MetadataRecord::MappingChanged { mapping } => {
+            out.put_u8(MAPPING_CHANGED);
+            mapping::put_mapping(mapping, out);
+        }
     }
 }
 
@@ -189,6 +196,9 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             partition: input.try_get_u32().ok()?,
             start: offset(input)?,
             segments: segments(input)?,
+        },
+        MAPPING_CHANGED => MetadataRecord::MappingChanged {
+            mapping: Arc::new(mapping::mapping(input)?),
         },
         _ => return None,
     };

@@ -6,6 +6,7 @@
 
 mod changes;
 mod codec;
+pub mod mapping;
 mod metadata;
 pub mod settings;
 pub mod state;

@@ -41,6 +41,7 @@ impl<R: Runtime> Server<R> {
         let mqtt = MqttFrontend::new(Arc::clone(&broker));
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
         let report = startup.run(&frontends).await;
+        mqtt.activate_rules().await;
         Ok((
             Self {
                 broker,

@@ -16,8 +16,10 @@ mod router;
 mod sequence;
 mod writer;
 
+use std::sync::Arc;
+
 use highwater_partition::Partition;
-use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_protocol_peer::{AdminCall, Call, MqttCall, PeerRejection, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
@@ -37,12 +39,15 @@ use crate::Broker;
 /// The offset from which the records of `partition` must not be deleted yet: see
 /// [`crate::Frontend::retention_limit`].
 pub fn retention_limit<R: Runtime>(broker: &Broker<R>, partition: &Partition<R>) -> Offset {
-    let (name, key) = (&partition.name().topic, partition.key());
-    let limits = broker
-        .frontends
-        .iter()
-        .map(|it| it.retention_limit(name, key));
+    let frontends = broker.frontends.iter();
+    let limits = frontends.map(|it| it.retention_limit(partition.key()));
     limits.min().unwrap_or(Offset::MAX)
+}
+
+/// Passes a request from the command line to the front end that handles it.
+pub async fn call_admin<R: Runtime>(broker: &Arc<Broker<R>>, call: AdminCall) -> Reply {
+    let call = Call::Mqtt(MqttCall::Admin(call));
+    broker.handle_peer_call(&broker.local_caller(), call).await
 }
 
 /// The response that tells the caller to retry.

@@ -73,6 +73,13 @@ impl Records {
         Ok(Self { bytes, from, end })
     }
 
+    /// No records, from a read that continues at `end`.
+    #[must_use]
+    pub fn none_before(end: Offset) -> Self {
+        let (bytes, from) = (Bytes::new(), end);
+        Self { bytes, from, end }
+    }
+
     /// The offset at which the next read continues.
     #[must_use]
     pub fn end(&self) -> Offset {

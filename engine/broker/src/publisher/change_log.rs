@@ -49,6 +49,10 @@ impl<R: Runtime> Broker<R> {
                 let what = settings(changes);
                 info!(self.runtime, "settings of {whose} changed: {what}");
             }
+            MetadataRecord::MappingChanged { mapping } => {
+                let rules = mapping.rules();
+                info!(self.runtime, "active MQTT mapping rules: [{rules}]");
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
                     self.runtime,

@@ -57,6 +57,7 @@ impl<R: Runtime> Broker<R> {
                 }
                 MetadataRecord::BrokerRemoved { broker } => self.broker_changed(*broker),
                 MetadataRecord::Cluster { .. }
+                | MetadataRecord::MappingChanged { .. }
                 | MetadataRecord::ProducerIdsAllocated { .. }
                 | MetadataRecord::SegmentsSealed { .. } => {}
             }

@@ -6,11 +6,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::Broker;
+use highwater_broker::{Broker, access};
 use highwater_protocol_kafka::message::{
     MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
     encode_response,
 };
+use highwater_protocol_peer::{ADMIN_API_KEY, AdminCall};
 use highwater_runtime::{Runtime, error};
 
 use crate::KafkaFrontend;
@@ -51,10 +52,24 @@ pub(crate) async fn dispatch<R: Runtime>(
             Reply::Now(vec![encode_api_versions_too_new(correlation_id)])
         }
         Err(error) => {
+            if let Some(response) = Box::pin(handle_admin(&frontend.broker, &frame)).await {
+                return Reply::Now(response);
+            }
             frontend.log_rejected(peer, software, &frame, &error);
             Reply::Close
         }
     }
+}
+
+/// Returns the response to `frame` if it is one of the command line's own requests.
+async fn handle_admin<R: Runtime>(broker: &Arc<Broker<R>>, frame: &Bytes) -> Option<Vec<Bytes>> {
+    let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
+    let (correlation_id, call) = AdminCall::decode_request(frame).ok()?;
+    let reply = match call {
+        Ok(call) => access::call_admin(broker, call).await,
+        Err(rejection) => highwater_protocol_peer::Reply::Rejected(rejection),
+    };
+    Some(reply.encode_admin_response(correlation_id))
 }
 
 /// Runs `$handler` and encodes its response.

@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
-use highwater_record::FrameView;
 use highwater_types::Offset;
 
 use crate::mapping::Message;
@@ -37,12 +36,12 @@ pub(crate) struct Dispatched {
     pub(crate) dropped_headers: u64,
 }
 
-/// Queues `frames`, consecutive records of `partition`, for the sessions in `trie`, and wakes them.
+/// Queues the `messages` of `partition`, in order, for the sessions in `trie`, and wakes them.
 ///
 /// A session gets one copy of a message however many of its filters match, at the highest granted
 /// QoS and with all subscription identifiers. Source: MQTT 5, 3.3.4.
 pub(crate) fn dispatch<'a>(
-    (partition, frames): (PartitionKey, impl Iterator<Item = FrameView<'a>>),
+    (partition, messages): (PartitionKey, impl Iterator<Item = (Offset, Message<'a>)>),
     trie: &SubscriptionTrie<Rc<Subscription>>,
     reader: Reader,
     memory: &DeliveryMemory,
@@ -50,14 +49,11 @@ pub(crate) fn dispatch<'a>(
     let (mut set, mut receivers) = (MessageSetBuilder::default(), Vec::<&Session>::new());
     let (mut matches, mut matched_topic) = (Matches::default(), "");
     let (mut steps, mut stopped_at) = (0, None);
-    for frame in frames {
+    for (offset, message) in messages {
         if steps >= STEPS_MAX {
-            stopped_at = Some(frame.offset);
+            stopped_at = Some(offset);
             break;
         }
-        let Some(message) = Message::from_record(&frame) else {
-            continue;
-        };
         if message.topic != matched_topic {
             steps += trie.find(message.topic, &mut matches);
             matched_topic = message.topic;
@@ -72,14 +68,14 @@ pub(crate) fn dispatch<'a>(
                     QoS::AtMostOnce => &it.qos0_starts,
                     _ => &it.starts,
                 };
-                frame.offset >= starts.of(partition) && !(it.options.no_local && is_own())
+                offset >= starts.of(partition) && !(it.options.no_local && is_own())
             });
             if subscriptions.clone().next().is_none() {
                 continue;
             }
             let queue = &mut *session.queue.borrow_mut();
             if queue.staged.list.is_empty() {
-                if !admit(queue, (partition, frame.offset), reader, memory) {
+                if !admit(queue, (partition, offset), reader, memory) {
                     continue;
                 }
                 receivers.push(session);
@@ -88,7 +84,7 @@ pub(crate) fn dispatch<'a>(
             is_wanted = true;
         }
         if is_wanted {
-            set.push(frame.offset, &message);
+            set.push(offset, &message);
         }
     }
     let (message_count, dropped_headers) = (set.next_index(), set.dropped_headers);

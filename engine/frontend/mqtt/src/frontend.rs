@@ -11,18 +11,18 @@ use highwater_broker::{Broker, Frontend, PeerResponse};
 use highwater_metadata::settings::MqttSettings;
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_protocol_peer::{Call, MqttCall};
+use highwater_protocol_peer::{AdminCall, Call, MqttCall};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, Runtime, warn};
 use highwater_types::{Offset, TopicId};
 
 use crate::client_log::ClientLog;
 use crate::registry::ClientRegistry;
-use crate::retained::RetainedStore;
+use crate::retained::{self, RetainedStore};
 use crate::share::ShareDispatchers;
 use crate::store::SessionStore;
 use crate::takeover::{self, MissedClaims};
-use crate::{MESSAGES_TOPIC, MqttStats, topics};
+use crate::{MqttStats, rules, topics};
 
 /// How often the background tasks run, once an MQTT topic exists.
 const TICK: Duration = Duration::from_millis(250);
@@ -49,6 +49,8 @@ pub struct MqttFrontend<R: Runtime> {
     metadata_version: AtomicU64,
     /// Wakes the background task after a change of the catalog.
     metadata_changed: Arc<ReadySet>,
+    /// Wakes [`rules::keep_active`].
+    pub(crate) rules_changed: Arc<ReadySet>,
     has_background_tasks: AtomicBool,
     /// When the background task last found the lease valid; `None` until it runs, and on a single
     /// node.
@@ -75,6 +77,7 @@ impl<R: Runtime> MqttFrontend<R> {
             stats: MqttStats::default(),
             metadata_version: AtomicU64::new(0),
             metadata_changed: ReadySet::new(),
+            rules_changed: ReadySet::new(),
             has_background_tasks: AtomicBool::new(false),
             lease_seen_at: Mutex::new(None),
             is_draining: AtomicBool::new(false),
@@ -87,6 +90,14 @@ impl<R: Runtime> MqttFrontend<R> {
     /// The counters of skipped messages.
     pub fn stats(&self) -> &MqttStats {
         &self.stats
+    }
+
+    /// Activates changed `mqtt.mapping.rules` if this is a single node, so that they apply to its
+    /// first client. In a cluster, the controller does so in the background.
+    pub async fn activate_rules(&self) {
+        if self.broker.is_alone() {
+            rules::activate(&Router::shared(Arc::clone(&self.broker))).await;
+        }
     }
 
     /// Disconnects all clients and waits a few seconds at most for their sessions and wills.
@@ -126,14 +137,14 @@ impl<R: Runtime> MqttFrontend<R> {
         if !self.has_background_tasks.swap(true, Ordering::SeqCst) {
             let task = Arc::clone(self).run_background(Rc::clone(router));
             self.broker.runtime().spawn("mqtt background", task);
+            let task = rules::keep_active(Arc::clone(self), Rc::clone(router));
+            self.broker.runtime().spawn("mqtt mapping rules", task);
         }
     }
 
     async fn run_background(self: Arc<Self>, router: Rc<Router<R>>) {
         let (broker, runtime) = (&self.broker, self.broker.runtime());
-        while topics::message_partitions(broker).is_empty()
-            && topics::retained_partition(broker).is_none()
-        {
+        while retained::sources(broker).is_empty() && topics::retained_partition(broker).is_none() {
             self.metadata_changed.notified().await;
             drop(self.metadata_changed.take());
             if broker.is_stopping() {
@@ -205,6 +216,7 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
         self.store.coordinators.apply_leadership_changes();
         self.metadata_version.fetch_add(1, Ordering::AcqRel);
         self.metadata_changed.notify((TopicId::NONE, 0));
+        self.rules_changed.notify((TopicId::NONE, 0));
     }
 
     /// [`Frontend::leadership_changed`] follows.
@@ -223,6 +235,7 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
         self.store.coordinators.close();
         self.shares.close();
         self.metadata_changed.notify((TopicId::NONE, 0));
+        self.rules_changed.notify((TopicId::NONE, 0));
     }
 
     fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
@@ -232,11 +245,12 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
         let call = call.clone();
         Some(Box::pin(async move {
             match call {
+                MqttCall::Admin(AdminCall::DescribeMapping) => rules::describe(&self.broker),
                 MqttCall::Takeover(claims) => {
                     takeover::handle(self.broker.runtime(), &self.registry, &claims).await
                 }
                 MqttCall::Retained(query) => self.retained.handle_query(&query).await,
-                MqttCall::CopiedOffsets(topic) => self.retained.handle_copied_offsets(topic),
+                MqttCall::CopiedOffsets(topics) => self.retained.handle_copied_offsets(&topics),
                 MqttCall::Session { client_id, request } => {
                     self.store.handle_request(&client_id, *request).await
                 }
@@ -248,10 +262,12 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
         }))
     }
 
-    fn retention_limit(&self, name: &str, partition: PartitionKey) -> Offset {
+    fn retention_limit(&self, partition: PartitionKey) -> Offset {
+        let history = self.broker.metadata().state().topic_history(partition.0);
+        let is_copied = history.is_some_and(|it| it.is_target());
         // Planted bug: retained records are deleted before they are copied.
         let runtime = self.broker.runtime();
-        match name == MESSAGES_TOPIC && !runtime.planted_bug("bug.retention-ignores-copy") {
+        match is_copied && !runtime.planted_bug("bug.retention-ignores-copy") {
             true => self.retained.retention_limit(partition),
             false => Offset::MAX,
         }

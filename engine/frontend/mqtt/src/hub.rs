@@ -23,7 +23,7 @@ use crate::store::SessionHandle;
 use crate::tailer::Tailer;
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
-use crate::{MqttFrontend, connection};
+use crate::{MESSAGES_TOPIC, MqttFrontend, connection, rules};
 
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,6 +37,9 @@ const CONCURRENT_READS_MAX: usize = 8;
 
 /// How long a SUBSCRIBE waits for the partitions' leaders.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long it waits for the leaders of topics that its filters cannot match.
+const UNMATCHED_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The MQTT state of one core. It must stay on the core that created it.
 pub struct Hub<R: Runtime> {
@@ -125,6 +128,13 @@ impl<R: Runtime> Hub<R> {
         self.publisher.borrow_mut().partition(&self.frontend, topic)
     }
 
+    /// See [`Publisher::is_exposed`].
+    pub(crate) fn is_exposed(&self, topic: &str) -> bool {
+        self.publisher
+            .borrow_mut()
+            .is_exposed(&self.frontend, topic)
+    }
+
     /// Waits until publishing is worth another try. Returns `false` if it is not.
     pub(crate) async fn unblock(&self, blocked: Blocked) -> bool {
         match blocked {
@@ -134,7 +144,9 @@ impl<R: Runtime> Hub<R> {
                 let _ = oldest.await;
                 true
             }
-            Blocked::NoTopic => self.ensure_topics().await,
+            Blocked::NoTopic(name) => {
+                topics::ensure_target(&self.frontend.broker, &self.topic_creation, &name).await
+            }
         }
     }
 
@@ -172,20 +184,27 @@ impl<R: Runtime> Hub<R> {
         subscribers.for_each(|session| session.close(reason));
     }
 
-    /// Asks the leaders where a new subscription starts. Returns `None` if one does not respond.
-    pub(crate) async fn fetch_start_offsets(&self) -> Option<StartOffsets> {
+    /// Asks the leaders where subscriptions to `filters` start. Returns `None` if one does not
+    /// respond whose topic they can match.
+    ///
+    /// The other topics hold no message for them, so these may be read from their start. Their
+    /// offsets only save that reading after a change of the rules.
+    pub(crate) async fn fetch_start_offsets(&self, filters: &[&str]) -> Option<StartOffsets> {
         let (broker, runtime) = (&self.frontend.broker, self.runtime());
         let deadline = runtime.mono() + SUBSCRIBE_TIMEOUT;
         while runtime.mono() < deadline && self.ensure_topics().await {
-            let (partitions, mut offsets) = (topics::message_partitions(broker), Vec::new());
-            for partition in &partitions {
-                match self.router.committed_end(*partition).await {
-                    Some(end) => offsets.push(end),
-                    None => break,
+            let (mut needed, mut others, mut has_catch_all) = (Vec::new(), Vec::new(), false);
+            for (partition, history) in topics::mapped_partitions(broker) {
+                has_catch_all |= history.name() == MESSAGES_TOPIC;
+                match topics::may_match(&history, filters) {
+                    true => needed.push(partition),
+                    false => others.push(partition),
                 }
             }
-            if !partitions.is_empty() && offsets.len() == partitions.len() {
-                return Some(partitions.into_iter().zip(offsets).collect());
+            let ends = rules::fetch_end_offsets(&self.router, &needed, SUBSCRIBE_TIMEOUT).await;
+            if has_catch_all && ends.len() == needed.len() {
+                let more = rules::fetch_end_offsets(&self.router, &others, UNMATCHED_TIMEOUT).await;
+                return Some(ends.into_iter().chain(more).collect());
             }
             runtime.sleep(RETRY_BACKOFF).await;
         }
@@ -198,15 +217,25 @@ impl<R: Runtime> Hub<R> {
     /// The tailer may have passed `starts` while the leaders responded. The subscription then
     /// starts at the tailer's position, which is committed too, and the SUBACK has not been sent
     /// yet.
-    pub(crate) fn start_tailing(self: &Rc<Self>, mut starts: StartOffsets) -> Rc<StartOffsets> {
+    pub(crate) fn start_tailing(
+        self: &Rc<Self>,
+        mut starts: StartOffsets,
+        filters: &[&str],
+    ) -> Rc<StartOffsets> {
         let is_first = self.trie.borrow().is_empty();
         if is_first {
             self.tailer.retain(&[]);
         }
-        for (partition, start) in starts.iter() {
-            // Earlier subscriptions read a partition that is new to this core from its start.
-            self.tailer
-                .follow(self, partition, if is_first { start } else { Offset::ZERO });
+        for (partition, history) in topics::mapped_partitions(&self.frontend.broker) {
+            let is_unread = is_first || self.tailer.is_deferred(partition, &history);
+            match starts.get(partition) {
+                Some(start) if is_unread => self.tailer.follow(self, partition, start),
+                None if is_unread && !topics::may_match(&history, filters) => {
+                    self.tailer.defer(partition, history);
+                }
+                // A partition that is new to a subscription is read from its start.
+                _ => self.tailer.follow(self, partition, Offset::ZERO),
+            }
         }
         starts.raise(self.tailer.positions());
         Rc::new(starts)
@@ -218,11 +247,13 @@ impl<R: Runtime> Hub<R> {
             self.runtime().sleep(CHECK_INTERVAL).await;
             let partitions = match self.trie.borrow().is_empty() {
                 true => Vec::new(),
-                false => topics::message_partitions(&self.frontend.broker),
+                false => topics::mapped_partitions(&self.frontend.broker),
             };
             self.tailer.retain(&partitions);
-            for partition in partitions {
-                self.tailer.follow(&self, partition, Offset::ZERO);
+            for (partition, history) in partitions {
+                if !self.tailer.is_deferred(partition, &history) {
+                    self.tailer.follow(&self, partition, Offset::ZERO);
+                }
             }
             if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
                 self.release_memory();

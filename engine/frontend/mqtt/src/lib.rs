@@ -20,6 +20,7 @@
 //! | `share` | shared subscriptions: their dispatchers and members |
 //! | `retained` | the copy of retained messages, its index and its queries |
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
+//! | `rules`, `routes`, `source` | mapping rules: their activation, and their use for writing and for reading |
 //! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
@@ -39,9 +40,12 @@ mod queue;
 mod references;
 mod registry;
 mod retained;
+mod routes;
+mod rules;
 mod semaphore;
 mod session;
 mod share;
+mod source;
 mod stats;
 mod store;
 mod tailer;

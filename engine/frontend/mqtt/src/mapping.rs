@@ -80,6 +80,20 @@ impl<'a> Message<'a> {
         })
     }
 
+    /// A record of an exposed Kafka topic, under the name `topic`. Returns `None` if the value is
+    /// null.
+    pub(crate) fn exposed(frame: &FrameView<'a>, topic: &'a str) -> Option<Self> {
+        Some(Self {
+            topic,
+            payload: frame.value?,
+            fields: MqttFields {
+                retain: false,
+                ..MqttFields::from_headers(frame.headers)
+            },
+            headers: frame.headers,
+        })
+    }
+
     pub(crate) fn qos(&self) -> QoS {
         QoS::from_level(self.fields.qos).expect("both decoders check the QoS")
     }

@@ -1,7 +1,7 @@
 //! One offset for each of a set of partitions.
 
 use highwater_partition::PartitionKey;
-use highwater_types::{Offset, TopicId};
+use highwater_types::Offset;
 
 /// The offsets from which records are read, sorted by partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,14 +11,12 @@ impl StartOffsets {
     /// A partition or topic that was created after the offsets were taken is read from its start.
     #[inline]
     pub(crate) fn of(&self, partition: PartitionKey) -> Offset {
-        self.find(partition).map_or(Offset::ZERO, |at| self.0[at].1)
+        self.get(partition).unwrap_or(Offset::ZERO)
     }
 
-    /// The offsets of the first partitions of `topic`, for as long as they have one.
-    pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<Offset> {
-        (0..)
-            .map_while(|index| Some(self.0[self.find((topic, index)).ok()?].1))
-            .collect()
+    #[inline]
+    pub(crate) fn get(&self, partition: PartitionKey) -> Option<Offset> {
+        self.find(partition).ok().map(|at| self.0[at].1)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (PartitionKey, Offset)> + Clone {

@@ -1,6 +1,8 @@
 //! Appends the publishes of all connections of a core, through one writer per partition.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use highwater_broker::access::{PartitionWriter, Receipt, Router};
 use highwater_metadata::settings::MqttSettings;
@@ -9,15 +11,17 @@ use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord};
 use highwater_runtime::Runtime;
 
-use crate::{MqttFrontend, mapping, topics};
+use crate::routes::Routes;
+use crate::{MqttFrontend, mapping};
 
-/// A core's writers for `mqtt.messages`.
+/// A core's writers for the mapped topics.
 #[derive(Default)]
 pub(crate) struct Publisher {
-    partitions: Vec<PartitionKey>,
-    /// One for each of `partitions`, started by its first record.
-    writers: Vec<Option<PartitionWriter>>,
-    /// The [`MqttFrontend::metadata_version`] that `writers` reflects.
+    routes: Routes,
+    /// A writer is started by its first record. It outlives its rule, so that a partition that is
+    /// mapped again keeps the order of the publishes.
+    writers: BTreeMap<PartitionKey, PartitionWriter>,
+    /// The [`MqttFrontend::metadata_version`] that `routes` reflects.
     metadata_version: Option<u64>,
     headers: HeadersBuilder,
 }
@@ -26,8 +30,8 @@ pub(crate) struct Publisher {
 pub(crate) enum Blocked {
     /// Too many bytes are uncommitted, or the message must not overtake this batch; wait for it.
     Backpressure(Receipt),
-    /// `mqtt.messages` was deleted; create it.
-    NoTopic,
+    /// This topic does not exist, or cannot be written yet; create it, or wait for it.
+    NoTopic(Arc<str>),
 }
 
 impl Publisher {
@@ -41,10 +45,9 @@ impl Publisher {
         client_id: &str,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
-        let at = self.route(frontend, publish.topic)?;
-        let writer = self.writers[at].get_or_insert_with(|| {
-            PartitionWriter::new(router, self.partitions[at], Flags(Flags::ORIGIN_MQTT))
-        });
+        let partition = self.partition(frontend, publish.topic)?;
+        let new = || PartitionWriter::new(router, partition, Flags(Flags::ORIGIN_MQTT));
+        let writer = self.writers.entry(partition).or_insert_with(new);
         if let Some(oldest) = writer.backpressure() {
             return Err(Blocked::Backpressure(oldest));
         }
@@ -61,38 +64,41 @@ impl Publisher {
     ///
     /// # Errors
     /// [`Blocked::NoTopic`].
+    #[inline]
     pub(crate) fn partition<R: Runtime>(
         &mut self,
         frontend: &MqttFrontend<R>,
         topic: &str,
     ) -> Result<PartitionKey, Blocked> {
-        self.route(frontend, topic).map(|at| self.partitions[at])
+        self.refresh(frontend);
+        self.routes.route(topic).map_err(|missing| {
+            // The topic can be served before the version changes.
+            self.metadata_version = None;
+            Blocked::NoTopic(missing)
+        })
     }
 
+    /// See [`Routes::is_exposed`].
     #[inline]
-    fn route<R: Runtime>(
+    pub(crate) fn is_exposed<R: Runtime>(
         &mut self,
         frontend: &MqttFrontend<R>,
         topic: &str,
-    ) -> Result<usize, Blocked> {
+    ) -> bool {
         self.refresh(frontend);
-        topics::route(&self.partitions, topic).ok_or(Blocked::NoTopic)
+        self.routes.is_exposed(topic)
     }
 
-    /// Follows added partitions and a deleted or re-created topic.
+    /// Follows changed rules, added partitions, and deleted or re-created topics.
+    #[inline]
     fn refresh<R: Runtime>(&mut self, frontend: &MqttFrontend<R>) {
         let version = Some(frontend.metadata_version());
-        if std::mem::replace(&mut self.metadata_version, version) == version
-            && !self.writers.is_empty()
-        {
-            return;
+        if std::mem::replace(&mut self.metadata_version, version) != version {
+            self.routes = Routes::new(&frontend.broker);
+            let catalog = frontend.broker.catalog();
+            self.writers
+                .retain(|(topic, _), _| catalog.with_id(*topic).is_some());
         }
-        let partitions = topics::message_partitions(&frontend.broker);
-        if self.partitions.first() != partitions.first() {
-            self.writers.clear();
-        }
-        self.writers.resize_with(partitions.len(), || None);
-        self.partitions = partitions;
     }
 }
 

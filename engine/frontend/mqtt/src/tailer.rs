@@ -5,9 +5,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::ReadFailure;
+use highwater_metadata::mapping::TopicHistory;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
@@ -17,9 +19,10 @@ use highwater_types::Offset;
 
 use crate::dispatch::{Reader, dispatch};
 use crate::session::Subscription;
+use crate::source::{self, RecordMapper};
 use crate::topics::RETRY_BACKOFF;
 use crate::trie::SubscriptionTrie;
-use crate::{Hub, MESSAGES_TOPIC, MqttFrontend, stats};
+use crate::{Hub, MqttFrontend, stats};
 
 /// The size of one read from the log.
 pub(crate) const READ_BYTES: u32 = 128 << 10;
@@ -35,6 +38,10 @@ const QUEUED_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Tailer {
     /// The offset up to which each partition was dispatched. A task ends when its entry is removed.
     positions: RefCell<BTreeMap<PartitionKey, Rc<Cell<Offset>>>>,
+    /// The partitions that were unavailable when this core began to read, and that none of its
+    /// subscriptions can match under this history. Following them from their start would delay the
+    /// first subscription that can.
+    deferred: RefCell<BTreeMap<PartitionKey, Arc<TopicHistory>>>,
 }
 
 impl Tailer {
@@ -59,6 +66,7 @@ impl Tailer {
         partition: PartitionKey,
         from: Offset,
     ) {
+        self.deferred.borrow_mut().remove(&partition);
         self.positions
             .borrow_mut()
             .entry(partition)
@@ -70,10 +78,20 @@ impl Tailer {
             });
     }
 
+    /// Does not follow `partition` for as long as its topic has this `history`.
+    pub(crate) fn defer(&self, partition: PartitionKey, history: Arc<TopicHistory>) {
+        self.deferred.borrow_mut().insert(partition, history);
+    }
+
+    pub(crate) fn is_deferred(&self, partition: PartitionKey, history: &Arc<TopicHistory>) -> bool {
+        self.deferred.borrow().get(&partition) == Some(history)
+    }
+
     /// Stops following the partitions that are not in `wanted`, which is sorted.
-    pub(crate) fn retain(&self, wanted: &[PartitionKey]) {
-        let mut positions = self.positions.borrow_mut();
-        positions.retain(|partition, _| wanted.binary_search(partition).is_ok());
+    pub(crate) fn retain(&self, wanted: &[(PartitionKey, Arc<TopicHistory>)]) {
+        let is_wanted = |key: &PartitionKey| wanted.binary_search_by_key(key, |it| it.0).is_ok();
+        self.positions.borrow_mut().retain(|key, _| is_wanted(key));
+        self.deferred.borrow_mut().retain(|key, _| is_wanted(key));
     }
 }
 
@@ -81,10 +99,7 @@ async fn tail<R: Runtime>(hub: Rc<Hub<R>>, partition: PartitionKey, position: Rc
     let runtime = hub.runtime();
     loop {
         let from = position.get();
-        let read = hub
-            .router
-            .read(partition, from, READ_BYTES, READ_WAIT)
-            .await;
+        let read = source::follow(&hub.router, partition, from, READ_BYTES, READ_WAIT).await;
         if Rc::strong_count(&position) == 1 {
             return;
         }
@@ -109,11 +124,13 @@ async fn tail<R: Runtime>(hub: Rc<Hub<R>>, partition: PartitionKey, position: Rc
                 position.set(start);
             }
             Err(ReadFailure::OutOfRange { end, .. }) => {
+                let catalog = hub.frontend.broker.catalog();
+                let topic = catalog.with_id(partition.0).map_or("?", |it| &it.name);
                 warn!(
                     runtime,
-                    topic = MESSAGES_TOPIC,
+                    topic = topic,
                     partition = partition.1,
-                    "{MESSAGES_TOPIC}-{} lost committed records: it ends at offset {end}, and MQTT \
+                    "{topic}-{} lost committed records: it ends at offset {end}, and MQTT \
                      subscribers have read up to {from}. Disconnecting them",
                     partition.1
                 );
@@ -138,7 +155,9 @@ pub(crate) fn deliver<'a, R: Runtime>(
     reader: Reader,
 ) -> (Offset, u32) {
     let frames = frames.take_while(|frame| frame.offset < end);
-    let dispatched = dispatch((partition, frames), trie, reader, &hub.memory);
+    let mut mapper = RecordMapper::new(&hub.frontend.broker, partition);
+    let messages = mapper.messages(frames.map(|frame| -> FrameView<'_> { frame }));
+    let dispatched = dispatch((partition, messages), trie, reader, &hub.memory);
     stats::add(
         &hub.frontend.stats.dropped_headers,
         dispatched.dropped_headers,

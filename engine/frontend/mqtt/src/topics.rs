@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, access};
+pub use highwater_metadata::mapping::MESSAGES_TOPIC;
+use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
 use highwater_partition::PartitionKey;
+use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{PeerRejection, Reply};
-use highwater_record::partition_for_key;
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
+use crate::routes::partitions_of;
 use crate::semaphore::Semaphore;
-
-/// The catch-all topic. The key of each record is its MQTT topic name.
-pub const MESSAGES_TOPIC: &str = "mqtt.messages";
+use crate::share;
 
 /// The pause before an operation on a partition or the controller is retried.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -22,23 +23,39 @@ pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a client waits for the topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The partitions of [`MESSAGES_TOPIC`]; none if it does not exist.
-pub(crate) fn message_partitions<R: Runtime>(broker: &Broker<R>) -> Vec<PartitionKey> {
-    let catalog = broker.catalog();
-    let topic = catalog.named(MESSAGES_TOPIC).into_iter();
-    let keys = topic.flat_map(|topic| (0..topic.partitions.len() as u32).map(|at| (topic.id, at)));
-    keys.collect()
+/// A subscription with more filters needs every topic, because comparing them would take too long.
+const COMPARED_FILTERS_MAX: usize = 256;
+
+/// How long the creation of the topics waits for the first activation of the configured rules.
+const RULES_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The partitions that can hold messages, sorted, each with the history of its topic.
+pub(crate) fn mapped_partitions<R: Runtime>(
+    broker: &Broker<R>,
+) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
+    let (state, mut all) = (broker.metadata().state(), Vec::new());
+    for (topic, history) in state.mapped_topics() {
+        let partitions = partitions_of(broker, &state, &topic.name).into_iter();
+        all.extend(partitions.flatten().map(|it| (it, Arc::clone(&history))));
+    }
+    all
 }
 
-/// The index in `partitions`, from [`message_partitions`], of the partition that stores the
-/// messages of the topic name `name`; `None` if its log topic does not exist.
-#[inline]
-pub(crate) fn route(partitions: &[PartitionKey], name: &str) -> Option<usize> {
-    match partitions.len() {
-        0 => None,
-        1 => Some(0),
-        count => Some(partition_for_key(name.as_bytes(), count) as usize),
-    }
+/// The keys of [`mapped_partitions`].
+pub(crate) fn message_partitions<R: Runtime>(broker: &Broker<R>) -> Vec<PartitionKey> {
+    mapped_partitions(broker)
+        .into_iter()
+        .map(|it| it.0)
+        .collect()
+}
+
+/// Whether a topic with this `history` may hold a message for a subscription to one of `filters`.
+pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
+    let may_match = |filter: &&str| match topic::is_shared(filter) {
+        true => history.may_match(share::topic_filter(filter)),
+        false => history.may_match(filter),
+    };
+    filters.len() > COMPARED_FILTERS_MAX || filters.iter().any(may_match)
 }
 
 /// The partition that stores the retained messages, if its topic exists.
@@ -54,14 +71,42 @@ pub(crate) fn exist<R: Runtime>(broker: &Broker<R>) -> bool {
 
 /// Creates the topics that are missing, one caller of `turn` at a time. Returns whether both exist.
 pub(crate) async fn ensure<R: Runtime>(broker: &Arc<Broker<R>>, turn: &Semaphore) -> bool {
-    if exist(broker) {
+    create_until(broker, turn, MESSAGES_TOPIC, || exist(broker)).await
+}
+
+/// Like [`ensure`], for the mapped topic `name`. Returns whether a publish to it is worth a retry.
+pub(crate) async fn ensure_target<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    turn: &Semaphore,
+    name: &str,
+) -> bool {
+    let is_ready = || {
+        let state = broker.metadata().state();
+        let partitions = partitions_of(broker, &state, name);
+        let is_writable = !partitions.is_empty() && partitions.iter().all(Option::is_some);
+        is_writable || !state.mapping().rules().uses(name)
+    };
+    create_until(broker, turn, name, is_ready).await
+}
+
+async fn create_until<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    turn: &Semaphore,
+    name: &str,
+    is_done: impl Fn() -> bool,
+) -> bool {
+    if is_done() {
         return true;
     }
     let created = Box::pin(async {
-        let _permit = turn.acquire().await;
-        while !exist(broker) {
-            create(broker).await;
-            if !exist(broker) {
+        while !is_done() {
+            let permit = turn.acquire().await;
+            if !is_done() {
+                create(broker, name).await;
+            }
+            // A topic that cannot be created must not delay the others.
+            drop(permit);
+            if !is_done() {
                 broker.runtime().sleep(10 * RETRY_BACKOFF).await;
             }
         }
@@ -71,9 +116,19 @@ pub(crate) async fn ensure<R: Runtime>(broker: &Arc<Broker<R>>, turn: &Semaphore
         .is_some()
 }
 
-/// Makes one attempt to create the topics that are missing.
-pub(crate) async fn create<R: Runtime>(broker: &Arc<Broker<R>>) {
-    let topics = [NewTopic::named(MESSAGES_TOPIC), new_retained_topic(broker)];
+/// Makes one attempt to create the mapped topic `name` and `__mqtt_retained`, if one is missing.
+pub(crate) async fn create<R: Runtime>(broker: &Arc<Broker<R>>, name: &str) {
+    if broker.catalog().named(name).is_some() && retained_partition(broker).is_some() {
+        return;
+    }
+    // The first clients of a new cluster can arrive before its controller has activated the rules.
+    let deadline = broker.runtime().mono() + RULES_TIMEOUT;
+    while *broker.metadata().state().mapping().rules() != broker.settings().mqtt_mapping_rules
+        && broker.runtime().mono() < deadline
+    {
+        broker.runtime().sleep(RETRY_BACKOFF).await;
+    }
+    let topics = [NewTopic::named(name), new_retained_topic(broker)];
     access::create_topics(broker, &topics).await;
 }
 
@@ -85,9 +140,13 @@ pub(crate) fn unavailable(why: impl ToString) -> Reply {
 /// The retained messages outlive their source records, so their topic is at least as durable.
 pub(crate) fn new_retained_topic<R: Runtime>(broker: &Broker<R>) -> NewTopic {
     let metadata = broker.metadata().state();
-    let source = metadata.topic(MESSAGES_TOPIC);
-    let replicas = source.map_or(0, |topic| topic.partitions[0].replicas.len());
-    let replicas = replicas.max(broker.settings().default_replication_factor as usize);
+    let sources = metadata.mapped_topics().into_iter();
+    let sources = sources.filter(|(_, history)| history.is_target());
+    let replicas = sources.map(|(topic, _)| topic.partitions[0].replicas.len());
+    let replicas = replicas.fold(
+        broker.settings().default_replication_factor as usize,
+        usize::max,
+    );
     let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
     NewTopic {
         replication: replicas.min(metadata.brokers().count().max(1)) as i16,

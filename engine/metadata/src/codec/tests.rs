@@ -4,6 +4,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::*;
+use crate::mapping::{Mapping, TopicHistory, Version};
 use crate::state::MetadataState;
 
 const ROUNDS: u64 = 50_000;
@@ -85,11 +86,30 @@ fn every_record() -> Vec<MetadataRecord> {
             start: Offset(3),
             segments: vec![sealed(2, 1, 8), sealed(3, 8, 9)],
         },
+        MetadataRecord::MappingChanged {
+            mapping: Arc::new(mapping_of(id)),
+        },
         MetadataRecord::BrokerRemoved {
             broker: BrokerId(1),
         },
         MetadataRecord::TopicDeleted { id },
     ]
+}
+
+fn mapping_of(id: TopicId) -> Mapping {
+    let version = |rules: &str, start| Version {
+        rules: rules.parse().expect("they are valid"),
+        starts: vec![Offset(start), Offset::MAX],
+    };
+    let history = TopicHistory {
+        name: Arc::from("t"),
+        is_target: true,
+        versions: vec![version("x <- t", 1), version("a/# -> t hash 2", 5)],
+    };
+    Mapping {
+        rules: history.versions[1].rules.clone(),
+        topics: [(id, Arc::new(history))].into(),
+    }
 }
 
 fn sealed(no: u64, start: u64, end: u64) -> SealedSegment {
@@ -162,7 +182,7 @@ fn invalid_segment_lists_are_rejected() {
 #[test]
 fn a_state_round_trips_through_its_records() {
     let mut state = MetadataState::default();
-    for record in &every_record()[..10] {
+    for record in &every_record()[..11] {
         state.apply(record).expect("they fit");
     }
     let mut again = MetadataState::default();

@@ -7,6 +7,7 @@ use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 
 use super::{Applied, CommitError, Metadata};
+use crate::mapping::{EndOffsets, Rules};
 use crate::settings::BrokerSettings;
 use crate::state::{
     AlterConfigError, BrokerStatus, Capacity, ConfigOp, CreatePartitionsError, CreateTopicError,
@@ -24,6 +25,25 @@ pub enum ConfigsChange<'a> {
 }
 
 impl<R: Runtime> Metadata<R> {
+    /// Makes `rules` the active MQTT mapping rules: see [`crate::MetadataState::mapping_with`].
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn change_mapping(
+        &self,
+        rules: &Rules,
+        ends: &EndOffsets,
+    ) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let mapping = Arc::new(draft.state().mapping_with(rules, ends));
+            if mapping != *draft.state().mapping() {
+                draft.add(MetadataRecord::MappingChanged { mapping });
+            }
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
+    }
+
     /// Creates topics, each independently. With `validate_only`, returns the results without
     /// creating anything.
     ///

@@ -258,6 +258,12 @@ pub static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key(
+        "mqtt.mapping.rules",
+        Kind::MappingRules,
+        Some(""),
+        "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
+    ),
+    key(
         "mqtt.max.packet.bytes",
         Kind::Int { min: 1024, max: 48 << 20 },
         Some("16777216"),
@@ -277,6 +283,12 @@ pub static BROKER_KEYS: &[Key] = &[
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
     key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
+    key(
+        "mqtt.sys.interval.ms",
+        int(100),
+        Some("10000"),
+        "How often subscribers of `$SYS` topics get the values that have changed.",
+    ),
     key(
         "mqtt.websocket.listeners",
         Kind::Listeners,

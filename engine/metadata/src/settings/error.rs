@@ -118,6 +118,9 @@ pub enum BadValue {
         /// The other setting.
         by: &'static str,
     },
+    /// The mapping rules are invalid.
+    #[error(transparent)]
+    Rules(#[from] crate::mapping::RuleError),
     /// The value is empty but must not be.
     #[error("it must not be empty")]
     Empty,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::error::BadValue;
+use crate::mapping::Rules;
 
 /// The type and bounds of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +50,8 @@ pub enum Kind {
     Text,
     /// A comma-separated list of any strings; may be empty.
     List,
+    /// MQTT mapping rules: see [`Rules`].
+    MappingRules,
 }
 
 /// Kafka's code for a setting's type in DescribeConfigs. Source: KIP-569.
@@ -79,7 +82,7 @@ impl Kind {
             Self::Double { .. } => ValueType::Double,
             Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
-            Self::List => ValueType::List,
+            Self::List | Self::MappingRules => ValueType::List,
         }
     }
 
@@ -145,6 +148,7 @@ impl Kind {
             Self::Directory | Self::Text if value.is_empty() => Err(BadValue::Empty),
             Self::Directory | Self::Text => Ok(value.to_owned()),
             Self::List => Ok(items(value).collect::<Vec<_>>().join(",")),
+            Self::MappingRules => Ok(value.parse::<Rules>()?.to_string()),
         }
     }
 
@@ -179,6 +183,9 @@ impl Kind {
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),
             Self::List => "comma-separated list".to_owned(),
+            Self::MappingRules => {
+                "comma-separated `FILTER -> TOPIC [hash LEVEL ...]` or `PREFIX <- TOPIC`".to_owned()
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use super::listeners::{self, Address, Listener, Protocol};
 use super::nodes::{self, ClusterNode};
 use super::statics::Configs;
 use super::topic_keys::LONG_MAX;
+use crate::mapping::{RULES_SETTING, Rules};
 
 /// The flush interval if `log.flush.interval.ms` is unset. The key has no default, as in Kafka,
 /// because `flush.ms` would inherit it.
@@ -175,6 +176,10 @@ pub struct BrokerSettings {
     pub mqtt: MqttSettings,
     /// The settings of `__mqtt_sessions`.
     pub mqtt_sessions_topic: InternalTopicSettings,
+    /// `mqtt.mapping.rules`. They apply once they are in [`crate::MetadataState::mapping`].
+    pub mqtt_mapping_rules: Rules,
+    /// `mqtt.sys.interval.ms`.
+    pub mqtt_sys_interval_ms: u64,
     /// `node.id`.
     pub node_id: u32,
     /// `num.partitions`.
@@ -360,6 +365,10 @@ impl Layers<'_> {
                     ("durability", "fsync".to_owned()),
                 ],
             },
+            mqtt_mapping_rules: text(RULES_SETTING)
+                .parse()
+                .expect("values are checked when they are set"),
+            mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
             flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),
             initial_task_delay_ms: optional("log.initial.task.delay.ms"),
             checkpoint_interval_ms: count("log.flush.offset.checkpoint.interval.ms"),

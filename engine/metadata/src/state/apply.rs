@@ -118,6 +118,7 @@ impl MetadataState {
             MetadataRecord::BrokerConfigured { broker, changes } => {
                 self.configure_broker(*broker, changes);
             }
+            MetadataRecord::MappingChanged { mapping } => self.mapping = Arc::clone(mapping),
             MetadataRecord::ProducerIdsAllocated { first, end } => {
                 if *first < self.next_producer_id || end < first {
                     return Err(Inconsistent::ProducerIds { first: *first });
@@ -198,6 +199,10 @@ impl MetadataState {
                 }),
         );
         records.extend(self.sealed.records());
+        if self.mapping != Arc::default() {
+            let mapping = Arc::clone(&self.mapping);
+            records.push(MetadataRecord::MappingChanged { mapping });
+        }
         records
     }
 

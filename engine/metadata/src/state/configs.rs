@@ -9,8 +9,10 @@ use super::MetadataState;
 use super::error::{AlterConfigError, UnknownTopic};
 use super::flush_messages::translate_flush_messages;
 use super::record::{ConfigChange, MetadataRecord};
+use crate::mapping::RULES_SETTING;
 use crate::settings::{
-    Configs, Key, SettingError, SettingsLimits, StaticSettings, Update, broker_key, topic_key,
+    BadValue, Configs, Key, SettingError, SettingsLimits, StaticSettings, Update, broker_key,
+    topic_key,
 };
 
 /// The type of an IncrementalAlterConfigs operation. Source: KIP-339.
@@ -146,13 +148,26 @@ impl MetadataState {
         configured.into_iter().chain([removed]).collect()
     }
 
-    /// Rejects changes that would make two effective settings conflict.
+    /// Rejects changes that would make two effective settings conflict, or two brokers' mapping
+    /// rules.
     fn check_conflicts(
         &self,
         broker: Option<BrokerId>,
         changes: &[ConfigChange],
         statics: &StaticSettings,
     ) -> Result<(), AlterConfigError> {
+        let rules = changes.iter().find(|it| it.key == RULES_SETTING);
+        if let Some(value) = rules
+            .and_then(|it| it.value.clone())
+            .filter(|_| broker.is_some())
+        {
+            let why = "the rules apply to the whole cluster, so they cannot be set for one broker";
+            return Err(AlterConfigError::Setting(SettingError::BadValue {
+                key: RULES_SETTING,
+                value,
+                why: BadValue::Unsupported { why },
+            }));
+        }
         let mut after = self.clone();
         after.configure_broker(broker, changes);
         let brokers = broker

@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 
+use crate::mapping::Mapping;
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
 
@@ -64,6 +65,7 @@ pub struct MetadataState {
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
+    mapping: Arc<Mapping>,
 }
 
 impl MetadataState {
@@ -137,6 +139,12 @@ impl MetadataState {
     /// Every registered broker, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerState>> {
         self.brokers.values()
+    }
+
+    /// The mapping between MQTT topic names and topics.
+    #[must_use]
+    pub fn mapping(&self) -> &Arc<Mapping> {
+        &self.mapping
     }
 
     /// The cluster-wide dynamic broker settings.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, TopicId};
 
+use crate::mapping::Mapping;
 use crate::settings::Configs;
 
 /// One metadata change. The encoding is specified in `docs/format/metadata.md`.
@@ -94,6 +95,11 @@ pub enum MetadataRecord {
         /// New segments, in order; they replace known ones that share offsets with them.
         segments: Vec<SealedSegment>,
     },
+    /// The MQTT mapping rules changed, or got their start offset in more partitions.
+    MappingChanged {
+        /// The new mapping, whole.
+        mapping: Arc<Mapping>,
+    },
 }
 
 impl MetadataRecord {
@@ -106,7 +112,8 @@ impl MetadataRecord {
             | Self::PartitionsAdded { .. }
             | Self::PartitionChanged { .. }
             | Self::TopicConfigured { .. }
-            | Self::BrokerConfigured { .. } => true,
+            | Self::BrokerConfigured { .. }
+            | Self::MappingChanged { .. } => true,
             Self::BrokerRegistered { .. }
             | Self::BrokerChanged { .. }
             | Self::BrokerRemoved { .. } => true,

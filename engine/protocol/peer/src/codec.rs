@@ -12,6 +12,7 @@ use highwater_types::{
     SessionRequest, SessionResponse, SessionWill, TopicId, TransactionSequence,
 };
 
+use super::admin::{AdminCall, MappingStatus};
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
     AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
@@ -143,6 +144,8 @@ tagged!(Reply {
     84 Session(response),
     85 Sessions(sessions),
     86 Share(reply),
+    90 Mapping(status),
+    91 Copied(offsets),
 });
 
 tagged!(TransactionCall {
@@ -175,10 +178,11 @@ fields!(EndTransaction {
 tagged!(MqttCall {
     1 Takeover(claims),
     2 Retained(query),
-    3 CopiedOffsets(topic),
+    3 CopiedOffsets(topics),
     4 Session { client_id, request },
     5 ListSessions { partition, after },
     6 Share(call),
+    10 Admin(call),
 });
 
 tagged!(SessionRequest {
@@ -307,8 +311,8 @@ fields!(ClientIdClaim {
 fields!(RetainedQuery {
     filter: String,
     after: String,
-    topic: TopicId,
-    starts: Vec<Offset>,
+    starts: Vec<((TopicId, u32), Offset)>,
+    awaited: Vec<TopicId>,
 });
 
 tagged!(Notice {
@@ -458,3 +462,13 @@ impl Field for Result<(), AlterIsrErrorCode> {
         }
     }
 }
+
+tagged!(AdminCall {
+    1 DescribeMapping,
+});
+
+fields!(MappingStatus {
+    active: String,
+    configured: Option<String>,
+    pending: Vec<(String, u32)>,
+});

@@ -1,6 +1,7 @@
 //! The peer protocol: Highwater's own versioned protocol between the nodes of a cluster, with
 //! frames of bounded size.
 
+mod admin;
 mod codec;
 mod fields;
 mod frame;
@@ -15,6 +16,7 @@ mod testing;
 mod tests;
 mod transaction;
 
+pub use admin::{ADMIN_API_KEY, AdminCall, MappingStatus};
 pub use frame::{
     BadFrame, BadReason, Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, peer_frame_len,
 };

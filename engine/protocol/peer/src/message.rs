@@ -206,8 +206,7 @@ pub enum Reply {
         /// The log end offset.
         end: Offset,
     },
-    /// Response to [`Call::CommittedEnd`], with one offset, and to [`MqttCall::CopiedOffsets`],
-    /// with one for each partition.
+    /// Response to [`Call::CommittedEnd`], with one offset.
     Offsets(Vec<Offset>),
     /// Response to [`MqttCall::Takeover`], in request order.
     Claimed(Vec<ClaimOutcome>),
@@ -228,6 +227,10 @@ pub enum Reply {
     Share(ShareReply),
     /// Response to [`TransactionCall::Verify`].
     Verified(Verdict),
+    /// Response to [`MqttCall::CopiedOffsets`].
+    Copied(Vec<((TopicId, u32), Offset)>),
+    /// Response to [`crate::AdminCall::DescribeMapping`].
+    Mapping(crate::MappingStatus),
     /// Response to any call: the request was rejected.
     Rejected(PeerRejection),
 }

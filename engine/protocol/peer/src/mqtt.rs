@@ -7,13 +7,15 @@ use crate::ShareCall;
 /// A request that the receiver's MQTT front end handles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MqttCall {
+    /// A request that the receiver's Kafka listener got from the command line.
+    Admin(crate::AdminCall),
     /// Closes the receiver's older connections with these client ids. The response is sent when
     /// their publishes and wills are committed.
     Takeover(Vec<ClientIdClaim>),
     /// Requests one page of retained messages from the leader of `__mqtt_retained`.
     Retained(RetainedQuery),
-    /// Asks the leader of `__mqtt_retained` how far it has copied each partition of this topic.
-    CopiedOffsets(TopicId),
+    /// Asks the leader of `__mqtt_retained` how far it has copied the partitions of these topics.
+    CopiedOffsets(Vec<TopicId>),
     /// A request to the coordinator of a session.
     Session {
         /// The client id.
@@ -61,9 +63,9 @@ pub struct RetainedQuery {
     pub filter: String,
     /// The page starts after this topic name; empty for the first page.
     pub after: String,
-    /// The log topic that the subscription reads.
-    pub topic: TopicId,
-    /// The subscription's start offset in each partition. The response reflects every record below
-    /// these offsets, and omits messages from these offsets on.
-    pub starts: Vec<Offset>,
+    /// The subscription's start offset in each partition, sorted. The response omits the messages
+    /// from these offsets on.
+    pub starts: Vec<((TopicId, u32), Offset)>,
+    /// The topics that the filter can match. The response reflects all their records below `starts`.
+    pub awaited: Vec<TopicId>,
 }

@@ -19,9 +19,9 @@ use highwater_types::Offset;
 
 use crate::Hub;
 use crate::dispatch::Reader;
-use crate::mapping::Message;
 use crate::semaphore::Semaphore;
 use crate::session::Session;
+use crate::source::{self, RecordMapper};
 use crate::tailer::{READ_BYTES, deliver, report_deleted};
 use crate::topics::RETRY_BACKOFF;
 use crate::trie::SubscriptionTrie;
@@ -119,10 +119,14 @@ pub(crate) async fn read_once<R: Runtime>(hub: &Hub<R>, session: &Session) {
     }
     // Planted bug: the cursor is taken for the last delivered offset instead of the next one.
     let skipped = runtime.planted_bug("bug.catch-up-skips-record").into();
-    match hub
-        .router
-        .read(partition, from.plus(skipped), READ_BYTES, Duration::ZERO)
-        .await
+    match source::read(
+        &hub.router,
+        partition,
+        from.plus(skipped),
+        READ_BYTES,
+        Duration::ZERO,
+    )
+    .await
     {
         Ok(records) if records.end() > from => advance(
             hub,
@@ -195,16 +199,14 @@ async fn scan<R: Runtime>(hub: &Hub<R>, partition: PartitionKey, offset: Offset,
     let ((mut from, end), mut len) = (index.borrow().gap(partition, offset), 0);
     let end = end.min(tail);
     while from < end && (len < SCAN_BYTES || from <= offset) {
-        match hub
-            .router
-            .read(partition, from, 4 * READ_BYTES, Duration::ZERO)
-            .await
-        {
+        match source::read(&hub.router, partition, from, 4 * READ_BYTES, Duration::ZERO).await {
             Ok(records) if records.end() > from => {
                 let next = records.end().min(end);
                 let frames = records.frames().take_while(|frame| frame.offset < next);
-                let names = frames
-                    .filter_map(|frame| Some((frame.offset, Message::from_record(&frame)?.topic)));
+                let mut mapper = RecordMapper::new(&hub.frontend.broker, partition);
+                let names = mapper
+                    .messages(frames)
+                    .map(|(offset, it)| (offset, it.topic));
                 index.borrow_mut().add(partition, (from, next), names);
                 hub.catch_up.index_used.set(hub.runtime().mono());
                 (from, len) = (next, len + records.stored_len());
@@ -304,5 +306,12 @@ fn next_cursor<R: Runtime>(
     let all = cursors
         .iter()
         .map(|(partition, cursor)| (*partition, *cursor, tail(*partition)));
-    all.max_by_key(|(_, cursor, tail)| tail.since(*cursor))
+    // An unavailable partition must not hold up the others.
+    let metadata = hub.frontend.broker.metadata().state();
+    let has_leader = |key| {
+        metadata
+            .partition_by_id(key)
+            .is_some_and(|it| it.leader.is_some())
+    };
+    all.max_by_key(|(partition, cursor, tail)| (has_leader(*partition), tail.since(*cursor)))
 }

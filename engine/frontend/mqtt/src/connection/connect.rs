@@ -321,7 +321,7 @@ fn check<R: Runtime>(
         return Err(ReasonCode::BAD_AUTHENTICATION_METHOD);
     }
     let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {
-        0..=WILL_PROPERTIES_BYTES_MAX => inbound::check_topic(will.topic, &frontend.settings),
+        0..=WILL_PROPERTIES_BYTES_MAX => inbound::check_topic(will.topic, hub),
         _ => Err((ReasonCode::QUOTA_EXCEEDED, "its properties exceed 256 KiB")),
     };
     if let Some(Err((reason, why))) = connect.will.map(check_will) {

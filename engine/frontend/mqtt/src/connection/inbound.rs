@@ -13,8 +13,8 @@ use super::input::{Input, InputError};
 use super::packet_ids::Acknowledged;
 use super::responses::Response;
 use super::{Connection, End, TOPIC_ALIAS_MAXIMUM, exactly_once, subscribe, until};
-use crate::mapping;
 use crate::publisher::Blocked;
+use crate::{Hub, mapping};
 
 /// The loop yields to the other tasks of the core after this many bytes.
 const TURN_BYTES: usize = 32 << 10;
@@ -113,11 +113,11 @@ fn input_failed<R: Runtime>(connection: &Connection<R>, error: InputError) -> En
 }
 
 /// Checks that clients may publish to the valid topic name `name`.
-pub(super) fn check_topic(
+pub(super) fn check_topic<R: Runtime>(
     name: &str,
-    settings: &MqttSettings,
+    hub: &Hub<R>,
 ) -> Result<(), (ReasonCode, &'static str)> {
-    if name.len() > settings.topic_bytes_max {
+    if name.len() > hub.frontend.settings.topic_bytes_max {
         return Err((
             ReasonCode::TOPIC_NAME_INVALID,
             "the topic name exceeds mqtt.max.topic.bytes",
@@ -127,6 +127,12 @@ pub(super) fn check_topic(
         return Err((
             ReasonCode::NOT_AUTHORIZED,
             "clients may not publish to $SYS and $share",
+        ));
+    }
+    if hub.is_exposed(name) {
+        return Err((
+            ReasonCode::NOT_AUTHORIZED,
+            "clients may not publish to the names of an exposed Kafka topic",
         ));
     }
     Ok(())
@@ -194,7 +200,7 @@ impl Inbound {
             );
             return Err(connection.reject(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED, why));
         }
-        match check_topic(topic, &hub.frontend.settings) {
+        match check_topic(topic, hub) {
             Ok(()) => {}
             Err((reason, _)) if is_v5 && has_ack => {
                 responses.push(None, response(reason));

@@ -12,6 +12,7 @@ use crate::message_set::MessageSetBuilder;
 use crate::queue::{Deliveries, Delivery, QueuedSet};
 use crate::references::Reference;
 use crate::session::Session;
+use crate::source::RecordMapper;
 use crate::topics::RETRY_BACKOFF;
 use crate::{catch_up, retained};
 
@@ -72,7 +73,7 @@ async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> 
             None if runtime.mono() < deadline => runtime.sleep(RETRY_BACKOFF).await,
             None => {
                 let why = "its retained messages cannot be read, because __mqtt_retained or a \
-                           partition of mqtt.messages is unavailable";
+                           partition of a mapped topic is unavailable";
                 return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
             }
         }
@@ -96,9 +97,14 @@ async fn load_references<R: Runtime>(connection: &Connection<R>) {
         return;
     }
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());
+    let mut mapper = None;
     for (reference, frame) in references.iter().zip(frames.iter()) {
-        match frame.as_ref().and_then(Message::from_record) {
-            Some(message) => {
+        let (partition, broker) = (reference.partition, &hub.frontend.broker);
+        mapper.take_if(|(mapped, _)| *mapped != partition);
+        let (_, mapper) =
+            mapper.get_or_insert_with(|| (partition, RecordMapper::new(broker, partition)));
+        match mapper.messages(frame.into_iter()).next() {
+            Some((_, message)) => {
                 stage(
                     session,
                     (reference, &message),

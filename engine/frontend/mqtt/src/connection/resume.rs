@@ -43,7 +43,7 @@ impl Resumed {
         let (subscriptions, mut progress) = decoded.ok_or(corrupt)?;
         let ends = match subscriptions.is_empty() {
             true => Some(StartOffsets::default()),
-            false => hub.fetch_start_offsets().await,
+            false => hub.fetch_start_offsets(&filters_of(&subscriptions)).await,
         };
         let ends = ends.ok_or((
             ReasonCode::SERVER_UNAVAILABLE,
@@ -70,6 +70,10 @@ impl Resumed {
             ends,
         })
     }
+}
+
+fn filters_of(subscriptions: &[StoredSubscription]) -> Vec<&str> {
+    subscriptions.iter().map(|it| &*it.filter).collect()
 }
 
 impl<R: Runtime> Connection<R> {
@@ -126,7 +130,7 @@ impl<R: Runtime> Connection<R> {
             return;
         }
         let Connection { hub, session, .. } = self;
-        let tails = hub.start_tailing(ends);
+        let tails = hub.start_tailing(ends, &filters_of(&subscriptions));
         // The stored offsets of the previous subscription, and what they become for each QoS.
         let mut previous: Option<[Rc<StartOffsets>; 3]> = None;
         for StoredSubscription {

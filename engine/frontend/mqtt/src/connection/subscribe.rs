@@ -162,8 +162,9 @@ pub(super) async fn subscribe<R: Runtime>(
     // The subscription starts after the client's own earlier publishes.
     let published = connection.responses.borrow().all_published();
     published.await;
-    let Some(starts) = hub.fetch_start_offsets().await else {
-        let why = "a partition of mqtt.messages is unavailable, so SUBSCRIBE cannot complete";
+    let filters: Vec<&str> = request.filters.map(|(filter, _)| filter).collect();
+    let Some(starts) = hub.fetch_start_offsets(&filters).await else {
+        let why = "a partition that its filters can match is unavailable, so SUBSCRIBE fails";
         return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
     };
     let id = request
@@ -177,7 +178,10 @@ pub(super) async fn subscribe<R: Runtime>(
     for (filter, options) in shared {
         shared_reasons.push(join(connection, filter, (options, id), &starts).await?);
     }
-    let (starts, mut shared_reasons) = (hub.start_tailing(starts), shared_reasons.into_iter());
+    let (starts, mut shared_reasons) = (
+        hub.start_tailing(starts, &filters),
+        shared_reasons.into_iter(),
+    );
     let add = |(filter, options): (&str, _)| match (
         topic::is_valid_filter(filter),
         topic::is_shared(filter),

@@ -22,8 +22,9 @@ use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::lock;
 use crate::mapping::Message;
+use crate::source::{self, RecordMapper};
 use crate::topics::{self, RETRY_BACKOFF};
-use crate::{MESSAGES_TOPIC, MqttFrontend, stats};
+use crate::{MqttFrontend, stats};
 
 /// The size of one read from either log.
 const READ_BYTES: u32 = 512 << 10;
@@ -102,7 +103,7 @@ impl<R: Runtime> RetainedCopier<R> {
         frontend: &Arc<MqttFrontend<R>>,
         router: &Rc<Router<R>>,
     ) {
-        for source in topics::message_partitions(&self.broker) {
+        for (source, _) in super::sources(&self.broker) {
             lock(&self.state).copied.entry(source).or_insert_with(|| {
                 let task = Arc::clone(self).copy(Arc::clone(frontend), Rc::clone(router), source);
                 self.broker.runtime().spawn("mqtt retained copier", task);
@@ -111,12 +112,11 @@ impl<R: Runtime> RetainedCopier<R> {
         }
     }
 
-    /// How far each partition of `topic` is copied.
-    pub(super) fn copied_offsets(&self, topic: TopicId) -> Vec<Offset> {
+    /// How far the partitions of `topics` are copied.
+    pub(super) fn copied_offsets(&self, topics: &[TopicId]) -> Vec<(PartitionKey, Offset)> {
         let state = lock(&self.state);
-        (0..)
-            .map_while(|at| state.copied.get(&(topic, at)).copied())
-            .collect()
+        let copied = state.copied.iter().map(|(key, offset)| (*key, *offset));
+        copied.filter(|(key, _)| topics.contains(&key.0)).collect()
     }
 
     /// Copies the retained records of `source` until the leader epoch ends or `source` is deleted.
@@ -141,7 +141,7 @@ impl<R: Runtime> RetainedCopier<R> {
         while self.is_current() && self.broker.catalog().with_id(source.0).is_some() {
             self.set_copied(source, from);
             let (mut round, mut is_truncated) = (None, false);
-            let end = match router.read(source, from, READ_BYTES, READ_WAIT).await {
+            let end = match source::read(&router, source, from, READ_BYTES, READ_WAIT).await {
                 Ok(records) => {
                     unchecked_bytes += records.stored_len();
                     round = select(&frontend, source, &records);
@@ -282,9 +282,11 @@ impl<R: Runtime> RetainedCopier<R> {
         loop {
             let advanced = {
                 let mut state = lock(&self.state);
-                let copied = |at| state.copied.get(&(query.topic, at)).copied();
-                let mut starts = (0..).zip(&query.starts);
-                if starts.all(|(at, start)| copied(at).unwrap_or(Offset::ZERO) >= *start) {
+                let copied = |key| state.copied.get(key).copied().unwrap_or(Offset::ZERO);
+                let mut starts = query.starts.iter();
+                if starts
+                    .all(|(key, start)| copied(key) >= *start || !query.awaited.contains(&key.0))
+                {
                     return;
                 }
                 state.waiters.retain(|waiter| !waiter.is_canceled());
@@ -305,17 +307,24 @@ fn select<R: Runtime>(
     partition: PartitionKey,
     records: &Records,
 ) -> Option<RetainedBatches> {
-    let mut newest = BTreeMap::new();
+    let (mapper, mut newest) = (
+        RecordMapper::new(&frontend.broker, partition),
+        BTreeMap::new(),
+    );
     for frame in records.frames() {
         if frame.mqtt().is_some_and(|fields| !fields.retain) {
             continue;
         }
-        match Message::from_record(&frame) {
+        match mapper.keyed_message(&frame) {
             Some(message) if message.fields.retain => {
                 newest.insert(message.topic, (message, frame.timestamp, frame.offset));
             }
             Some(_) => {}
-            None => report_unmappable(frontend, partition.1, &frame),
+            None => {
+                if let Some(topic) = mapper.keyed_topic(frame.offset) {
+                    report_unmappable(frontend, (topic, partition.1), &frame);
+                }
+            }
         }
     }
     let mut round = (!newest.is_empty()).then(RetainedBatches::default)?;
@@ -327,7 +336,7 @@ fn select<R: Runtime>(
 
 fn report_unmappable<R: Runtime>(
     frontend: &MqttFrontend<R>,
-    partition: u32,
+    (topic, partition): (&str, u32),
     frame: &FrameView<'_>,
 ) {
     let (runtime, count) = (
@@ -341,15 +350,18 @@ fn report_unmappable<R: Runtime>(
             match (frame.key, frame.value) {
                 (None, _) => "it has no key; set the key to the MQTT topic name",
                 (_, None) => "its value is null",
+                _ if Message::from_record(frame).is_some() => {
+                    "the mapping rules map its key to another topic; see `highwater map test`"
+                }
                 _ => "its key is not an MQTT topic name (UTF-8, not empty, no + or #, not $SYS)",
             },
         );
         warn!(
             runtime,
-            topic = MESSAGES_TOPIC,
+            topic = topic,
             partition = partition,
             total = count.load(std::sync::atomic::Ordering::Relaxed),
-            "MQTT subscribers do not get offset {offset} of {MESSAGES_TOPIC}-{partition}: {why}"
+            "MQTT subscribers do not get offset {offset} of {topic}-{partition}: {why}"
         );
     }
 }

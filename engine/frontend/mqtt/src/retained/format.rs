@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! message     key = topic name, value = payload or null if cleared, MQTT fields, user properties
-//! checkpoint  key = 0x00 | partition u32, value = empty
+//! checkpoint  key = 0x00 | partition u32 | topic id [16], value = empty
 //! truncation  key = 0x00 | partition u32 | topic id [16] | offset u64, value = 0x01
 //! all         last header "mqtt.source" = topic id [16] | partition u32 | offset u64
 //! ```
@@ -24,7 +24,7 @@ const SOURCE_HEADER: &[u8] = b"mqtt.source";
 /// A query reads a whole batch for one message, so batches are small.
 const BATCH_BYTES: usize = 8 << 10;
 
-/// A position in `mqtt.messages`.
+/// A position in a mapped topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Source {
     pub(super) partition: PartitionKey,
@@ -97,8 +97,8 @@ impl RetainedBatches {
         now_ms: i64,
     ) -> Vec<StagedBatch> {
         let mut key = [&[0][..], &copied.partition.1.to_be_bytes()].concat();
+        key.extend(copied.partition.0.0);
         if is_truncated {
-            key.extend(copied.partition.0.0);
             key.extend(copied.offset.0.to_be_bytes());
         }
         let value: &[u8] = if is_truncated { &[1] } else { &[] };

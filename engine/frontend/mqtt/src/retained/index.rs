@@ -77,9 +77,15 @@ impl RetainedIndex {
             after => Bound::Excluded(after),
         };
         let is_live = |source: &Source| {
-            let (topic, partition) = source.partition;
-            let start = query.starts.get(partition as usize);
-            topic == query.topic && start.is_none_or(|start| source.offset >= *start)
+            // A partition that was added to one of the topics is read from its start.
+            let starts = &query.starts;
+            let at = starts.partition_point(|(key, _)| *key <= source.partition);
+            starts[..at]
+                .last()
+                .is_some_and(|(key, start)| match *key == source.partition {
+                    true => source.offset >= *start,
+                    false => key.0 == source.partition.0,
+                })
         };
         let candidates = self.messages.range::<str, _>((from, Bound::Unbounded));
         let candidates = candidates.take_while(|(name, _)| match wildcard {
@@ -128,11 +134,11 @@ mod tests {
     fn find(index: &RetainedIndex, filter: &str, start: u64) -> Vec<u64> {
         let (mut all, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next {
-            let (filter, starts) = (filter.to_owned(), vec![Offset(start)]);
+            let (filter, starts) = (filter.to_owned(), vec![((TOPIC, 0), Offset(start))]);
             let found = index.find(&RetainedQuery {
                 filter,
                 after,
-                topic: TOPIC,
+                awaited: vec![TOPIC],
                 starts,
             });
             all.extend(found.offsets.iter().map(|offset| offset.0));

@@ -1,7 +1,7 @@
 //! Retained messages. Source: MQTT 5, 3.3.1.3.
 //!
-//! A retained message is an ordinary record of `mqtt.messages`, which retention deletes. So the
-//! leader of `__mqtt_retained` reads that topic, copies the retained records to its own log, and
+//! A retained message is an ordinary record of a mapped topic, which retention deletes. So the
+//! leader of `__mqtt_retained` reads those topics, copies the retained records to its own log, and
 //! indexes them by topic name. PUBACK does not wait for the copy. Retention, DeleteRecords and the
 //! retained messages of a new subscription do.
 
@@ -9,11 +9,14 @@ mod copier;
 mod format;
 mod index;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
+use highwater_metadata::mapping::TopicHistory;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, Reply, RetainedQuery};
 use highwater_record::FrameView;
@@ -24,20 +27,20 @@ use crate::mapping::Message;
 use crate::message_set::MessageSetBuilder;
 use crate::offsets::StartOffsets;
 use crate::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
-use crate::{Hub, MESSAGES_TOPIC, MqttFrontend, stats, topics};
+use crate::{Hub, MqttFrontend, stats, topics};
 use copier::RetainedCopier;
 
 /// How long the leader of `__mqtt_retained` may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause after `__mqtt_retained` could not be created for an existing `mqtt.messages`.
+/// The pause after `__mqtt_retained` could not be created for an existing mapped topic.
 const CREATE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A broker's part in keeping retained messages.
 pub(crate) struct RetainedStore<R: Runtime> {
     /// Present while this broker leads `__mqtt_retained`.
     copier: Mutex<Option<Arc<RetainedCopier<R>>>>,
-    /// The offsets below which `mqtt.messages` is known to be copied.
+    /// The offsets below which the mapped topics are known to be copied.
     retention_limits: Mutex<StartOffsets>,
 }
 
@@ -63,7 +66,7 @@ impl<R: Runtime> RetainedStore<R> {
         }
     }
 
-    /// The offset of `partition`, of `mqtt.messages`, below which no retained record needs copying.
+    /// The offset of `partition`, of a mapped topic, below which no retained record needs copying.
     pub(crate) fn retention_limit(&self, partition: PartitionKey) -> Offset {
         lock(&self.retention_limits).of(partition)
     }
@@ -72,11 +75,15 @@ impl<R: Runtime> RetainedStore<R> {
     /// leads.
     pub(crate) async fn refresh_retention_limits(&self, router: &Router<R>) {
         let broker = router.broker();
-        let Some(topic) = broker.catalog().named(MESSAGES_TOPIC).cloned() else {
-            return;
-        };
-        let mut led = topic.online_partitions().filter(|it| it.is_leader());
-        if !led.any(|it| self.retention_limit(it.key()) != it.offsets().high_watermark) {
+        let (catalog, mut behind) = (broker.catalog(), BTreeSet::new());
+        for (key, _) in sources(broker) {
+            let led = catalog.with_key(key).filter(|it| it.is_leader());
+            if led.is_some_and(|it| self.retention_limit(key) != it.offsets().high_watermark) {
+                behind.insert(key.0);
+            }
+        }
+        drop(catalog);
+        if behind.is_empty() {
             return;
         }
         let Some(partition) = topics::retained_partition(broker) else {
@@ -87,18 +94,24 @@ impl<R: Runtime> RetainedStore<R> {
             }
             return;
         };
-        let call = Call::Mqtt(MqttCall::CopiedOffsets(topic.id));
-        if let Reply::Offsets(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await
+        let call = Call::Mqtt(MqttCall::CopiedOffsets(behind.into_iter().collect()));
+        if let Reply::Copied(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await
         {
-            *lock(&self.retention_limits) =
-                (0..).map(|index| (topic.id, index)).zip(offsets).collect();
+            let (catalog, mut limits) = (broker.catalog(), lock(&self.retention_limits));
+            let existing = limits
+                .iter()
+                .filter(|(key, _)| catalog.with_id(key.0).is_some());
+            *limits = existing.collect();
+            offsets
+                .into_iter()
+                .for_each(|(key, offset)| limits.set(key, offset));
         }
     }
 
     /// Handles `MqttCall::CopiedOffsets`.
-    pub(crate) fn handle_copied_offsets(&self, topic: TopicId) -> Reply {
+    pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Reply {
         match &*lock(&self.copier) {
-            Some(copier) => Reply::Offsets(copier.copied_offsets(topic)),
+            Some(copier) => Reply::Copied(copier.copied_offsets(topics)),
             None => unavailable(),
         }
     }
@@ -112,24 +125,29 @@ impl<R: Runtime> RetainedStore<R> {
     }
 }
 
+/// The partitions whose retained records are copied: all but those of topics that were only exposed.
+pub(crate) fn sources<R: Runtime>(broker: &Broker<R>) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
+    let mut partitions = topics::mapped_partitions(broker);
+    partitions.retain(|(_, history)| history.is_target());
+    partitions
+}
+
 /// Reads the next page of `scan`. After `None`, retry with a backoff.
 pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> Option<Page> {
     let broker = &hub.frontend.broker;
-    // The copy of a deleted topic does not advance any more.
-    let topic = broker
-        .catalog()
-        .named(MESSAGES_TOPIC)
-        .map_or(TopicId::NONE, |it| it.id);
-    let starts = scan.starts.of_topic(topic);
+    // A deleted topic is in neither list: its copy does not advance any more.
+    let (mut starts, mut awaited) = (Vec::new(), Vec::new());
+    for (partition, history) in sources(broker) {
+        starts.push((partition, scan.starts.of(partition)));
+        if awaited.last() != Some(&partition.0) && history.may_match(&scan.filter) {
+            awaited.push(partition.0);
+        }
+    }
     let call = Call::Mqtt(MqttCall::Retained(RetainedQuery {
         filter: scan.filter.clone(),
         after: scan.after.clone(),
-        topic: if starts.is_empty() {
-            TopicId::NONE
-        } else {
-            topic
-        },
         starts,
+        awaited,
     }));
     let partition = topics::retained_partition(broker)?;
     let reply = hub

@@ -19,7 +19,7 @@ use highwater_types::Offset;
 use super::group::{ShareGroup, StoredMember};
 use super::{is_coordinator, key_of, lock, topic_filter};
 use crate::MqttFrontend;
-use crate::mapping::Message;
+use crate::source::{self, RecordMapper};
 use crate::store::format::{Progress, Source, decode_subscriptions};
 use crate::store::{self, SessionHandle, Snapshot};
 use crate::tailer::{READ_BYTES, report_deleted};
@@ -347,8 +347,11 @@ impl Dispatcher {
             && broker.catalog().with_id(partition.0).is_some()
         {
             let (mut matching, end) =
-                match router.read(partition, from, READ_BYTES, READ_WAIT).await {
-                    Ok(records) => (self.matching(&records), records.end()),
+                match source::follow(&router, partition, from, READ_BYTES, READ_WAIT).await {
+                    Ok(records) => (
+                        self.matching(RecordMapper::new(broker, partition), &records),
+                        records.end(),
+                    ),
                     Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                         report_deleted(&frontend, (partition, from, start), Some(&self.filter));
                         (Vec::new(), start)
@@ -382,11 +385,9 @@ impl Dispatcher {
     }
 
     /// The offset and the QoS of each of `records` that matches the group's filter.
-    fn matching(&self, records: &Records) -> Vec<(Offset, u8)> {
+    fn matching(&self, mut mapper: RecordMapper, records: &Records) -> Vec<(Offset, u8)> {
         let filter = topic_filter(&self.filter);
-        let messages = records
-            .frames()
-            .filter_map(|frame| Some((frame.offset, Message::from_record(&frame)?)));
+        let messages = mapper.messages(records.frames());
         let matching = messages.filter(|(_, message)| topic::matches(filter, message.topic));
         matching
             .map(|(offset, message)| (offset, message.fields.qos))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Router};
+use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
@@ -16,6 +17,7 @@ use highwater_types::{BrokerId, Offset, SessionInfo};
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::{SessionHandle, describe};
 use crate::mapping::Message;
+use crate::source::{self, RecordMapper};
 use crate::trie::{Matches, SubscriptionTrie};
 use crate::{MqttFrontend, takeover, topics};
 
@@ -190,8 +192,9 @@ async fn with_backlogs<R: Runtime>(
         }
     }
     let deadline = router.broker().runtime().mono() + COUNT_TIMEOUT;
-    for partition in topics::message_partitions(router.broker()) {
-        let starts: Vec<Offset> = sessions.iter().map(|it| it.start(partition)).collect();
+    for (partition, history) in topics::mapped_partitions(router.broker()) {
+        let starts = sessions.iter().map(|it| it.start(partition, &history));
+        let starts: Vec<Offset> = starts.collect();
         let reached = count(router, (partition, &starts, deadline), &trie, &mut sessions).await;
         for (session, start) in sessions.iter_mut().zip(starts) {
             session.description.is_backlog_exact &= reached || start == Offset::MAX;
@@ -215,24 +218,22 @@ async fn count<R: Runtime>(
     };
     let runtime = router.broker().runtime();
     while from < end && runtime.mono() < deadline {
-        match router
-            .read(partition, from, READ_BYTES, topics::RETRY_BACKOFF)
-            .await
-        {
+        match source::read(router, partition, from, READ_BYTES, topics::RETRY_BACKOFF).await {
             Ok(records) => {
+                let mut mapper = RecordMapper::new(router.broker(), partition);
                 let (mut matches, now_ms) = (Matches::default(), runtime.wall_ms());
-                for frame in records.frames() {
+                for (offset, message) in mapper.messages(records.frames()) {
                     let is_due = |it: &Message<'_>| {
                         it.fields.qos > 0 && it.fields.expiry_ms.is_none_or(|at| at >= now_ms)
                     };
-                    let Some(message) = Message::from_record(&frame).filter(is_due) else {
+                    if !is_due(&message) {
                         continue;
-                    };
+                    }
                     trie.find(message.topic, &mut matches);
                     for of_session in matches.values.chunk_by(|a, b| a.0 == b.0) {
                         let session = &mut sessions[of_session[0].0 as usize];
                         let gets = |(_, index): &(u64, &usize)| {
-                            session.gets(**index, (partition, frame.offset), &message)
+                            session.gets(**index, (partition, offset), &message)
                         };
                         session.description.backlog += u64::from(of_session.iter().any(gets));
                     }
@@ -282,10 +283,11 @@ impl Counted {
     }
 
     /// The first offset of `partition` that can be in the backlog; `Offset::MAX` if there is none.
-    fn start(&self, partition: PartitionKey) -> Offset {
+    fn start(&self, partition: PartitionKey, history: &TopicHistory) -> Offset {
         let starts = self
             .subscriptions
             .iter()
+            .filter(|it| history.may_match(&it.filter))
             .map(|it| self.start_of(it, partition));
         starts.min().unwrap_or(Offset::MAX)
     }

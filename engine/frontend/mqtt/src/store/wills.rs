@@ -18,6 +18,7 @@ use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
 use super::format::{decode_will, partition, put_partition};
 use super::ledger::SEQUENCE_MAX;
 use crate::publisher::RecordEncoder;
+use crate::routes::Routes;
 use crate::topics;
 
 /// Numbers and appends the rounds of wills of this broker's coordinators.
@@ -44,10 +45,7 @@ impl WillPublisher {
         broker: &Arc<Broker<R>>,
         wills: &[(Arc<str>, Bytes)],
     ) -> Option<Bytes> {
-        if !topics::exist(broker) {
-            topics::create(broker).await;
-        }
-        let (runtime, partitions) = (broker.runtime(), topics::message_partitions(broker));
+        let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
         let (settings, mut headers) = (broker.settings().mqtt, HeadersBuilder::default());
         let mut batches = BTreeMap::new();
         for (client_id, will) in wills {
@@ -59,7 +57,11 @@ impl WillPublisher {
                 );
                 continue;
             };
-            let partition = partitions[topics::route(&partitions, &will.topic)?];
+            if let Err(missing) = routes.route(&will.topic) {
+                topics::create(broker, &missing).await;
+                routes = Routes::new(broker);
+            }
+            let partition = routes.route(&will.topic).ok()?;
             let batch = match batches.entry(partition) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => {

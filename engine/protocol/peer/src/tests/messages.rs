@@ -294,8 +294,8 @@ fn front_end_samples() -> [(&'static str, Frame); 16] {
     let query = RetainedQuery {
         filter: "a/#".to_owned(),
         after: "a/b".to_owned(),
-        topic: TOPIC,
-        starts: vec![Offset(7)],
+        starts: vec![(partition, Offset(7))],
+        awaited: vec![TOPIC],
     };
     let (start, end) = (Offset(7), Offset(9));
     let outcomes = vec![
@@ -331,6 +331,11 @@ fn front_end_samples() -> [(&'static str, Frame); 16] {
         },
     };
     let missing = vec![partition];
+    let mapping = MappingStatus {
+        active: "a -> a".to_owned(),
+        configured: Some(String::new()),
+        pending: vec![("a".to_owned(), 1)],
+    };
     let mqtt = |request| call(Call::Mqtt(request));
     [
         ("create_topics", call(Call::CreateTopics(vec![topic]))),
@@ -339,7 +344,13 @@ fn front_end_samples() -> [(&'static str, Frame); 16] {
         ("committed_end", call(Call::CommittedEnd(partition))),
         ("takeover", mqtt(MqttCall::Takeover(vec![claim]))),
         ("retained", mqtt(MqttCall::Retained(query))),
-        ("copied_offsets", mqtt(MqttCall::CopiedOffsets(TOPIC))),
+        ("copied_offsets", mqtt(MqttCall::CopiedOffsets(vec![TOPIC]))),
+        ("copied", reply(Reply::Copied(vec![(partition, start)]))),
+        (
+            "describe_mapping",
+            mqtt(MqttCall::Admin(AdminCall::DescribeMapping)),
+        ),
+        ("mapping", reply(Reply::Mapping(mapping))),
         ("committed", reply(Reply::Committed)),
         ("sequence_gap", reply(Reply::SequenceGap)),
         ("out_of_range", reply(Reply::OutOfRange { start, end })),

@@ -1,0 +1,53 @@
+//! The requests about MQTT, which only Highwater serves: see [`AdminCall`].
+
+use highwater_protocol_peer::{AdminCall, MappingStatus, PeerRejection, Reply};
+use kafka_protocol::error::ResponseError;
+
+use super::{Client, ClientError};
+
+impl Client {
+    /// The mapping rules as the broker at `addr` knows them, or any broker.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn mapping(&mut self, addr: Option<&str>) -> Result<MappingStatus, ClientError> {
+        let call = AdminCall::DescribeMapping;
+        self.call_admin(addr, &call, "read the mapping rules", |reply| match reply {
+            Reply::Mapping(status) => Some(status),
+            _ => None,
+        })
+    }
+
+    /// Sends `call`, and retries while the broker reports a transient failure.
+    fn call_admin<T>(
+        &mut self,
+        addr: Option<&str>,
+        call: &AdminCall,
+        what: &str,
+        expected: impl Fn(Reply) -> Option<T>,
+    ) -> Result<T, ClientError> {
+        let rejected = |error: ResponseError, why| ClientError::Rejected {
+            what: what.to_owned(),
+            code: error.code(),
+            message: Some(why),
+        };
+        let (addr, reply) = self.retry(|client| {
+            let addr = addr.map_or_else(|| client.first_reachable(), |it| Ok(it.to_owned()))?;
+            match client.connection(&addr)?.call_admin(call) {
+                Ok(Reply::Rejected(PeerRejection::Unavailable(why))) => {
+                    Err(rejected(ResponseError::CoordinatorNotAvailable, why))
+                }
+                Ok(Reply::Rejected(PeerRejection::Impossible(why))) => {
+                    Err(rejected(ResponseError::InvalidRequest, why))
+                }
+                Ok(reply) => Ok((addr, reply)),
+                Err(error) => {
+                    client.connections.remove(&addr);
+                    Err(error)
+                }
+            }
+        })?;
+        let why = format!("an unexpected response to the request to {what}");
+        expected(reply).ok_or(ClientError::Malformed { addr, why })
+    }
+}

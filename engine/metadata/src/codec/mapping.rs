@@ -1,0 +1,68 @@
+//! The encoding of the MQTT mapping. Each distinct list of rules is written once.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut};
+
+use super::{flag, offset, put_text, text, topic_id};
+use crate::mapping::{Mapping, Rules, TopicHistory, Version};
+
+pub(super) fn put_mapping(mapping: &Mapping, out: &mut Vec<u8>) {
+    let (mut lists, mut topics) = (vec![&mapping.rules], Vec::new());
+    topics.put_u32(mapping.topics.len() as u32);
+    for (id, history) in &mapping.topics {
+        topics.put_slice(&id.0);
+        put_text(&history.name, &mut topics);
+        topics.put_u8(u8::from(history.is_target));
+        topics.put_u32(history.versions.len() as u32);
+        for Version { rules, starts } in &history.versions {
+            let index = lists.iter().position(|it| *it == rules).unwrap_or_else(|| {
+                lists.push(rules);
+                lists.len() - 1
+            });
+            topics.put_u32(index as u32);
+            topics.put_u32(starts.len() as u32);
+            starts.iter().for_each(|start| topics.put_u64(start.0));
+        }
+    }
+    out.put_u32(lists.len() as u32);
+    lists.iter().for_each(|it| put_text(&it.to_string(), out));
+    out.put_slice(&topics);
+}
+
+/// Accepts only the bytes that [`put_mapping`] writes: no duplicates, and rules in canonical form.
+pub(super) fn mapping(input: &mut &[u8]) -> Option<Mapping> {
+    let (before, mut encoded) = (*input, Vec::new());
+    let mapping = fields(input)?;
+    put_mapping(&mapping, &mut encoded);
+    (encoded == before[..before.len() - input.len()]).then_some(mapping)
+}
+
+fn fields(input: &mut &[u8]) -> Option<Mapping> {
+    let lists: Vec<Rules> = list(input, |input| text(input)?.parse().ok())?;
+    let version = |input: &mut &[u8]| {
+        Some(Version {
+            rules: lists.get(input.try_get_u32().ok()? as usize)?.clone(),
+            starts: list(input, offset)?,
+        })
+    };
+    let topics = list(input, |input| {
+        let id = topic_id(input)?;
+        let history = TopicHistory {
+            name: text(input)?.into(),
+            is_target: flag(input)?,
+            versions: list(input, version).filter(|it| !it.is_empty())?,
+        };
+        Some((id, Arc::new(history)))
+    })?;
+    Some(Mapping {
+        rules: lists.first()?.clone(),
+        topics: topics.into_iter().collect(),
+    })
+}
+
+/// Decodes `count u32 | item*`. The count alone allocates nothing.
+fn list<T>(input: &mut &[u8], item: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+    let count = input.try_get_u32().ok()?;
+    (0..count).map(|_| item(input)).collect()
+}

@@ -1,0 +1,125 @@
+//! The mapping between MQTT topic names and Kafka topics. The design is in ADR 21.
+//!
+//! The controller copies the setting `mqtt.mapping.rules` into the metadata, together with the log
+//! end offsets of the topics that the change affects. So every broker maps a record by the rules
+//! that applied when it was written, however late a subscriber reads it.
+//!
+//! ```text
+//!  offsets of a partition   0 ............ 120 ............ 450 ............>
+//!                             not mapped    |  version 1     |  version 2
+//! ```
+
+mod filter;
+mod history;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_types::{Offset, TopicId};
+
+use crate::{MetadataState, Topic};
+use history::PENDING;
+pub use history::TopicHistory;
+pub(crate) use history::Version;
+pub use rules::{Rule, RuleError, Rules};
+
+/// The topic of the catch-all rule.
+pub const MESSAGES_TOPIC: &str = "mqtt.messages";
+
+/// The broker setting that holds the rules.
+pub const RULES_SETTING: &str = "mqtt.mapping.rules";
+
+/// The committed log end offsets of the partitions whose leaders have reported one.
+pub type EndOffsets = BTreeMap<(TopicId, u32), Offset>;
+
+/// The active rules, and the history of the topics that existed when the rules last changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mapping {
+    pub(crate) rules: Rules,
+    pub(crate) topics: BTreeMap<TopicId, Arc<TopicHistory>>,
+}
+
+impl Mapping {
+    /// The rules by which brokers route publishes.
+    #[must_use]
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// The history of `topic`; `None` if no rule has ever used it. A topic that was created after
+    /// its rule is mapped from offset 0.
+    #[must_use]
+    pub fn history(&self, topic: &Topic) -> Option<Arc<TopicHistory>> {
+        let created = || Arc::new(TopicHistory::new(&topic.name, &self.rules, Vec::new()));
+        let stored = self.topics.get(&topic.id).cloned();
+        stored.or_else(|| self.rules.uses(&topic.name).then(created))
+    }
+}
+
+impl MetadataState {
+    /// See [`Mapping::history`]; also `None` if no topic has this `id`.
+    #[must_use]
+    pub fn topic_history(&self, id: TopicId) -> Option<Arc<TopicHistory>> {
+        self.mapping().history(self.topic_by_id(id)?)
+    }
+
+    /// The topics that have a [`TopicHistory`], ordered by id.
+    #[must_use]
+    pub fn mapped_topics(&self) -> Vec<(&Arc<Topic>, Arc<TopicHistory>)> {
+        let topics = self.topics_of(&self.mapping().rules).into_values();
+        let with_history = topics.filter_map(|it| Some((it, self.mapping().history(it)?)));
+        with_history.collect()
+    }
+
+    /// The partitions whose log end offsets [`MetadataState::mapping_with`] needs for `rules`.
+    #[must_use]
+    pub fn partitions_to_map(&self, rules: &Rules) -> Vec<(TopicId, u32)> {
+        let mut partitions = Vec::new();
+        for (id, topic) in self.topics_of(rules) {
+            let all = 0..topic.partitions.len() as u32;
+            let history = self.mapping().history(topic);
+            match history.filter(|it| !it.is_changed_by(rules)) {
+                Some(history) => partitions.extend(history.pending_partitions().map(|at| (id, at))),
+                None => partitions.extend(all.map(|at| (id, at))),
+            }
+        }
+        partitions
+    }
+
+    /// The mapping in which `rules` apply from `ends` on. In a partition without an end offset, the
+    /// earlier rules keep applying to Kafka records until a later call has one.
+    #[must_use]
+    pub fn mapping_with(&self, rules: &Rules, ends: &EndOffsets) -> Mapping {
+        let next = |topic: &Topic| {
+            let end = |at| ends.get(&(topic.id, at)).copied().unwrap_or(PENDING);
+            let ends: Vec<Offset> = (0..topic.partitions.len() as u32).map(end).collect();
+            let Some(history) = self.mapping().history(topic) else {
+                return TopicHistory::new(&topic.name, rules, ends);
+            };
+            let mut history = Arc::unwrap_or_clone(history);
+            history.resolve(&ends);
+            if history.is_changed_by(rules) {
+                history.push(rules, ends);
+            }
+            history
+        };
+        let topics = self.topics_of(rules).into_iter();
+        Mapping {
+            rules: rules.clone(),
+            topics: topics.map(|(id, it)| (id, Arc::new(next(it)))).collect(),
+        }
+    }
+
+    /// The existing topics that have a history, or that `rules` use.
+    fn topics_of(&self, rules: &Rules) -> BTreeMap<TopicId, &Arc<Topic>> {
+        let mapping = self.mapping();
+        let rules = rules.as_slice().iter().chain(mapping.rules.as_slice());
+        let names = rules.map(|it| &**it.topic()).chain([MESSAGES_TOPIC]);
+        let stored = mapping.topics.keys().map(|id| self.topic_by_id(*id));
+        let topics = names.map(|name| self.topic(name)).chain(stored).flatten();
+        topics.map(|topic| (topic.id, topic)).collect()
+    }
+}

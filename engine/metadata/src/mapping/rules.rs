@@ -1,0 +1,308 @@
+//! The ordered rules of `mqtt.mapping.rules`, and their text form.
+//!
+//! ```text
+//! rules = rule, rule, ...
+//! rule  = FILTER -> TOPIC [hash LEVEL LEVEL ...]  |  PREFIX <- TOPIC
+//! ```
+//! In a filter or prefix, `%20`, `%2C` and `%25` stand for a space, a comma and `%`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use super::{MESSAGES_TOPIC, filter};
+use crate::state::check_topic_name;
+
+/// Every publish is compared with the rules in turn.
+const RULES_MAX: usize = 256;
+
+/// Limit on the text of all rules. Kafka's protocol limits a setting to 32,767 bytes.
+const TEXT_BYTES_MAX: usize = 16 << 10;
+
+/// The highest level that a rule can hash.
+const HASHED_LEVEL_MAX: u32 = u32::BITS;
+
+/// The only names under `$SYS` to which clients publish: those of mosquitto's bridges.
+const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
+
+/// `%` comes first, so that encoding does not encode its own output.
+const ESCAPES: [(&str, &str); 3] = [("%", "%25"), (" ", "%20"), (",", "%2C")];
+
+/// Maps the MQTT topic names that match a filter to one Kafka topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    filter: String,
+    topic: Arc<str>,
+    /// Bit `n - 1` is set if level `n` is hashed; 0 hashes the whole name.
+    hashed_levels: u32,
+    is_exposure: bool,
+}
+
+/// Why rules are rejected. The operator must correct them.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RuleError {
+    /// The text is not a rule.
+    #[error(
+        "{0:?} is not a rule such as \"sensors/# -> sensors\", \"a/+/# -> a hash 2\" or \"kafka <- orders\""
+    )]
+    Syntax(String),
+    /// The filter is invalid.
+    #[error("{0:?} is not a topic filter: + must be a whole level, and # the whole last level")]
+    Filter(String),
+    /// The prefix is invalid.
+    #[error("{0:?} is not a prefix: it must be a topic name without + and #")]
+    Prefix(String),
+    /// The filter or prefix starts with `$SYS` or `$share`.
+    #[error("{0:?} cannot be mapped: $SYS and $share are reserved")]
+    Reserved(String),
+    /// The Kafka topic name is invalid.
+    #[error(
+        "{0:?} is not a Kafka topic name: use 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-', and do not start with __"
+    )]
+    Topic(String),
+    /// A hashed level is out of range.
+    #[error("level {0} cannot be hashed: levels count from 1 to {HASHED_LEVEL_MAX}")]
+    Level(u32),
+    /// An earlier rule takes every name of a later one.
+    #[error(
+        "the rule for {later:?} would never apply, because the rule for {earlier:?} comes first"
+    )]
+    Unreachable {
+        /// The filter of the earlier rule.
+        earlier: String,
+        /// The filter of the later rule.
+        later: String,
+    },
+    /// A record would have two MQTT topic names.
+    #[error("topic {0} cannot be exposed, because another rule or the catch-all rule uses it")]
+    ExposedTwice(Arc<str>),
+    /// There are too many rules.
+    #[error("the limit is {RULES_MAX} rules and {TEXT_BYTES_MAX} bytes")]
+    TooMany,
+}
+
+impl Rule {
+    /// A rule that stores the messages of `filter` in `topic`. The `hashed_levels` of the name,
+    /// counted from 1, choose the partition; if there are none, the whole name does.
+    ///
+    /// # Errors
+    /// [`RuleError`].
+    pub fn store(filter: &str, topic: &str, hashed_levels: &[u32]) -> Result<Self, RuleError> {
+        let is_unprintable = |it: char| it.is_control() || it.is_whitespace() && it != ' ';
+        if check_topic_name(topic).is_err() || topic.starts_with("__") {
+            return Err(RuleError::Topic(topic.to_owned()));
+        }
+        if !filter::is_valid(filter) || filter.contains(is_unprintable) {
+            return Err(RuleError::Filter(filter.to_owned()));
+        }
+        if filter::is_reserved(filter) {
+            return Err(RuleError::Reserved(filter.to_owned()));
+        }
+        let add = |bits: u32, level: &u32| match level {
+            1..=HASHED_LEVEL_MAX => Ok(bits | 1 << (level - 1)),
+            _ => Err(RuleError::Level(*level)),
+        };
+        Ok(Self {
+            filter: filter.to_owned(),
+            topic: topic.into(),
+            hashed_levels: hashed_levels.iter().try_fold(0, add)?,
+            is_exposure: false,
+        })
+    }
+
+    /// A rule that shows the records of `topic` to subscribers as `prefix/topic/key`.
+    ///
+    /// # Errors
+    /// [`RuleError`].
+    pub fn expose(prefix: &str, topic: &str) -> Result<Self, RuleError> {
+        if prefix.is_empty() || prefix.contains(['+', '#']) {
+            return Err(RuleError::Prefix(prefix.to_owned()));
+        }
+        Ok(Self {
+            is_exposure: true,
+            ..Self::store(&format!("{prefix}/{topic}/#"), topic, &[])?
+        })
+    }
+
+    /// The topic filter; `prefix/topic/#` for an exposed topic.
+    #[must_use]
+    pub fn filter(&self) -> &str {
+        &self.filter
+    }
+
+    /// The Kafka topic.
+    #[must_use]
+    pub fn topic(&self) -> &Arc<str> {
+        &self.topic
+    }
+
+    /// `prefix/topic`, if this rule exposes its topic.
+    #[must_use]
+    pub fn exposed_as(&self) -> Option<&str> {
+        self.filter.strip_suffix("/#").filter(|_| self.is_exposure)
+    }
+
+    /// The hashed levels in ascending order, counted from 1.
+    pub fn hashed_levels(&self) -> impl Iterator<Item = u32> {
+        (1..=HASHED_LEVEL_MAX).filter(|level| self.hashed_levels >> (level - 1) & 1 != 0)
+    }
+
+    /// The bytes whose hash chooses the partition of `name`: the name, or those of the hashed
+    /// levels that it has, joined by `/` in `buffer`.
+    pub fn partition_key<'a>(&self, name: &'a str, buffer: &'a mut Vec<u8>) -> &'a [u8] {
+        if self.hashed_levels == 0 {
+            return name.as_bytes();
+        }
+        buffer.clear();
+        for (level, bit) in name.split('/').zip(0..HASHED_LEVEL_MAX) {
+            if self.hashed_levels >> bit & 1 != 0 {
+                buffer.extend_from_slice(level.as_bytes());
+                buffer.push(b'/');
+            }
+        }
+        buffer.pop();
+        buffer
+    }
+
+    /// Whether this rule matches every topic name that `filter` matches.
+    #[must_use]
+    pub fn covers(&self, filter: &str) -> bool {
+        filter::covers(&self.filter, filter)
+    }
+}
+
+impl FromStr for Rule {
+    type Err = RuleError;
+
+    fn from_str(text: &str) -> Result<Self, RuleError> {
+        let syntax = || RuleError::Syntax(text.trim().to_owned());
+        let decode = |word: &str| {
+            let escapes = ESCAPES.iter().rev();
+            escapes.fold(word.to_owned(), |it, (plain, code)| it.replace(code, plain))
+        };
+        match text.split_whitespace().collect::<Vec<_>>()[..] {
+            [prefix, "<-", topic] => Self::expose(&decode(prefix), topic),
+            [filter, "->", topic] => Self::store(&decode(filter), topic, &[]),
+            [filter, "->", topic, "hash", ref levels @ ..] if !levels.is_empty() => {
+                let levels: Result<Vec<u32>, _> = levels.iter().map(|it| it.parse()).collect();
+                Self::store(&decode(filter), topic, &levels.map_err(|_| syntax())?)
+            }
+            _ => Err(syntax()),
+        }
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (word, arrow) = match self.exposed_as() {
+            Some(name) => (&name[..name.len() - self.topic.len() - 1], "<-"),
+            None => (self.filter(), "->"),
+        };
+        let encode = |it: String, (plain, code): &(&str, &str)| it.replace(plain, code);
+        let word = ESCAPES.iter().fold(word.to_owned(), encode);
+        write!(f, "{word} {arrow} {}", self.topic)?;
+        if self.hashed_levels != 0 {
+            f.write_str(" hash")?;
+        }
+        self.hashed_levels().try_for_each(|it| write!(f, " {it}"))
+    }
+}
+
+/// Rules in order. The first match wins, and a name without a match maps to [`MESSAGES_TOPIC`].
+/// Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules(Arc<[Rule]>);
+
+impl Rules {
+    /// Validates the combination of `rules`.
+    ///
+    /// # Errors
+    /// [`RuleError`].
+    pub fn new(rules: Vec<Rule>) -> Result<Self, RuleError> {
+        let rules = Self(rules.into());
+        if rules.0.len() > RULES_MAX || rules.to_string().len() > TEXT_BYTES_MAX {
+            return Err(RuleError::TooMany);
+        }
+        for (at, rule) in rules.0.iter().enumerate() {
+            if let Some(earlier) = rules.0[..at].iter().find(|it| it.covers(&rule.filter)) {
+                let (earlier, later) = (earlier.filter.clone(), rule.filter.clone());
+                return Err(RuleError::Unreachable { earlier, later });
+            }
+            let uses = || rules.0.iter().filter(|it| it.topic == rule.topic).count();
+            if rule.is_exposure && (*rule.topic == *MESSAGES_TOPIC || uses() > 1) {
+                return Err(RuleError::ExposedTwice(Arc::clone(&rule.topic)));
+            }
+        }
+        Ok(rules)
+    }
+
+    /// The rules in order, without the catch-all rule.
+    #[must_use]
+    pub fn as_slice(&self) -> &[Rule] {
+        &self.0
+    }
+
+    /// The first rule that matches the topic `name`; `None` stands for the catch-all rule.
+    #[must_use]
+    pub fn find(&self, name: &str) -> Option<&Rule> {
+        self.0.iter().find(|rule| rule.covers(name))
+    }
+
+    /// The Kafka topic of the MQTT topic `name`.
+    #[must_use]
+    pub fn topic_of(&self, name: &str) -> &str {
+        self.find(name).map_or(MESSAGES_TOPIC, |rule| &rule.topic)
+    }
+
+    /// The MQTT topic name under which the Kafka `topic` is exposed, if it is.
+    #[must_use]
+    pub fn exposed_as(&self, topic: &str) -> Option<&str> {
+        self.0.iter().find(|it| *it.topic == *topic)?.exposed_as()
+    }
+
+    /// Whether a rule, or the catch-all rule, has the Kafka `topic`.
+    #[must_use]
+    pub fn uses(&self, topic: &str) -> bool {
+        topic == MESSAGES_TOPIC || self.0.iter().any(|it| *it.topic == *topic)
+    }
+
+    /// The rules that decide which names map to `topic`.
+    pub(super) fn deciding(&self, topic: &str) -> &[Rule] {
+        let last = self.0.iter().rposition(|it| *it.topic == *topic);
+        match topic {
+            MESSAGES_TOPIC => &self.0,
+            _ => &self.0[..last.map_or(0, |at| at + 1)],
+        }
+    }
+
+    /// Whether a name that matches `filter` may map to `topic`. Errs towards `true`.
+    pub(super) fn may_map(&self, filter: &str, topic: &str) -> bool {
+        for rule in self.0.iter() {
+            if *rule.topic == *topic && filter::overlaps(&rule.filter, filter) {
+                return true;
+            }
+            if rule.covers(filter) {
+                return false;
+            }
+        }
+        let is_stored = !filter::is_reserved(filter) || filter::overlaps(BRIDGE_STATE, filter);
+        topic == MESSAGES_TOPIC && is_stored
+    }
+}
+
+impl FromStr for Rules {
+    type Err = RuleError;
+
+    fn from_str(text: &str) -> Result<Self, RuleError> {
+        let rules = text.split(',').filter(|it| !it.trim().is_empty());
+        let rules = rules.take(RULES_MAX + 1).map(str::parse);
+        Self::new(rules.collect::<Result<_, _>>()?)
+    }
+}
+
+impl fmt::Display for Rules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rules: Vec<String> = self.0.iter().map(Rule::to_string).collect();
+        f.write_str(&rules.join(","))
+    }
+}

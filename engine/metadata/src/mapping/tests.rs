@@ -1,0 +1,161 @@
+//! The text of rules, and changes of the rules over the life of topics.
+
+use highwater_types::BrokerId;
+
+use super::*;
+use crate::settings::Configs;
+use crate::{MetadataRecord, PartitionState};
+
+fn rules(text: &str) -> Rules {
+    text.parse().expect(text)
+}
+
+fn id(name: &str) -> TopicId {
+    TopicId([name.as_bytes()[0]; 16])
+}
+
+/// Creates a topic with two partitions.
+fn create(state: &mut MetadataState, name: &str) {
+    let topic = Arc::new(Topic {
+        name: name.into(),
+        id: id(name),
+        internal: false,
+        configs: Configs::new(),
+        partitions: vec![PartitionState::new(vec![BrokerId(1)], &[]); 2],
+    });
+    let created = state.apply(&MetadataRecord::TopicCreated { topic });
+    created.expect("the name is free");
+}
+
+/// Activates `text` while partition `n` of every topic ends at `ends[n]`.
+fn activate(state: &mut MetadataState, text: &str, ends: &[u64]) {
+    let needed = state.partitions_to_map(&rules(text)).into_iter();
+    let ends = needed.filter_map(|key| Some((key, Offset(*ends.get(key.1 as usize)?))));
+    let mapping = Arc::new(state.mapping_with(&rules(text), &ends.collect()));
+    let applied = state.apply(&MetadataRecord::MappingChanged { mapping });
+    applied.expect("a mapping is always consistent");
+}
+
+fn history(state: &MetadataState, name: &str) -> Arc<TopicHistory> {
+    let topic = state.topic(name).expect("it was created");
+    state.mapping().history(topic).expect("it is mapped")
+}
+
+fn rules_at(history: &TopicHistory, partition: u32, offset: u64) -> Option<String> {
+    let rules = history.rules_at(partition, Offset(offset));
+    rules.map(Rules::to_string)
+}
+
+#[test]
+fn rules_have_a_canonical_text_that_round_trips() {
+    let parsed = rules(" a%20b%2C%2520/+/#  -> a hash 3 1,\n x/y <- orders, ");
+    let text = "a%20b%2C%2520/+/# -> a hash 1 3,x/y <- orders";
+    assert_eq!((parsed.to_string(), &parsed), (text.into(), &rules(text)));
+    let filters: Vec<&str> = parsed.as_slice().iter().map(Rule::filter).collect();
+    assert_eq!(filters, ["a b,%20/+/#", "x/y/orders/#"]);
+}
+
+#[test]
+fn invalid_rules_are_rejected_with_the_reason() {
+    let many: Vec<String> = (0..257).map(|at| format!("{at} -> a")).collect();
+    for (text, reason) in [
+        ("a/#=a", "is not a rule"),
+        ("a -> a hash", "is not a rule"),
+        ("a/#/b -> a", "is not a topic filter"),
+        ("a+ -> a", "is not a topic filter"),
+        ("+ <- a", "is not a prefix"),
+        ("$SYS/# -> a", "reserved"),
+        ("a -> a/b", "is not a Kafka topic name"),
+        ("a <- __consumer_offsets", "is not a Kafka topic name"),
+        ("a -> a hash 0", "level 0"),
+        ("a/# -> a, a/+ -> b", "would never apply"),
+        ("a -> a, x <- a", "cannot be exposed"),
+        ("x <- mqtt.messages", "cannot be exposed"),
+        (&many.join(","), "the limit is 256"),
+    ] {
+        let error = text.parse::<Rules>().expect_err(text).to_string();
+        assert!(error.contains(reason), "{text}: {error}");
+    }
+}
+
+#[test]
+fn the_first_match_wins_and_its_hashed_levels_form_the_partition_key() {
+    let rules = rules("a/b/# -> b hash 2 4, a/# -> a, # -> c");
+    let topics = ["a/b", "a/c", "x", "$x"].map(|name| rules.topic_of(name));
+    assert_eq!(topics, ["b", "a", "c", MESSAGES_TOPIC]);
+    for (name, key) in [("a/b/c/d/e", "b/d"), ("a/b", "b"), ("a/c/d", "a/c/d")] {
+        let rule = rules.find(name).expect("it matches");
+        assert_eq!(rule.partition_key(name, &mut vec![1]), key.as_bytes());
+    }
+}
+
+#[test]
+fn a_record_keeps_the_rules_that_applied_when_it_was_written() {
+    let mut state = MetadataState::default();
+    create(&mut state, MESSAGES_TOPIC);
+    create(&mut state, "a");
+    activate(&mut state, "a/# -> a", &[10, 0]);
+    activate(&mut state, "", &[20, 0]);
+    let (a, rest) = (history(&state, "a"), history(&state, MESSAGES_TOPIC));
+    let at = |history| [9, 10, 19, 20].map(|offset| rules_at(history, 0, offset));
+    let (rule, none) = (Some("a/# -> a".to_owned()), Some(String::new()));
+    assert_eq!(at(&a), [None, rule.clone(), rule.clone(), None]);
+    assert_eq!(at(&rest), [none.clone(), rule.clone(), rule, none]);
+    // A broker with stale metadata may still publish to `a`.
+    let next = [0, 25].map(|from| a.next_mapped(0, Offset(from)));
+    assert_eq!(next, [Some(Offset(10)), Some(Offset(25))]);
+}
+
+#[test]
+fn a_topic_that_is_created_after_its_rule_is_mapped_from_its_start() {
+    let mut state = MetadataState::default();
+    activate(&mut state, "x <- a", &[]);
+    create(&mut state, "a");
+    activate(&mut state, "", &[5, 5]);
+    activate(&mut state, "y <- a", &[50, 50]);
+    activate(&mut state, "", &[60, 60]);
+    let a = history(&state, "a");
+    let next = [0, 4, 5, 59, 60].map(|from| a.next_mapped(1, Offset(from)).map(|it| it.0));
+    assert_eq!(next, [Some(0), Some(4), Some(50), Some(59), None]);
+    assert!(!a.is_target());
+}
+
+#[test]
+fn an_unavailable_partition_delays_the_change_in_that_partition_only() {
+    let mut state = MetadataState::default();
+    create(&mut state, "a");
+    activate(&mut state, "a/# -> a", &[3]);
+    let next = |state: &_| [0, 1].map(|at| history(state, "a").next_mapped(at, Offset::ZERO));
+    assert_eq!(next(&state), [Some(Offset(3)), None]);
+    assert_eq!(state.partitions_to_map(&rules("a/# -> a")), [(id("a"), 1)]);
+    activate(&mut state, "a/# -> a", &[99, 7]);
+    assert_eq!(next(&state), [Some(Offset(3)), Some(Offset(7))]);
+    assert_eq!(state.partitions_to_map(&rules("a/# -> a, b -> b")), []);
+}
+
+#[test]
+fn a_filter_needs_only_the_topics_that_can_hold_its_messages() {
+    let mut state = MetadataState::default();
+    activate(&mut state, "a/# -> a, b/+ -> b", &[]);
+    let names = ["a", "b", MESSAGES_TOPIC];
+    names.iter().for_each(|name| create(&mut state, name));
+    let needs = |state: &_, filter| names.map(|name| history(state, name).may_match(filter));
+    assert_eq!(needs(&state, "a/+"), [true, false, false]);
+    assert_eq!(needs(&state, "b/#"), [false, true, true]);
+    assert_eq!(needs(&state, "$SYS/+/uptime"), [false, false, false]);
+    activate(&mut state, "b/+ -> b", &[1, 1]);
+    assert_eq!(needs(&state, "a/+"), [true, false, true]);
+}
+
+#[test]
+fn a_history_is_bounded_and_keeps_its_first_offset() {
+    let mut state = MetadataState::default();
+    create(&mut state, "a");
+    for change in 1..100 {
+        activate(&mut state, &format!("{change} -> a"), &[change, 0]);
+    }
+    let a = history(&state, "a");
+    assert_eq!(a.versions.len(), 64);
+    let at = [0, 1, 37].map(|offset| rules_at(&a, 0, offset));
+    assert_eq!(at, [None, Some("36 -> a".into()), Some("37 -> a".into())]);
+}

@@ -1,0 +1,122 @@
+//! The requests of the command line that Kafka's protocol has no API for. They use the Kafka
+//! listener, under an API key that ApiVersions does not list.
+//!
+//! ```text
+//! request   len u32 | api_key u16 | version u16 | correlation_id u32 | admin call
+//! response  len u32 | correlation_id u32 | reply
+//! ```
+//! Only an [`AdminCall`] can be decoded here, so a client cannot make the calls of a broker.
+
+use bytes::Bytes;
+
+use crate::fields::{Field, Input, Output};
+use crate::{BadFrame, BadReason, PEER_LEN_BYTES, PEER_VERSION, PeerRejection, Reply};
+
+/// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.
+pub const ADMIN_API_KEY: [u8; 2] = *b"HW";
+
+/// The API key, the version and the correlation id.
+const HEADER_BYTES: usize = 8;
+
+/// A request from the command line, which any broker handles.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AdminCall {
+    /// Requests the mapping rules as the receiver knows them.
+    DescribeMapping,
+}
+
+/// The response to [`AdminCall::DescribeMapping`]. Rules have the syntax of `mqtt.mapping.rules`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MappingStatus {
+    /// The rules that apply.
+    pub active: String,
+    /// The dynamic setting, if there is one. It differs from `active` until the controller acts.
+    pub configured: Option<String>,
+    /// The topics and partitions in which earlier rules still apply, because they are unavailable.
+    pub pending: Vec<(String, u32)>,
+}
+
+impl AdminCall {
+    /// Encodes the request, with its length prefix.
+    #[must_use]
+    pub fn encode_request(&self, correlation_id: u32) -> Vec<Bytes> {
+        framed(|out| {
+            (u16::from_be_bytes(ADMIN_API_KEY), PEER_VERSION).put(out);
+            correlation_id.put(out);
+            self.put(out);
+        })
+    }
+
+    /// Decodes a request without its length prefix. Returns its correlation id, and the call or the
+    /// rejection to respond with.
+    ///
+    /// # Errors
+    /// [`BadFrame`]: close the connection.
+    pub fn decode_request(frame: Bytes) -> Result<(u32, Result<Self, PeerRejection>), BadFrame> {
+        let header = frame.slice(..frame.len().min(HEADER_BYTES));
+        let ((_key, version), correlation_id): ((u16, u16), u32) = decode(header)?;
+        let call = match version {
+            PEER_VERSION => Ok(decode(frame.slice(HEADER_BYTES..))?),
+            _ => Err(PeerRejection::Impossible(format!(
+                "the command has protocol version {version} and the broker has {PEER_VERSION}; \
+                 use the broker's release of highwater"
+            ))),
+        };
+        Ok((correlation_id, call))
+    }
+}
+
+impl Reply {
+    /// Encodes the response to an [`AdminCall`], with its length prefix.
+    #[must_use]
+    pub fn encode_admin_response(&self, correlation_id: u32) -> Vec<Bytes> {
+        framed(|out| {
+            correlation_id.put(out);
+            self.put(out);
+        })
+    }
+
+    /// Decodes the response to an [`AdminCall`], from after its correlation id.
+    ///
+    /// # Errors
+    /// [`BadFrame`]: close the connection.
+    pub fn decode_admin_response(body: Bytes) -> Result<Self, BadFrame> {
+        decode(body)
+    }
+}
+
+fn framed(put: impl FnOnce(&mut Output)) -> Vec<Bytes> {
+    let mut out = Output::new();
+    0_u32.put(&mut out);
+    put(&mut out);
+    out.patch((out.len() - PEER_LEN_BYTES) as u32);
+    out.into_parts()
+}
+
+fn decode<T: Field>(bytes: Bytes) -> Result<T, BadFrame> {
+    let mut input = Input::new(bytes);
+    let value = T::take(&mut input).and_then(|value| match input.left() {
+        0 => Ok(value),
+        left => Err(BadReason::Left(left)),
+    });
+    let at = input.at();
+    value.map_err(|reason| BadFrame { at, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_round_trips_unless_it_is_cut_or_has_another_version() {
+        let call = AdminCall::DescribeMapping;
+        let mut frame = call.encode_request(7).concat().split_off(PEER_LEN_BYTES);
+        let decode = |bytes: &[u8]| AdminCall::decode_request(Bytes::copy_from_slice(bytes));
+        assert!(frame.starts_with(&ADMIN_API_KEY));
+        assert_eq!(decode(&frame), Ok((7, Ok(call))));
+        assert!((0..frame.len()).all(|cut| decode(&frame[..cut]).is_err()));
+        frame[3] += 1;
+        let rejected = decode(&frame);
+        assert!(matches!(rejected, Ok((7, Err(_)))), "{rejected:?}");
+    }
+}
