@@ -4,8 +4,8 @@ import os
 import sys
 
 # These modules register the cases.
-from cases.mqtt import cross, external, failures, features, hostile, limits, mapping, mosquitto  # noqa: F401
-from cases.mqtt import packets, protocol, qos2, reconnecting, scale, sessions, shared, websocket, wills  # noqa: F401
+from cases.mqtt import cross, external, failures, features, hostile, limits, mapping, mosquitto, packets  # noqa: F401
+from cases.mqtt import protocol, qos2, reconnecting, scale, sessions, shared, sys_topics, websocket, wills  # noqa: F401
 from cases.mqtt.world import CASES, SLOW_CASES
 from runner import parser_of, run_concurrently, select, summarise
 

@@ -21,6 +21,7 @@ use crate::registry::ClientRegistry;
 use crate::retained::{self, RetainedStore};
 use crate::share::ShareDispatchers;
 use crate::store::SessionStore;
+use crate::sys::SysCounters;
 use crate::takeover::{self, MissedClaims};
 use crate::{MqttStats, rules, topics};
 
@@ -45,6 +46,7 @@ pub struct MqttFrontend<R: Runtime> {
     pub(crate) store: SessionStore<R>,
     pub(crate) shares: ShareDispatchers,
     pub(crate) stats: MqttStats,
+    pub(crate) sys: SysCounters,
     /// Counts the changes of the catalog, so that hubs need not lock it for every publish.
     metadata_version: AtomicU64,
     /// Wakes the background task after a change of the catalog.
@@ -68,6 +70,7 @@ impl<R: Runtime> MqttFrontend<R> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
             registry: ClientRegistry::new(broker.metadata().broker()),
+            sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),
             store: SessionStore::new(&broker),
             shares: ShareDispatchers::default(),

@@ -20,6 +20,7 @@ use crate::publisher::{Blocked, Publisher};
 use crate::semaphore::Semaphore;
 use crate::session::{Session, Subscription};
 use crate::store::SessionHandle;
+use crate::sys::CoreCounters;
 use crate::tailer::Tailer;
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
@@ -49,6 +50,7 @@ pub struct Hub<R: Runtime> {
     pub(crate) tailer: Tailer,
     pub(crate) catch_up: CatchUp,
     pub(crate) memory: DeliveryMemory,
+    pub(crate) counters: Arc<CoreCounters>,
     pub(crate) catch_up_reads: Semaphore,
     pub(crate) retained_reads: Semaphore,
     topic_creation: Semaphore,
@@ -72,6 +74,7 @@ impl<R: Runtime> Hub<R> {
             tailer: Tailer::default(),
             catch_up: CatchUp::default(),
             memory: DeliveryMemory::default(),
+            counters: frontend.sys.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
             topic_creation: Semaphore::new(1),
@@ -155,6 +158,7 @@ impl<R: Runtime> Hub<R> {
         let id = self.next_session_id.replace(self.next_session_id.get() + 1);
         let session = Session::new(id, client_id, waker);
         self.sessions.borrow_mut().insert(id, Rc::clone(&session));
+        self.frontend.sys.client_connected();
         if !self.is_checking.replace(true) {
             self.runtime()
                 .spawn("mqtt hub", Rc::clone(self).run_checks());
@@ -168,11 +172,19 @@ impl<R: Runtime> Hub<R> {
         if self.sessions.borrow_mut().remove(&session.id).is_none() {
             return;
         }
+        self.frontend.sys.client_disconnected();
         for filter in session.subscriptions.borrow().keys() {
             self.trie.borrow_mut().remove(filter, session.id);
         }
         session.memberships.borrow().iter().for_each(|it| it.stop());
         session.queue.borrow_mut().release();
+    }
+
+    /// Updates this core's part of `$SYS/broker/subscriptions/count`.
+    pub(crate) fn count_subscriptions(&self) {
+        self.counters
+            .subscriptions
+            .set(self.trie.borrow().len() as u64);
     }
 
     /// Asks every connection that has a subscription to close.
@@ -258,6 +270,7 @@ impl<R: Runtime> Hub<R> {
             if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
                 self.release_memory();
             }
+            self.count_subscriptions();
             let has_no_caches = self.catch_up.release_idle(self.runtime().mono());
             if has_no_caches && self.sessions.borrow().is_empty() {
                 return self.is_checking.set(false);

@@ -21,6 +21,7 @@
 //! | `retained` | the copy of retained messages, its index and its queries |
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
 //! | `rules`, `routes`, `source` | mapping rules: their activation, and their use for writing and for reading |
+//! | `sys` | the counters and values of the `$SYS` topics |
 //! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
@@ -48,6 +49,7 @@ mod share;
 mod source;
 mod stats;
 mod store;
+mod sys;
 mod tailer;
 mod takeover;
 mod topics;

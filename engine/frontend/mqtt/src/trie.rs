@@ -20,6 +20,7 @@ pub(crate) struct SubscriptionTrie<T> {
     free: Vec<usize>,
     /// The sum of [`filter_cost`] over all values.
     cost: usize,
+    len: usize,
 }
 
 #[derive(Debug)]
@@ -44,6 +45,7 @@ impl<T> Default for SubscriptionTrie<T> {
             nodes: vec![Node::default()],
             free: Vec::new(),
             cost: 0,
+            len: 0,
         }
     }
 }
@@ -67,7 +69,12 @@ impl<T> Default for Matches<'_, '_, T> {
 
 impl<T> SubscriptionTrie<T> {
     pub(crate) fn is_empty(&self) -> bool {
-        self.cost == 0
+        self.len == 0
+    }
+
+    /// The number of values.
+    pub(crate) fn len(&self) -> usize {
+        self.len
     }
 
     /// The sum of [`filter_cost`] over all values.
@@ -93,6 +100,7 @@ impl<T> SubscriptionTrie<T> {
         }
         if self.nodes[at].values.insert(session, value).is_none() {
             self.cost += filter_cost(filter);
+            self.len += 1;
         }
     }
 
@@ -108,6 +116,7 @@ impl<T> SubscriptionTrie<T> {
         }
         if self.nodes[at].values.remove(&session).is_some() {
             self.cost -= filter_cost(filter);
+            self.len -= 1;
         }
         while self.nodes[at].values.is_empty()
             && self.nodes[at].children.is_empty()

@@ -73,6 +73,7 @@ pub(super) async fn accept<R: Runtime>(
     let (version, reason) = match Packet::decode(packet, Version::V5, Sender::Client) {
         Ok(Packet::Connect(connect)) => match admit(hub, &connect, peer).await {
             Ok(accepted) => {
+                hub.counters.received.add(packet);
                 input.consume(len);
                 return Some(Box::new(accepted));
             }

@@ -88,6 +88,7 @@ pub(super) async fn run<R: Runtime>(
             }
             Err(end) => return end,
         }
+        hub.counters.received.add(packet);
         input.consume(len);
         turn_bytes += len;
         if turn_bytes >= TURN_BYTES {

@@ -19,6 +19,7 @@ mod responses;
 mod resume;
 mod stored;
 mod subscribe;
+mod sys;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -95,6 +96,7 @@ struct Connection<R: Runtime> {
     /// Present if the session outlives this connection, or has outlived an earlier one.
     stored: Option<Box<StoredSession>>,
     quota: RefCell<Quota>,
+    sys: sys::SysRequests,
     responses: RefCell<Responses>,
     in_flight: RefCell<InFlight>,
     /// When the last bytes arrived, or the broker resumed reading.
@@ -163,6 +165,7 @@ impl<R: Runtime> Connection<R> {
             handle,
             stored: is_stored.then(|| Box::new(StoredSession::new(now))),
             quota: RefCell::default(),
+            sys: sys::SysRequests::default(),
             responses: RefCell::new(Responses::starting_with(connack)),
             in_flight: RefCell::new(InFlight::new(in_flight_max)),
             last_input: Cell::new(now),
@@ -193,6 +196,7 @@ impl<R: Runtime> Connection<R> {
         let end = {
             let mut inbound = pin!(inbound::run(self, input));
             let mut refill = pin!(refill::run(self));
+            let mut sys = pin!(sys::run(self));
             let mut stop = pin!(self.stop_requested(&mut registration));
             let mut keep_alive = pin!(self.keep_alive());
             let mut failed_deliveries = self.hub.router.failed_deliveries();
@@ -219,6 +223,8 @@ impl<R: Runtime> Connection<R> {
                 if let Poll::Ready(end) = refill.as_mut().poll(context) {
                     return Poll::Ready(end);
                 }
+                // This loop never completes.
+                let _ = sys.as_mut().poll(context);
                 let is_done = outbound.as_mut().poll(context).is_ready();
                 assert!(!is_done, "the outbound loop ends only after `end` is set");
                 if let Some(Poll::Ready(end)) = stored.as_mut().map(|it| it.as_mut().poll(context))

@@ -69,6 +69,7 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut imp
         let mut parts: Vec<Bytes> = [bytes.freeze()].into_iter().chain(payload).collect();
         turn_bytes += parts.iter().map(Bytes::len).sum::<usize>();
         if !is_broken && !parts[0].is_empty() {
+            connection.hub.counters.sent.add(&parts[0]);
             is_writing.set(true);
             is_broken = writer.write_all(&mut parts).await.is_err();
             is_writing.set(false);

@@ -264,6 +264,7 @@ fn add<R: Runtime>(
         RetainHandling::IfNew => old.is_none(),
         RetainHandling::Never => false,
     };
+    connection.sys.subscribed(filter, sends_retained);
     if sends_retained {
         queue.push_scan(RetainedScan {
             filter: filter.to_owned(),

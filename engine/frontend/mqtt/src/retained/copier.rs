@@ -112,6 +112,12 @@ impl<R: Runtime> RetainedCopier<R> {
         }
     }
 
+    /// The number of retained messages, once they are loaded.
+    pub(super) fn message_count(&self) -> Option<u64> {
+        let state = lock(&self.state);
+        state.is_loaded.then(|| state.index.len() as u64)
+    }
+
     /// How far the partitions of `topics` are copied.
     pub(super) fn copied_offsets(&self, topics: &[TopicId]) -> Vec<(PartitionKey, Offset)> {
         let state = lock(&self.state);

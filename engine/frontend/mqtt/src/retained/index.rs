@@ -57,6 +57,11 @@ impl RetainedIndex {
         }
     }
 
+    /// The number of retained messages.
+    pub(super) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
     /// The offset at which the copy of `partition` resumes.
     pub(super) fn checkpoint(&self, partition: PartitionKey) -> Offset {
         self.checkpoints

@@ -108,6 +108,11 @@ impl<R: Runtime> RetainedStore<R> {
         }
     }
 
+    /// The number of retained messages, if this broker has their index.
+    pub(crate) fn message_count(&self) -> Option<u64> {
+        lock(&self.copier).as_ref()?.message_count()
+    }
+
     /// Handles `MqttCall::CopiedOffsets`.
     pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Reply {
         match &*lock(&self.copier) {

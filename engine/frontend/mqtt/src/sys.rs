@@ -1,0 +1,180 @@
+//! The values of the `$SYS/broker/...` topics, under the names that mosquitto uses.
+//!
+//! Each core counts its own traffic. The counters are summed only when a subscriber needs them.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use highwater_coordinator::sessions::SessionCoordinator;
+use highwater_protocol_mqtt::FixedHeader;
+use highwater_runtime::Runtime;
+
+use crate::MqttFrontend;
+
+/// The topic names. [`SysValues`] has their values in this order.
+pub(crate) const TOPICS: [&str; 15] = [
+    "$SYS/broker/version",
+    "$SYS/broker/uptime",
+    "$SYS/broker/clients/connected",
+    "$SYS/broker/clients/disconnected",
+    "$SYS/broker/clients/total",
+    "$SYS/broker/clients/maximum",
+    "$SYS/broker/subscriptions/count",
+    "$SYS/broker/messages/received",
+    "$SYS/broker/messages/sent",
+    "$SYS/broker/bytes/received",
+    "$SYS/broker/bytes/sent",
+    "$SYS/broker/publish/messages/received",
+    "$SYS/broker/publish/messages/sent",
+    "$SYS/broker/publish/messages/dropped",
+    "$SYS/broker/retained messages/count",
+];
+
+/// The payload of each of [`TOPICS`]; `None` if this broker has no value.
+pub(crate) type SysValues = [Option<String>; TOPICS.len()];
+
+/// A number that one core writes and any core reads, so an update needs no atomic instruction.
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    #[inline]
+    pub(crate) fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn add(&self, count: usize) {
+        self.set(self.get() + count as u64);
+    }
+
+    #[inline]
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The packets of one direction.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    packets: Counter,
+    publishes: Counter,
+    bytes: Counter,
+}
+
+impl Traffic {
+    /// Counts the consecutive packets in `bytes`, of which the last may lack its end.
+    #[inline]
+    pub(crate) fn add(&self, bytes: &[u8]) {
+        const PUBLISH_TYPE: u8 = 3;
+        let (mut packets, mut publishes, mut len) = (0, 0, 0);
+        while let Some(rest) = bytes.get(len..)
+            && let Ok(Some(header)) = FixedHeader::parse(rest)
+        {
+            packets += 1;
+            publishes += usize::from(rest[0] >> 4 == PUBLISH_TYPE);
+            len += header.packet_len();
+        }
+        self.packets.add(packets);
+        self.publishes.add(publishes);
+        self.bytes.add(len);
+    }
+}
+
+/// The counters of one core. The alignment keeps two cores off the same cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(crate) struct CoreCounters {
+    pub(crate) received: Traffic,
+    pub(crate) sent: Traffic,
+    pub(crate) subscriptions: Counter,
+}
+
+/// The counters of a broker.
+#[derive(Debug)]
+pub(crate) struct SysCounters {
+    started: Duration,
+    cores: Mutex<Vec<Arc<CoreCounters>>>,
+    clients: AtomicU64,
+    clients_max: AtomicU64,
+}
+
+impl SysCounters {
+    /// `started` is the monotonic time of the broker's start.
+    pub(crate) fn new(started: Duration) -> Self {
+        Self {
+            started,
+            cores: Mutex::default(),
+            clients: AtomicU64::new(0),
+            clients_max: AtomicU64::new(0),
+        }
+    }
+
+    /// Creates the counters of the calling core.
+    pub(crate) fn add_core(&self) -> Arc<CoreCounters> {
+        let mut cores = self.cores.lock().expect("the lock is not poisoned");
+        Arc::clone(cores.push_mut(Arc::default()))
+    }
+
+    pub(crate) fn client_connected(&self) {
+        let count = self.clients.fetch_add(1, Ordering::Relaxed) + 1;
+        self.clients_max.fetch_max(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn client_disconnected(&self) {
+        self.clients.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    fn sum(&self, counter: impl Fn(&CoreCounters) -> &Counter) -> u64 {
+        let cores = self.cores.lock().expect("the lock is not poisoned");
+        cores.iter().map(|core| counter(core).get()).sum()
+    }
+}
+
+/// The current values of this broker.
+pub(crate) fn values<R: Runtime>(frontend: &MqttFrontend<R>) -> SysValues {
+    let (sys, stats) = (&frontend.sys, &frontend.stats);
+    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    let number = |value: u64| Some(value.to_string());
+    let uptime = frontend.broker.runtime().mono().saturating_sub(sys.started);
+    let connected = load(&sys.clients);
+    let disconnected = frontend.store.count(SessionCoordinator::offline_count) as u64;
+    [
+        Some(format!("highwater version {}", env!("CARGO_PKG_VERSION"))),
+        Some(format!("{} seconds", uptime.as_secs())),
+        number(connected),
+        number(disconnected),
+        number(connected + disconnected),
+        number(load(&sys.clients_max)),
+        number(sys.sum(|core| &core.subscriptions)),
+        number(sys.sum(|core| &core.received.packets)),
+        number(sys.sum(|core| &core.sent.packets)),
+        number(sys.sum(|core| &core.received.bytes)),
+        number(sys.sum(|core| &core.sent.bytes)),
+        number(sys.sum(|core| &core.received.publishes)),
+        number(sys.sum(|core| &core.sent.publishes)),
+        number(load(&stats.expired_messages) + load(&stats.oversized_messages)),
+        frontend.retained.message_count().and_then(number),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counters_of_all_cores_are_summed_and_the_maximum_of_clients_is_kept() {
+        let sys = SysCounters::new(Duration::ZERO);
+        sys.add_core().received.add(b"\xc0\0\x32\x05\0\x01t");
+        sys.add_core().received.add(b"\xc0\0");
+        assert_eq!(sys.sum(|core| &core.received.packets), 3);
+        assert_eq!(sys.sum(|core| &core.received.publishes), 1);
+        assert_eq!(sys.sum(|core| &core.received.bytes), 11);
+        (0..3).for_each(|_| sys.client_connected());
+        (0..2).for_each(|_| sys.client_disconnected());
+        sys.client_connected();
+        let clients = [sys.clients, sys.clients_max].map(AtomicU64::into_inner);
+        assert_eq!(clients, [2, 3]);
+    }
+}
