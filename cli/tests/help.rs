@@ -4,7 +4,7 @@ mod harness;
 
 use harness::stdout_of;
 
-const COMMANDS: [&[&str]; 46] = [
+const COMMANDS: [&[&str]; 50] = [
     &[],
     &["start"],
     &["topic"],
@@ -23,6 +23,10 @@ const COMMANDS: [&[&str]; 46] = [
     &["map", "set"],
     &["map", "delete"],
     &["map", "test"],
+    &["session"],
+    &["session", "list"],
+    &["session", "describe"],
+    &["session", "delete"],
     &["group"],
     &["group", "list"],
     &["group", "describe"],

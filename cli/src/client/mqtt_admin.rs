@@ -1,6 +1,6 @@
 //! The requests about MQTT, which only Highwater serves: see [`AdminCall`].
 
-use highwater_protocol_peer::{AdminCall, MappingStatus, PeerRejection, Reply};
+use highwater_protocol_peer::{AdminCall, MappingStatus, PeerRejection, Reply, SessionDescription};
 use kafka_protocol::error::ResponseError;
 
 use super::{Client, ClientError};
@@ -14,6 +14,39 @@ impl Client {
         let call = AdminCall::DescribeMapping;
         self.call_admin(addr, &call, "read the mapping rules", |reply| match reply {
             Reply::Mapping(status) => Some(status),
+            _ => None,
+        })
+    }
+
+    /// The next stored sessions of the cluster after the client id `after`; none after the last.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn sessions(&mut self, after: &str) -> Result<Vec<SessionDescription>, ClientError> {
+        let after = after.to_owned();
+        let call = AdminCall::ListSessions { after };
+        self.call_admin(None, &call, "list the sessions", descriptions)
+    }
+
+    /// The stored session of `client_id`, if there is one.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn session(&mut self, client_id: &str) -> Result<Option<SessionDescription>, ClientError> {
+        let call = AdminCall::DescribeSession(client_id.to_owned());
+        let what = format!("describe session {client_id:?}");
+        Ok(self.call_admin(None, &call, &what, descriptions)?.pop())
+    }
+
+    /// Deletes the stored session of `client_id`. Returns whether the last attempt found one.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; the session may be deleted all the same.
+    pub fn delete_session(&mut self, client_id: &str) -> Result<bool, ClientError> {
+        let call = AdminCall::DeleteSession(client_id.to_owned());
+        let what = format!("delete session {client_id:?}");
+        self.call_admin(None, &call, &what, |reply| match reply {
+            Reply::SessionDeleted(is_deleted) => Some(is_deleted),
             _ => None,
         })
     }
@@ -49,5 +82,12 @@ impl Client {
         })?;
         let why = format!("an unexpected response to the request to {what}");
         expected(reply).ok_or(ClientError::Malformed { addr, why })
+    }
+}
+
+fn descriptions(reply: Reply) -> Option<Vec<SessionDescription>> {
+    match reply {
+        Reply::SessionDescriptions(sessions) => Some(sessions),
+        _ => None,
     }
 }

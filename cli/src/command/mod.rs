@@ -21,6 +21,7 @@ pub mod output;
 pub mod place;
 pub mod produce;
 pub mod publish;
+pub mod session;
 pub mod start;
 pub mod subscribe;
 pub mod topic;
@@ -77,6 +78,9 @@ enum Command {
     /// List, set, delete and test the rules that map MQTT topics to Kafka topics.
     #[command(subcommand)]
     Map(map::MapCommand),
+    /// List, describe and delete stored MQTT sessions.
+    #[command(subcommand)]
+    Session(session::SessionCommand),
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
@@ -140,6 +144,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Pub(args) => publish::run(&args),
         Command::Sub(args) => subscribe::run(&args),
         Command::Map(command) => map::run(command),
+        Command::Session(command) => session::run(command),
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
         Command::Cluster(command) => cluster::run(command),

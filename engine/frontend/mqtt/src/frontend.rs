@@ -11,7 +11,7 @@ use highwater_broker::{Broker, Frontend, PeerResponse};
 use highwater_metadata::settings::MqttSettings;
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_protocol_peer::{AdminCall, Call, MqttCall};
+use highwater_protocol_peer::{Call, MqttCall};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, Runtime, warn};
 use highwater_types::{Offset, TopicId};
@@ -248,7 +248,7 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
         let call = call.clone();
         Some(Box::pin(async move {
             match call {
-                MqttCall::Admin(AdminCall::DescribeMapping) => rules::describe(&self.broker),
+                MqttCall::Admin(call) => Box::pin(self.handle_admin(call)).await,
                 MqttCall::Takeover(claims) => {
                     takeover::handle(self.broker.runtime(), &self.registry, &claims).await
                 }

@@ -59,5 +59,4 @@ mod websocket;
 pub use frontend::MqttFrontend;
 pub use hub::Hub;
 pub use stats::MqttStats;
-pub use store::admin::{CoordinatorUnavailable, SessionDescription};
 pub use topics::MESSAGES_TOPIC;

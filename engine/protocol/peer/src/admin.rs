@@ -8,6 +8,7 @@
 //! Only an [`AdminCall`] can be decoded here, so a client cannot make the calls of a broker.
 
 use bytes::Bytes;
+use highwater_types::BrokerId;
 
 use crate::fields::{Field, Input, Output};
 use crate::{BadFrame, BadReason, PEER_LEN_BYTES, PEER_VERSION, PeerRejection, Reply};
@@ -23,6 +24,45 @@ const HEADER_BYTES: usize = 8;
 pub enum AdminCall {
     /// Requests the mapping rules as the receiver knows them.
     DescribeMapping,
+    /// Requests the next stored sessions of the cluster, ordered by client id.
+    ListSessions {
+        /// The page starts after this client id; empty for the first page.
+        after: String,
+    },
+    /// Requests the stored session of this client id.
+    DescribeSession(String),
+    /// Ends the stored session of this client id, as a clean start does.
+    DeleteSession(String),
+}
+
+/// A stored session as of its last snapshot, which is up to a second old while it is connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionDescription {
+    /// The client id.
+    pub client_id: String,
+    /// The broker of the current or last connection.
+    pub broker: BrokerId,
+    /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.
+    pub disconnected_ms: Option<i64>,
+    /// For how many seconds the session outlives its connection; `u32::MAX` is forever.
+    pub expiry_s: u32,
+    /// The number of connections that the session has had.
+    pub epoch: u32,
+    /// Whether a will is stored.
+    pub has_will: bool,
+    /// The topic filters with their granted QoS.
+    pub subscriptions: Vec<(String, u8)>,
+    /// The messages to the client that are not acknowledged.
+    pub in_flight_count: u32,
+    /// The QoS 2 publishes of the client that wait for PUBREL.
+    pub unreleased_count: u32,
+    /// The QoS 1 and 2 messages that were not sent yet, without those of shared subscriptions.
+    pub backlog: u64,
+    /// Whether `backlog` is exact. If not, the log was too long or unavailable, and it is a lower
+    /// bound.
+    pub is_backlog_exact: bool,
+    /// How many offsets were deleted before the session read them. Not all need have matched.
+    pub deleted_offsets: u64,
 }
 
 /// The response to [`AdminCall::DescribeMapping`]. Rules have the syntax of `mqtt.mapping.rules`.
@@ -109,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_request_round_trips_unless_it_is_cut_or_has_another_version() {
-        let call = AdminCall::DescribeMapping;
+        let call = AdminCall::DeleteSession("c".to_owned());
         let mut frame = call.encode_request(7).concat().split_off(PEER_LEN_BYTES);
         let decode = |bytes: &[u8]| AdminCall::decode_request(Bytes::copy_from_slice(bytes));
         assert!(frame.starts_with(&ADMIN_API_KEY));

@@ -12,7 +12,7 @@ use highwater_types::{
     SessionRequest, SessionResponse, SessionWill, TopicId, TransactionSequence,
 };
 
-use super::admin::{AdminCall, MappingStatus};
+use super::admin::{AdminCall, MappingStatus, SessionDescription};
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
     AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
@@ -146,6 +146,8 @@ tagged!(Reply {
     86 Share(reply),
     90 Mapping(status),
     91 Copied(offsets),
+    92 SessionDescriptions(sessions),
+    93 SessionDeleted(existed),
 });
 
 tagged!(TransactionCall {
@@ -465,6 +467,24 @@ impl Field for Result<(), AlterIsrErrorCode> {
 
 tagged!(AdminCall {
     1 DescribeMapping,
+    2 ListSessions { after },
+    3 DescribeSession(client_id),
+    4 DeleteSession(client_id),
+});
+
+fields!(SessionDescription {
+    client_id: String,
+    broker: BrokerId,
+    disconnected_ms: Option<i64>,
+    expiry_s: u32,
+    epoch: u32,
+    has_will: bool,
+    subscriptions: Vec<(String, u8)>,
+    in_flight_count: u32,
+    unreleased_count: u32,
+    backlog: u64,
+    is_backlog_exact: bool,
+    deleted_offsets: u64,
 });
 
 fields!(MappingStatus {

@@ -231,6 +231,11 @@ pub enum Reply {
     Copied(Vec<((TopicId, u32), Offset)>),
     /// Response to [`crate::AdminCall::DescribeMapping`].
     Mapping(crate::MappingStatus),
+    /// Response to [`crate::AdminCall::ListSessions`] and [`crate::AdminCall::DescribeSession`];
+    /// empty after the last page, or if there is no such session.
+    SessionDescriptions(Vec<crate::SessionDescription>),
+    /// Response to [`crate::AdminCall::DeleteSession`]: whether the session existed.
+    SessionDeleted(bool),
     /// Response to any call: the request was rejected.
     Rejected(PeerRejection),
 }

@@ -43,7 +43,7 @@ def expect(client, messages):
     equal(*(sorted(some, key=lambda one: one.topic) for some in (got, messages)), f"messages of {client.client_id}")
 
 
-@case("raw", settings=("'mqtt.mapping.rules=a/b/# -> inner, a/# -> outer, dev/+/# -> devices hash 2'",))
+@case("mapping", settings=("'mqtt.mapping.rules=a/b/# -> inner, a/# -> outer, dev/+/# -> devices hash 2'",))
 def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world):
     highwater(world, "topic", "create", "devices", "--partitions", "8")
     reader = world.subscriber("#")
@@ -63,7 +63,7 @@ def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world
     expect(reader, from_kafka("a/d", "more"))
 
 
-@case("raw")
+@case("mapping")
 def changes_of_the_rules_lose_no_message_and_replay_no_history(world):
     produce(world, "moved", "a/history")
     live, publisher = world.subscriber("a/#"), world.connect()
@@ -87,7 +87,7 @@ def changes_of_the_rules_lose_no_message_and_replay_no_history(world):
     expect(world.resume("offline"), sent)
 
 
-@case("raw")
+@case("mapping")
 def an_exposed_topic_is_delivered_under_its_prefix_from_then_on(world):
     produce(world, "orders", "history")
     live, shared = world.subscriber("#"), world.subscriber("$share/group/kafka/#")
@@ -104,7 +104,7 @@ def an_exposed_topic_is_delivered_under_its_prefix_from_then_on(world):
         expect(client, from_kafka("kafka/orders/eu/1", "kafka/orders", "kafka/orders", "kafka/later/first"))
 
 
-@case("raw")
+@case("mapping")
 def retained_messages_and_wills_follow_the_rules(world):
     for topic in ("one", "two"):
         highwater(world, "map", "set", f"{topic}/#", topic)
@@ -123,7 +123,7 @@ def retained_messages_and_wills_follow_the_rules(world):
     expect(world.subscriber("#"), kept)
 
 
-@case("raw", nodes=(3,), processes=True, settings=("'mqtt.mapping.rules=down/# -> down'",))
+@case("mapping", nodes=(3,), processes=True, settings=("'mqtt.mapping.rules=down/# -> down'",))
 def an_unavailable_topic_blocks_only_the_subscriptions_that_can_match_it(world):
     kafka, kept = world.kafka(), Message("up/kept", b"kept", retain=True)
     confluent.result(kafka.admin().create_topics([cka.NewTopic("down", 1, replica_assignment=[[3]])]), "down")
@@ -142,7 +142,7 @@ def an_unavailable_topic_blocks_only_the_subscriptions_that_can_match_it(world):
     expect(reader, [Message("more/new")])
 
 
-@case("raw", nodes=(1,))
+@case("mapping", nodes=(1,))
 def map_lists_the_rules_in_order_and_rejects_invalid_ones(world):
     for arguments in (["a/#", "a"], ["a/b, c/+", "b", "--hash", "3,1"], ["--expose", "kafka", "orders"]):
         highwater(world, "map", "set", *arguments)

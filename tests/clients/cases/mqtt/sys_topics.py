@@ -20,7 +20,7 @@ def current(world, node=1):
     return {one.topic.removeprefix(PREFIX): one.payload.decode() for one in retained}
 
 
-@case("raw", nodes=(1,))
+@case("sys", nodes=(1,))
 def sys_topics_count_clients_and_messages_and_are_not_stored(world):
     world.session("offline", "other").disconnect()
     reader, publisher = world.subscriber("#", "t"), world.connect()
@@ -34,7 +34,7 @@ def sys_topics_count_clients_and_messages_and_are_not_stored(world):
              "publish/messages/dropped"]
     equal([int(after[name]) for name in names], [3, 1, 4, 50, 0], f"values of {names}")
     assert int(after["clients/maximum"]) >= 3, after
-    for name, least in [("bytes/received", 50_000), ("bytes/sent", 50_000), ("messages/received", 50),
+    for name, least in [("bytes/received", 50_000), ("bytes/sent", 50_000), ("messages/received", 100),
                         ("messages/sent", 100), ("publish/messages/sent", 50)]:
         assert least <= int(after[name]) - int(before[name]) < 2 * least, f"{name}: {before[name]}, {after[name]}"
     equal(len(world.kafka().records()), 50, "records in the log")
@@ -42,7 +42,7 @@ def sys_topics_count_clients_and_messages_and_are_not_stored(world):
     eventually(lambda: current(world)["retained messages/count"] == "2", "two retained messages")
 
 
-@case("raw", settings=OFTEN)
+@case("sys", settings=OFTEN)
 def only_changed_sys_values_follow_and_a_resumed_session_gets_them(world):
     topic = PREFIX + "clients/connected"
     watcher = world.session("watcher", node=1)

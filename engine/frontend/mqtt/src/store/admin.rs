@@ -9,17 +9,17 @@ use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
-use highwater_protocol_peer::{Call, MqttCall, Reply};
+use highwater_protocol_peer::{AdminCall, Call, MqttCall, Reply, SessionDescription};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_types::{BrokerId, Offset, SessionInfo};
+use highwater_types::{Offset, SessionInfo};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::{SessionHandle, describe};
 use crate::mapping::Message;
 use crate::source::{self, RecordMapper};
 use crate::trie::{Matches, SubscriptionTrie};
-use crate::{MqttFrontend, takeover, topics};
+use crate::{MqttFrontend, rules, takeover, topics};
 
 /// How long one step of a request may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,39 +30,9 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of one read from the log.
 const READ_BYTES: u32 = 512 << 10;
 
-/// A stored session as of its last snapshot, which is up to a second old while it is connected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionDescription {
-    /// The client id.
-    pub client_id: String,
-    /// The broker of the current or last connection.
-    pub broker: BrokerId,
-    /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.
-    pub disconnected_ms: Option<i64>,
-    /// For how many seconds the session outlives its connection; `u32::MAX` is forever.
-    pub expiry_s: u32,
-    /// The number of connections that the session has had.
-    pub epoch: u32,
-    /// Whether a will is stored.
-    pub has_will: bool,
-    /// The topic filters with their granted QoS.
-    pub subscriptions: Vec<(String, u8)>,
-    /// The messages to the client that are not acknowledged.
-    pub in_flight_count: u32,
-    /// The QoS 2 publishes of the client that wait for PUBREL.
-    pub unreleased_count: u32,
-    /// The QoS 1 and 2 messages that were not sent yet, without those of shared subscriptions.
-    pub backlog: u64,
-    /// Whether `backlog` is exact. If not, the log was too long or unavailable, and it is a lower
-    /// bound.
-    pub is_backlog_exact: bool,
-    /// How many offsets were deleted before the session read them. Not all need have matched.
-    pub deleted_offsets: u64,
-}
-
 /// A session coordinator did not respond. Retry later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CoordinatorUnavailable;
+struct CoordinatorUnavailable;
 
 /// A session whose backlog is being counted.
 struct Counted {
@@ -72,12 +42,37 @@ struct Counted {
 }
 
 impl<R: Runtime> MqttFrontend<R> {
+    /// Handles a request from the command line.
+    pub(crate) async fn handle_admin(&self, call: AdminCall) -> Reply {
+        // Counting a backlog reads the log, which must not delay heartbeats on the shared
+        // connections.
+        let router = Router::new(Arc::clone(&self.broker));
+        let reply = match call {
+            AdminCall::DescribeMapping => Ok(rules::describe(&self.broker)),
+            AdminCall::ListSessions { after } => {
+                let page = self.list_sessions(&router, &after).await;
+                page.map(Reply::SessionDescriptions)
+            }
+            AdminCall::DescribeSession(client_id) => {
+                let session = self.describe_session(&router, &client_id).await;
+                session.map(|it| Reply::SessionDescriptions(it.into_iter().collect()))
+            }
+            AdminCall::DeleteSession(client_id) => {
+                let existed = self.delete_session(&router, &client_id).await;
+                existed.map(Reply::SessionDeleted)
+            }
+        };
+        reply.unwrap_or_else(|CoordinatorUnavailable| {
+            topics::unavailable("a partition of __mqtt_sessions is unavailable")
+        })
+    }
+
     /// Returns the next stored sessions after the client id `after`, in order: a few thousand, and
     /// none after the last page.
     ///
     /// # Errors
     /// [`CoordinatorUnavailable`].
-    pub async fn list_sessions(
+    async fn list_sessions(
         &self,
         router: &Router<R>,
         after: &str,
@@ -118,7 +113,7 @@ impl<R: Runtime> MqttFrontend<R> {
     ///
     /// # Errors
     /// [`CoordinatorUnavailable`].
-    pub async fn describe_session(
+    async fn describe_session(
         &self,
         router: &Router<R>,
         client_id: &str,
@@ -134,7 +129,7 @@ impl<R: Runtime> MqttFrontend<R> {
     ///
     /// # Errors
     /// [`CoordinatorUnavailable`]; the session may be deleted all the same.
-    pub async fn delete_session(
+    async fn delete_session(
         &self,
         router: &Router<R>,
         client_id: &str,

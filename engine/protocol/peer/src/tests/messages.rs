@@ -336,7 +336,23 @@ fn front_end_samples() -> [(&'static str, Frame); 16] {
         configured: Some(String::new()),
         pending: vec![("a".to_owned(), 1)],
     };
+    let id = || "c".to_owned();
+    let description = SessionDescription {
+        client_id: id(),
+        broker: BrokerId(2),
+        disconnected_ms: Some(3),
+        expiry_s: 4,
+        epoch: 5,
+        has_will: true,
+        subscriptions: vec![("a/#".to_owned(), 1)],
+        in_flight_count: 6,
+        unreleased_count: 7,
+        backlog: 8,
+        is_backlog_exact: false,
+        deleted_offsets: 9,
+    };
     let mqtt = |request| call(Call::Mqtt(request));
+    let admin = |request| mqtt(MqttCall::Admin(request));
     [
         ("create_topics", call(Call::CreateTopics(vec![topic]))),
         ("append", call(append)),
@@ -346,11 +362,16 @@ fn front_end_samples() -> [(&'static str, Frame); 16] {
         ("retained", mqtt(MqttCall::Retained(query))),
         ("copied_offsets", mqtt(MqttCall::CopiedOffsets(vec![TOPIC]))),
         ("copied", reply(Reply::Copied(vec![(partition, start)]))),
-        (
-            "describe_mapping",
-            mqtt(MqttCall::Admin(AdminCall::DescribeMapping)),
-        ),
+        ("describe_mapping", admin(AdminCall::DescribeMapping)),
         ("mapping", reply(Reply::Mapping(mapping))),
+        ("admin_list", admin(AdminCall::ListSessions { after: id() })),
+        ("admin_describe", admin(AdminCall::DescribeSession(id()))),
+        ("admin_delete", admin(AdminCall::DeleteSession(id()))),
+        (
+            "descriptions",
+            reply(Reply::SessionDescriptions(vec![description])),
+        ),
+        ("session_deleted", reply(Reply::SessionDeleted(true))),
         ("committed", reply(Reply::Committed)),
         ("sequence_gap", reply(Reply::SequenceGap)),
         ("out_of_range", reply(Reply::OutOfRange { start, end })),

@@ -1,0 +1,234 @@
+//! `highwater session`: list, describe and delete stored MQTT sessions.
+
+use std::io::{self, Write};
+
+use clap::{Args, Subcommand};
+use highwater_protocol_peer::SessionDescription;
+use highwater_real_runtime::time::rfc3339;
+use serde_json::{Value, json};
+
+use super::Bootstrap;
+use super::each::{describe_each, each};
+use super::failure::Failure;
+use super::output::{self, Output};
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater session list
+  highwater session describe sensor-7
+  highwater session delete sensor-7
+
+These commands see the sessions that outlive their connection, on all brokers.";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  highwater session list
+  highwater session list -o json | jq -r '.[] | select(.backlog > 1000) | .client_id'
+
+The backlog is the number of QoS 1 and 2 messages that were not sent yet, without those of shared
+subscriptions. A + after it marks a lower bound: the log was too long to count, or unavailable.";
+
+const DESCRIBE_EXAMPLES: &str = "\
+Examples:
+  highwater session describe sensor-7
+  highwater session describe sensor-7 sensor-8 -o json | jq '.[].backlog'";
+
+const DELETE_EXAMPLES: &str = "\
+Examples:
+  highwater session delete sensor-7
+
+The client is disconnected and its will is published. Its subscriptions and backlog are discarded.";
+
+/// The `session` subcommands.
+#[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub enum SessionCommand {
+    /// List the stored sessions with their backlogs.
+    #[command(after_help = LIST_EXAMPLES)]
+    List(ListArgs),
+    /// Show the subscriptions, backlog and in-flight messages of sessions.
+    #[command(after_help = DESCRIBE_EXAMPLES)]
+    Describe(DescribeArgs),
+    /// Delete sessions.
+    #[command(after_help = DELETE_EXAMPLES)]
+    Delete(DeleteArgs),
+}
+
+/// Arguments of `session list`.
+#[derive(Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+/// Arguments of `session describe`.
+#[derive(Args)]
+pub struct DescribeArgs {
+    #[command(flatten)]
+    list: ListArgs,
+    /// The client ids.
+    #[arg(required = true, value_name = "CLIENT_ID")]
+    client_ids: Vec<String>,
+}
+
+/// Arguments of `session delete`.
+#[derive(Args)]
+pub struct DeleteArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The client ids.
+    #[arg(required = true, value_name = "CLIENT_ID")]
+    client_ids: Vec<String>,
+}
+
+/// Runs a session command.
+///
+/// # Errors
+/// See [`Failure`].
+pub fn run(command: SessionCommand) -> Result<(), Failure> {
+    match command {
+        SessionCommand::List(args) => list(&args),
+        SessionCommand::Describe(args) => describe(&args),
+        SessionCommand::Delete(args) => delete(&args),
+    }
+}
+
+fn list(args: &ListArgs) -> Result<(), Failure> {
+    let mut client = args.bootstrap.connect()?;
+    let (mut json, mut rows, mut after) = (Vec::new(), Vec::new(), String::new());
+    loop {
+        let page = client.sessions(&after)?;
+        let Some(last) = page.last() else { break };
+        after.clone_from(&last.client_id);
+        match args.output {
+            Output::Table => rows.extend(page.iter().map(to_row)),
+            Output::Json => json.extend(page.iter().map(to_json)),
+        }
+    }
+    let header = [
+        "client id",
+        "state",
+        "broker",
+        "subscriptions",
+        "in flight",
+        "backlog",
+        "expires",
+    ];
+    Ok(output::print(args.output, &json.into(), &header, &rows)?)
+}
+
+fn describe(args: &DescribeArgs) -> Result<(), Failure> {
+    let mut client = args.list.bootstrap.connect()?;
+    describe_each(&args.client_ids, args.list.output, |client_id| {
+        let session = client.session(client_id)?;
+        let session = session.ok_or_else(|| missing(client_id))?;
+        Ok((to_json(&session), to_text(&session)))
+    })
+}
+
+fn delete(args: &DeleteArgs) -> Result<(), Failure> {
+    let mut client = args.bootstrap.connect()?;
+    each(&args.client_ids, |client_id| {
+        match client.delete_session(client_id)? {
+            true => Ok(writeln!(io::stdout(), "deleted session {client_id}")?),
+            false => Err(missing(client_id)),
+        }
+    })
+}
+
+fn missing(client_id: &str) -> Failure {
+    Failure::failed(format!(
+        "client {client_id:?} has no stored session. `highwater session list` shows the sessions."
+    ))
+}
+
+fn state(session: &SessionDescription) -> &'static str {
+    match session.disconnected_ms {
+        None => "connected",
+        Some(_) => "offline",
+    }
+}
+
+/// When an offline session expires, in ms since the Unix epoch.
+fn expires_ms(session: &SessionDescription) -> Option<i64> {
+    let since = session
+        .disconnected_ms
+        .filter(|_| session.expiry_s != u32::MAX)?;
+    Some(since.saturating_add(i64::from(session.expiry_s) * 1_000))
+}
+
+fn expiry_text(session: &SessionDescription) -> String {
+    match (expires_ms(session), session.expiry_s) {
+        (Some(at), _) => rfc3339(at),
+        (None, u32::MAX) => "never".to_owned(),
+        (None, seconds) => format!("{seconds} s after a disconnect"),
+    }
+}
+
+fn backlog_text(session: &SessionDescription) -> String {
+    let more = if session.is_backlog_exact { "" } else { "+" };
+    format!("{}{more}", session.backlog)
+}
+
+fn to_row(session: &SessionDescription) -> Vec<String> {
+    vec![
+        session.client_id.clone(),
+        state(session).to_owned(),
+        session.broker.to_string(),
+        session.subscriptions.len().to_string(),
+        session.in_flight_count.to_string(),
+        backlog_text(session),
+        expiry_text(session),
+    ]
+}
+
+fn to_json(session: &SessionDescription) -> Value {
+    let subscription = |(filter, qos): &(String, u8)| json!({"filter": filter, "qos": qos});
+    json!({
+        "client_id": session.client_id,
+        "state": state(session),
+        "broker": session.broker.0,
+        "connections": session.epoch,
+        "disconnected_ms": session.disconnected_ms,
+        "expiry_seconds": Some(session.expiry_s).filter(|it| *it != u32::MAX),
+        "expires_ms": expires_ms(session),
+        "has_will": session.has_will,
+        "subscriptions": session.subscriptions.iter().map(subscription).collect::<Vec<_>>(),
+        "backlog": session.backlog,
+        "backlog_is_exact": session.is_backlog_exact,
+        "in_flight": session.in_flight_count,
+        "awaiting_pubrel": session.unreleased_count,
+        "deleted_offsets": session.deleted_offsets,
+    })
+}
+
+fn to_text(session: &SessionDescription) -> String {
+    let since = session
+        .disconnected_ms
+        .map(|at| format!(" since {}", rfc3339(at)));
+    let rows = [
+        (
+            "state",
+            format!("{}{}", state(session), since.unwrap_or_default()),
+        ),
+        ("broker", session.broker.to_string()),
+        ("connections", session.epoch.to_string()),
+        ("expires", expiry_text(session)),
+        (
+            "will",
+            if session.has_will { "yes" } else { "no" }.to_owned(),
+        ),
+        ("backlog", backlog_text(session)),
+        ("in flight", session.in_flight_count.to_string()),
+        ("awaiting PUBREL", session.unreleased_count.to_string()),
+        ("deleted offsets", session.deleted_offsets.to_string()),
+    ];
+    let lines = rows.map(|(name, value)| format!("  {name:15}  {value}\n"));
+    let subscriptions = session.subscriptions.iter();
+    let cells = subscriptions.map(|(filter, qos)| vec![filter.clone(), qos.to_string()]);
+    let table = output::table(&["filter", "qos"], &cells.collect::<Vec<_>>());
+    format!("{}\n{}{table}", session.client_id, lines.concat())
+}
