@@ -159,3 +159,89 @@ pub(crate) async fn follow<R: Runtime>(
     }
     read(router, partition, from, bytes_max, wait).await
 }
+
+#[cfg(test)]
+mod tests {
+    use highwater_metadata::mapping::EndOffsets;
+    use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, Topic};
+    use highwater_record::{BatchBuilder, MqttFields, NewRecord};
+    use highwater_types::{BrokerId, TopicId};
+
+    use super::*;
+
+    const ID: TopicId = TopicId([1; 16]);
+
+    /// The mapper of a topic `t` to which each of `versions` applies from its offset on.
+    fn mapper(versions: &[(u64, &str)]) -> RecordMapper {
+        let topic = Arc::new(Topic {
+            name: "t".into(),
+            id: ID,
+            internal: false,
+            configs: Default::default(),
+            partitions: vec![PartitionState::new(vec![BrokerId(1)], &[])],
+        });
+        let mut state = MetadataState::default();
+        assert!(state.apply(&MetadataRecord::TopicCreated { topic }).is_ok());
+        for (start, rules) in versions {
+            let ends = EndOffsets::from([((ID, 0), Offset(*start))]);
+            let mapping = Arc::new(state.mapping_with(&rules.parse().expect(rules), &ends));
+            assert!(
+                state
+                    .apply(&MetadataRecord::MappingChanged { mapping })
+                    .is_ok()
+            );
+        }
+        RecordMapper {
+            history: state.topic_history(ID),
+            partition: 0,
+            names: String::new(),
+        }
+    }
+
+    /// The topic name that a record with `key` has at `offset`.
+    fn name(mapper: &mut RecordMapper, offset: u64, key: &[u8], is_mqtt: bool) -> Option<String> {
+        let record = NewRecord {
+            timestamp: 0,
+            key: Some(key),
+            value: Some(b""),
+            headers: &[],
+        };
+        let flags = if is_mqtt { Flags::ORIGIN_MQTT } else { 0 };
+        let mut batch = BatchBuilder::new(Flags(flags), 0, None, 0);
+        match is_mqtt {
+            true => batch.push_mqtt(&record, &MqttFields::default()),
+            false => drop(batch.push(&record)),
+        }
+        let (batch, offset) = (batch.finish(), Offset(offset));
+        let frames = batch.frames().map(|frame| FrameView { offset, ..frame });
+        let message = mapper.messages(frames).next();
+        message.map(|(_, message)| message.topic.to_owned())
+    }
+
+    #[test]
+    fn a_kafka_record_follows_the_rules_of_its_offset_and_a_publish_is_always_delivered() {
+        let mut mapper = mapper(&[(10, "a/# -> t"), (20, "k <- t"), (30, "")]);
+        let mut names = |is_mqtt| [9, 10, 20, 30].map(|at| name(&mut mapper, at, b"a/1", is_mqtt));
+        let some = |name: &str| Some(name.to_owned());
+        assert_eq!(names(false), [None, some("a/1"), some("k/t/a/1"), None]);
+        assert!(names(true).iter().all(|name| *name == some("a/1")));
+    }
+
+    #[test]
+    fn a_kafka_record_cannot_take_a_name_that_maps_to_another_topic() {
+        let mut mapper = mapper(&[(0, "a/b -> u, a/# -> t"), (1, "k/t/b -> u, k <- t")]);
+        for (offset, key) in [(0, "a/b"), (0, "other"), (1, "b")] {
+            assert_eq!(name(&mut mapper, offset, key.as_bytes(), false), None);
+        }
+    }
+
+    #[test]
+    fn an_exposed_key_is_omitted_unless_the_result_is_a_topic_name() {
+        let mut mapper = mapper(&[(0, "k <- t")]);
+        let mut len = |key: &[u8]| name(&mut mapper, 0, key, false).map(|it| it.len());
+        assert_eq!(len(&[b'a'; 65_531]), Some(65_535));
+        for key in [&[b'a'; 65_532][..], b"", b"#", b"\xff", b"\0"] {
+            assert_eq!(len(key), Some("k/t".len()));
+        }
+    }
+}
